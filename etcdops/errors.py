@@ -95,7 +95,7 @@ class UsageError(OpsError):
 class DamagedData(OpsError):
     """A snapshot or a database could be read, but its content is damaged."""
 
-    HINT = "use another backup: inv snapshot.list"
+    HINT = "use another backup: `inv snapshot.list`"
 
 
 class DiskFull(OpsError):

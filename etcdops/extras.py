@@ -25,7 +25,7 @@ MODULES = {"s3": "boto3", "age": "pyrage", "verify": "testinfra"}
 
 def extra_missing(extra: str, message: str) -> UsageError:
     """The error ``message``, with the command that installs ``extra`` as its hint."""
-    return UsageError(message, hint=f"run: {shlex.join(_command(extra))}")
+    return UsageError(message, hint=f"run: `{shlex.join(_command(extra))}`")
 
 
 def _command(extra: str) -> list[str]:

@@ -17,212 +17,221 @@ from collections.abc import Collection, Iterable, Mapping
 
 from etcdops.formats.etcd import flags
 
-NEW_PASSWORD = "inv client.renew NAME --password"  # noqa: S105 - a command
-OWN_CA = "inv rotate-ca --ca-cert=FILE --ca-key=FILE"
+NEW_PASSWORD = "`inv client.renew NAME --password`"  # noqa: S105 - a command
+OWN_CA = "`inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
 # What does a job, and the words that people know for it. Words may be joined by any of
 # `.`, `-` and `_`, in any order, with or without an `s` at the end.
 OTHER_WORDS = {
-    "inv history shows what was changed from here, inv logs what etcd has logged": (
-        "audit, event, events"
-    ),
-    "inv logs": "log, journal, show-log, etcd-log, tail, journalctl, errors",
-    "inv snapshot.changes shows what happened to the keys, and the command that "
-    "undoes it": (
+    (
+        "to see what was changed from here: `inv history`; for etcd's own log:"
+        " `inv logs`"
+    ): ("audit, event, events"),
+    "`inv logs`": "log, journal, show-log, etcd-log, tail, journalctl, errors",
+    "to see what happened to the keys, and how to undo it: `inv snapshot.changes`": (
         "undo, rollback, revert, diff, undelete, timeline, key-history, changes, "
         "keys-changes, lost-keys, deleted-keys, watch-history"
     ),
-    "inv who shows which clients write most; inv snapshot.changes shows who has "
-    "changed which keys": (
+    "to see which clients write most: `inv who`; to see who changed which keys:"
+    " `inv snapshot.changes`": (
         "whodunit, who-did-it, who-did-that, who-wrote, who-writes, who-deleted, "
         "who-changed, blame, writers, clients-top, top-clients, busy, traffic, "
         "requests, slow-requests, slow-log, writes, hot-keys"
     ),
-    "inv restore-keys PREFIX brings back deleted keys": (
+    "to restore deleted keys: `inv restore-keys PREFIX`": (
         "restore-key, key-restore, recover-keys, undelete-keys, restore-prefix"
     ),
-    "inv restore-keys PREFIX --snapshot=FILE.json --overwrite, with a file as inv get "
-    "PREFIX --prefix --json writes it": "import, load, upload, seed",
-    "inv config log-level LEVEL, then inv deploy; for all members": (
+    "to export keys: `inv get PREFIX --prefix --json >FILE.json`; to import them,"
+    " overwriting current values:"
+    " `inv restore-keys PREFIX --snapshot=FILE.json --overwrite`": "import, load, upload, seed",
+    "for all members: `inv config log-level LEVEL`; then `inv deploy`": (
         "log-level, loglevel, debug-log"
     ),
-    "inv doctor >REPORT; inv logs --since=TIME >LOGS": (
+    "`inv doctor >REPORT`; `inv logs --since=TIME >LOGS`": (
         "support-bundle, support, bundle, sosreport, report, collect-logs"
     ),
-    "inv backup; as text: inv get / --prefix": "dump, export",
-    "inv backup": (
+    "`inv backup`; as text: `inv get / --prefix`": "dump, export",
+    "`inv backup`": (
         "snapshot, save, snapshot-save, snapshot-create, snapshot-take, "
         "create-backup, backup-now, backup-create, backup-make, take-backup, "
         "backup-run"
     ),
-    "inv snapshot.list": (
+    "`inv snapshot.list`": (
         "backups, snapshots, backup-list, list-backups, show-backups, backup-status, "
         "backup-info, backup-show, backup-ls, info-backup, restore-list"
     ),
-    "inv snapshot.verify": (
+    "`inv snapshot.verify`": (
         "backup-verify, verify-backup, backup-check, check-backup, backup-test, "
         "test-backup, snapshot-status, snapshot-check, snapshot-test, drill, "
         "test-restore"
     ),
-    "inv snapshot.schedule": (
+    "`inv snapshot.schedule`": (
         "backup-schedule, schedule, schedule-backup, cron, timer, backup-cron, "
         "auto-backup, backup-timer, backup-enable, backup-auto, backup-hourly, "
         "backup-daily, backup-nightly, backup-weekly"
     ),
-    "inv snapshot.unschedule": (
+    "`inv snapshot.unschedule`": (
         "backup-unschedule, unschedule, backup-disable, snapshot-schedule-off, "
         "snapshot-schedule-disable, snapshot-schedule-remove"
     ),
-    "inv snapshot.prune": (
+    "`inv snapshot.prune`": (
         "prune, backup-prune, prune-backups, backup-delete, delete-backup, expire, "
         "snapshot-delete, snapshot-remove, backup-remove, backup-clean, retention"
     ),
-    "inv snapshot.sizes": (
+    "`inv snapshot.sizes`": (
         "backup-size, largest-keys, big-keys, key-size, keys-size, biggest-keys, "
         "top-keys"
     ),
-    "inv restore latest, or the name or file of a backup": (
+    (
+        "to replace all data with a backup (latest, or its name or file):"
+        " `inv restore latest`"
+    ): (
         "restore-backup, backup-restore, snapshot-restore, restore-snapshot, "
         "restore-latest, point-in-time, pitr"
     ),
-    "inv status": (
+    "`inv status`": (
         "show, info, ps, top, state, overview, cluster, cluster-status, "
         "endpoint-status, cluster-info, member-status, who-is-leader, show-leader"
     ),
-    "inv health": (
+    "`inv health`": (
         "healthy, ping, endpoint-health, cluster-health, healthcheck, health-check, "
         "ready"
     ),
-    "inv members": "member, member-list, list-members, show-members",
-    "inv doctor": (
+    "`inv members`": "member, member-list, list-members, show-members",
+    "`inv doctor`": (
         "check-fix, repair, fix, heal, diagnose, diag, debug, why, problem, problems, "
         "troubleshoot, analyze, help-me, trouble, network, clock, latency, slow, "
         "check-time, ntp, lost-quorum, quorum, no-quorum, lost-member, disaster"
     ),
-    "inv check": (
+    "`inv check`": (
         "preflight, validate, lint, precheck, check-hosts, config-check, check-config, "
         "validate-config, test-config, test-hosts"
     ),
-    "inv check-data": (
+    "`inv check-data`": (
         "hash, hashkv, compare, consistency, corruption, corrupt, in-sync"
     ),
-    "inv deploy": (
+    "`inv deploy`": (
         "apply, sync, create, bootstrap, setup, set-up, provision, up, converge, "
         "build, reload, reconfigure, cluster-create, create-cluster, update-config, "
         "push"
     ),
-    "inv deploy --dry-run": "plan, drift, preview, dry-run",
-    "inv config KEY VALUE changes a setting in config.yaml": (
+    "`inv deploy --dry-run`": "plan, drift, preview, dry-run",
+    "to change a setting in config.yaml: `inv config KEY VALUE`": (
         "settings, edit, setting, configuration, tune, option, options"
     ),
-    "inv add-member ADDRESS": (
+    "`inv add-member ADDRESS`": (
         "add, join, scale, scale-up, grow, expand, learner, new-member, promote, "
         "member-promote, member-join"
     ),
-    "inv remove-member NAME": (
+    "`inv remove-member NAME`": (
         "remove, scale-down, shrink-cluster, member-leave, evict, decommission"
     ),
-    "inv replace-member NAME": "replace, rebuild-member, reinstall-member",
-    "inv move-member NAME ADDRESS": (
+    "`inv replace-member NAME`": "replace, rebuild-member, reinstall-member",
+    "`inv move-member NAME ADDRESS`": (
         "change-ip, new-ip, renumber, change-address, member-update, update-member"
     ),
-    "inv move-leader": (
+    "`inv move-leader`": (
         "leader, transfer-leader, leader-transfer, elect, election, step-down, "
         "failover, switchover, change-leader, set-leader"
     ),
-    "inv stop NAME stops one member, and inv start NAME starts it again": (
+    "to stop one member: `inv stop NAME`; to start it again: `inv start NAME`": (
         "drain, cordon, uncordon, undrain, pause, unpause, suspend, resume, disable, "
         "enable, take-out, maintenance"
     ),
-    "inv members shows the addresses": (
+    "to list the addresses: `inv members`": (
         "endpoint, url, address, connection, connection-string, ip, ips"
     ),
-    "inv ssh NAME, and a command, if you want to run one there": (
+    "to log in, or to run a command there: `inv ssh NAME`": (
         "terminal, exec, shell, run, run-command, command, cmd, df-h, uptime, host-run"
     ),
-    "inv get PREFIX --prefix --json | grep -B1 TEXT": "search, grep",
-    "inv gen-server-cert --requests": "gen-csr, csr, certificate-request",
-    "inv client.add NAME PREFIX --for=env writes variables for etcdctl": "env",
-    "inv members --json, or the members in config.yaml": "inventory, ansible",
-    "inv snapshot.verify FILE": "etcdutl",
+    "`inv get PREFIX --prefix --json | grep -B1 TEXT`": "search, grep",
+    "`inv gen-server-cert --requests`": "gen-csr, csr, certificate-request",
+    "to write variables for etcdctl: `inv client.add NAME PREFIX --for=env`": "env",
+    "see the members in config.yaml, or `inv members --json`": "inventory, ansible",
+    "`inv snapshot.verify FILE`": "etcdutl",
     "clients reach the members at port 2379, the members each other at 2380, and this "
     "machine all of them at 22": "port",
-    "inv check finds closed ports, and deploy can open them: docs/hosts.md#firewalls": (
-        "firewall, firewall-rules, open-ports"
-    ),
-    "inv client.add NAME writes all that it needs into pki/clients/NAME": (
+    (
+        "to find closed ports: `inv check`; deploy can open them:"
+        " docs/hosts.md#firewalls"
+    ): ("firewall, firewall-rules, open-ports"),
+    "to write its files to pki/clients/NAME: `inv client.add NAME`": (
         "client-export, client-show, client-get, client-config, client-endpoints"
     ),
-    "inv upgrade": (
+    "`inv upgrade`": (
         "update, bump, upgrade-etcd, update-etcd, new-version, upgrade-cluster, "
         "etcd-upgrade, patch"
     ),
-    "inv reboot": "reboot-hosts, rolling-reboot, patch-hosts, kernel, reboots",
-    "inv restart": (
+    "`inv reboot`": "reboot-hosts, rolling-reboot, patch-hosts, kernel, reboots",
+    "`inv restart`": (
         "rolling-restart, bounce, restart-cluster, restart-etcd, reboot-etcd"
     ),
-    "inv rotate-certs": (
+    "`inv rotate-certs`": (
         "renew, renew-certs, rotate, cert-renew, certs-rotate, rotate-keys, new-certs, "
         "renew-certificates"
     ),
-    "inv rotate-ca": "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
-    "inv enable-tls": "tls, ssl, https, tls-on, encrypt, tls-enable",
-    "inv client.add NAME PREFIX for an application; a colleague who runs the cluster "
-    "needs config.yaml and pki/": "user, users, user-add, add-user, invite, admin",
-    "inv client.add NAME": (
+    "`inv rotate-ca`": "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
+    "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
+    "for an application: `inv client.add NAME PREFIX`; a colleague who runs the"
+    " cluster needs config.yaml and pki/": "user, users, user-add, add-user, invite, admin",
+    "`inv client.add NAME`": (
         "app, application, app-add, add-app, access, "
         "grant, role, roles, role-add, client, clients, add-client, connect, "
         "credentials, client-create, create-user, client-cert, new-client, "
         "add-application"
     ),
-    "inv client.list": "user-list, list-users, list-clients, list-apps, role-list",
-    "inv client.revoke NAME": (
+    "`inv client.list`": "user-list, list-users, list-clients, list-apps, role-list",
+    "`inv client.revoke NAME`": (
         "revoke, block, ban, user-delete, delete-user, remove-user, client-remove, "
         "client-delete, remove-client, delete-client, lock-out, revoke-cert, "
         "role-delete, role-remove"
     ),
-    "inv auth-enable": "auth, rbac, authentication, enable-auth, login",
-    "inv space": (
+    "`inv auth-enable`": "auth, rbac, authentication, enable-auth, login",
+    "`inv space`": (
         "disk, quota, size, usage, df, du, disk-usage, db-size, full, free, "
         "free-space, make-room, clean, cleanup, gc, vacuum, shrink"
     ),
-    "inv alarms": "alarm, alarm-list, list-alarms",
-    "inv defrag": "defragment, defragmentation, defrag-all",
-    "inv monitoring": (
+    "`inv alarms`": "alarm, alarm-list, list-alarms",
+    "`inv defrag`": "defragment, defragmentation, defrag-all",
+    "`inv monitoring`": (
         "metrics, prometheus, grafana, dashboard, alert, alerts, alerting, monitor"
     ),
-    "inv config notify.command 'mail -s etcd ADDRESS'; then inv upkeep.schedule": (
+    "`inv config notify.command 'mail -s etcd ADDRESS'`; then `inv upkeep.schedule`": (
         "mail, email, notify, notification, notifications, slack, webhook, pager"
     ),
-    "inv upkeep.schedule": (
+    "`inv upkeep.schedule`": (
         "auto, automate, housekeeping, autopilot, self-heal, daemon, service, maintain"
     ),
-    "a lock of an application is a key: inv keys PREFIX shows it; if another run "
-    "hangs, run your command again, with --break-lock": (
+    "an application's lock is a key: `inv keys PREFIX`; if another run hangs, run your"
+    " command again with --break-lock": (
         "unlock, lock, force-unlock, break-lock, lock-release, release-lock"
     ),
-    "inv keys": "ls, list, find, scan, list-keys, key-list, tree, key",
-    "inv get KEY": "cat, read, get-key, value, show-key",
-    "inv put KEY VALUE": "set, write, put-key, set-key",
-    "inv del KEY": "rm, delete, delete-key, unset, del-key",
-    "inv etcdctl lease list": "lease, leases",
-    "inv etcdctl WORDS, for example inv etcdctl endpoint status": (
+    "`inv keys`": "ls, list, find, scan, list-keys, key-list, tree, key",
+    "`inv get KEY`": "cat, read, get-key, value, show-key",
+    "`inv put KEY VALUE`": "set, write, put-key, set-key",
+    "`inv del KEY`": "rm, delete, delete-key, unset, del-key",
+    "`inv etcdctl lease list`": "lease, leases",
+    "pass etcdctl's arguments, for example: `inv etcdctl endpoint status`": (
         "txn, transaction, ctl, etcd, elect-key"
     ),
-    "inv adopt ADDRESS": "takeover, take-over, existing, attach, import-cluster",
-    "inv recover": "force-new-cluster, disaster-recovery",
-    "inv destroy removes the whole cluster from its hosts; inv stop only stops it": (
+    "`inv adopt ADDRESS`": "takeover, take-over, existing, attach, import-cluster",
+    "`inv recover`": "force-new-cluster, disaster-recovery",
+    (
+        "to stop the cluster and keep its data: `inv stop`; to remove the"
+        " whole cluster from its hosts: `inv destroy`"
+    ): (
         "uninstall, purge, teardown, tear-down, wipe, reset, down, undeploy, "
         "delete-cluster, remove-cluster, cluster-delete, shutdown, halt, "
         "poweroff"
     ),
-    "inv lab.demo": "demo, lab, try, sandbox, playground, example, vagrant, practice",
-    "inv TASK --help explains a task; the manual begins at docs/commands.md": (
+    "`inv lab.demo`": "demo, lab, try, sandbox, playground, example, vagrant, practice",
+    "for one task: `inv TASK --help`; the manual begins at docs/commands.md": (
         "man, doc, docs, manual"
     ),
-    "inv status shows the version of etcd, inv --version that of this program": (
-        "version, versions"
-    ),
-    "inv replace-member OLD NEW ADDRESS, with the address that it has now": (
+    (
+        "for the version of etcd: `inv status`; for the version of etcdops:"
+        " `inv --version`"
+    ): ("version, versions"),
+    "with its current address: `inv replace-member OLD NEW ADDRESS`": (
         "rename, rename-member"
     ),
     NEW_PASSWORD: (
@@ -230,44 +239,45 @@ OTHER_WORDS = {
         "client-reset-password"
     ),
     OWN_CA: "import-ca, own-ca, set-ca, use-ca, add-ca",
-    "inv config lists all settings, and inv config KEY shows one": (
+    "to list all settings: `inv config`; to show one: `inv config KEY`": (
         "config-get, config-show, config-list"
     ),
-    "docs/install.md#update-etcdops; then inv deploy --dry-run": (
+    "docs/install.md#update-etcdops; then `inv deploy --dry-run`": (
         "self-update, update-etcdops, upgrade-etcdops"
     ),
-    "inv certs shows how long the certificates are valid; inv rotate-certs "
-    "replaces them": (
+    "to see when the certificates expire: `inv certs`; to replace them:"
+    " `inv rotate-certs`": (
         "cert, certificate, certificates, expiry, expired, cert-list, "
         "cert-status, cert-expiry, check-expiration"
     ),
-    "inv etcdctl user passwd NAME; your own password is that of auth.user in "
-    "config.yaml": (
+    "`inv etcdctl user passwd NAME`; your own password is that of auth.user in"
+    " config.yaml": (
         "password, passwd, user-passwd, user-password, reset-password, change-password"
     ),
-    "inv check measures the disks before a deploy, inv doctor those of a running "
-    "cluster": (
+    "to measure the disks before a deploy: `inv check`; in a running cluster:"
+    " `inv doctor`": (
         "check-perf, check-performance, benchmark, perf, performance, speed, "
         "disk-speed, check-disk"
     ),
-    "inv space frees space and ends the alarm": (
+    "to free space and clear the alarm: `inv space`": (
         "alarm-disarm, disarm, clear-alarm, alarm-clear, nospace"
     ),
-    "inv compact drops old revisions; --keep=N says how many of the newest stay": (
+    "to delete all but the newest N revisions: `inv compact --keep=N`": (
         "compaction, compact-revision, delete-revisions, revision, revisions"
     ),
 }
 # What the same words mean before the name of a key, as in ``unlock /locks/a``.
 BEFORE_A_KEY = {
-    "inv get KEY --prefix --json": "export dump save download",
-    "inv etcdctl get KEY --prefix --sort-by=CREATE --limit=1 --keys-only shows the key "
-    "of the holder; then inv del with its whole name": (
+    "`inv get KEY --prefix --json`": "export dump save download",
+    "to find the holder's key: `inv etcdctl get KEY --prefix --sort-by=CREATE"
+    " --limit=1 --keys-only`; only if the holder is dead, because it would still"
+    " believe it has the lock: `inv del HOLDER_KEY`": (
         "unlock release release-lock force-unlock"
     ),
-    "inv get KEY --prefix --json >FILE.json; inv restore-keys KEY --snapshot=FILE.json "
-    "--to=NEW": "mv move rename cp copy",
-    "inv restore-keys KEY": "undelete",
-    "inv snapshot.changes KEY": "undo rollback revert log audit blame diff",
+    "`inv get KEY --prefix --json >FILE.json`;"
+    " `inv restore-keys KEY --snapshot=FILE.json --to=NEW`": "`mv move rename cp copy`",
+    "`inv restore-keys KEY`": "undelete",
+    "`inv snapshot.changes KEY`": "undo rollback revert log audit blame diff",
 }
 # One thing has several names.
 EQUAL = {"node": "member", "host": "member", "server": "member", "machine": "member"}
@@ -310,146 +320,163 @@ IN_CONFIG: Mapping[str, Mapping[str, str]] = {
 
 NO_AGE_LIMIT = (
     "retention counts backups, not their age, and backup.keep.daily keeps only the"
-    " newest one of each day: inv config backup.keep.daily N; then inv snapshot.prune"
-    " --dry-run"
+    " newest one of each day: `inv config backup.keep.daily N`; then"
+    " `inv snapshot.prune --dry-run`"
 )
 ONE_MEMBER = {
-    "write the member without a flag: inv TASK VALUE": "limit only member node",
-    "leave it out: without a member, inv TASK takes all": "all",
+    "write the member without a flag: `inv TASK VALUE`": "limit only member node",
+    "omit it to select all members: `inv TASK`": "all",
 }
 # What to do instead of a flag that people know from etcdctl or expect.
 INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     "get": {
-        "inv get KEY --at='VALUE'": "when since before",
-        "inv get KEY --prefix": "R all",
+        "`inv get KEY --at='VALUE'`": "when since before",
+        "`inv get KEY --prefix`": "R all",
     },
     "health": {
-        "in a script for Nagios: inv health >/dev/null || exit 2": (
+        "in a script for Nagios: `inv health >/dev/null || exit 2`": (
             "nagios icinga quiet q silent s"
         ),
     },
     "snapshot.schedule": {
-        "inv snapshot.schedule VALUE": "time hour when",
-        "each host keeps a number of backups: inv snapshot.schedule --keep=N": (
+        "`inv snapshot.schedule VALUE`": "time hour when",
+        "each host keeps a number of backups: `inv snapshot.schedule --keep=N`": (
             "retention"
         ),
     },
     "snapshot.prune": {NO_AGE_LIMIT: "days age older-than since"},
     "logs": {
-        "inv logs --since=TIME | grep 'VALUE'": "grep filter search",
-        "inv logs --errors": "p err level priority severity",
-        "inv logs --follow": "live watch",
-        "inv logs --lines=VALUE": "last limit count",
+        "`inv logs --since=TIME | grep 'VALUE'`": "grep filter search",
+        "`inv logs --errors`": "p err level priority severity",
+        "`inv logs --follow`": "live watch",
+        "`inv logs --lines=VALUE`": "last limit count",
     },
-    "del": {"inv del KEY --prefix": "R rf all"},
+    "del": {"`inv del KEY --prefix`": "R rf all"},
     "monitoring": {
-        "inv config notify.url URL, or notify.command; then inv upkeep.schedule": (
-            "mail email notify slack to"
-        ),
-        "write the folder without a flag: inv monitoring VALUE": "folder path target",
+        (
+            "set notify.command, or a URL: `inv config notify.url URL`; then"
+            " `inv upkeep.schedule`"
+        ): ("mail email notify slack to"),
+        "write the folder without a flag: `inv monitoring VALUE`": "folder path target",
     },
     "put": {"write --ttl=VALUE": "expire expires expiry timeout for lease"},
-    "certs": {"inv certs --days=N": "expiring until within"},
+    "certs": {"`inv certs --days=N`": "expiring until within"},
     "restore": {
-        "to restore into another cluster, type this in its folder: inv restore BACKUP"
-        " --of-cluster=NAME": "to target into host hosts",
-        "inv restore --at='VALUE'": "when timestamp until",
-        "inv restore latest": "latest last newest",
-        "write it without a flag: inv restore VALUE": "from file backup name",
+        "to restore into another cluster, type this in its folder:"
+        " `inv restore BACKUP --of-cluster=NAME`": "to target into host hosts",
+        "`inv restore --at='VALUE'`": "when timestamp until",
+        "`inv restore latest`": "latest last newest",
+        "write it without a flag: `inv restore VALUE`": "from file backup name",
     },
     "restore-keys": {
         "write --at='VALUE'": "when timestamp until",
         "write --snapshot='VALUE'": "from file backup name",
-        "write it without a flag: inv restore-keys VALUE": "key keys",
+        "write it without a flag: `inv restore-keys VALUE`": "key keys",
     },
     "backup": {
         NO_AGE_LIMIT: "retention",
-        "inv backup ./ also writes a copy into this folder": "download local copy",
-        "every backup is verified; inv snapshot.verify --drill also restores it": (
+        "to also write a copy into this directory: `inv backup ./`": "download local copy",
+        "every backup is verified; for a test restore: `inv snapshot.verify --drill`": (
             "verify check test"
         ),
-        "write the name of a file without a flag: inv backup VALUE": "out target",
-        "a backup has no name of its own; for a copy: inv backup ./VALUE.db": (
+        "write the name of a file without a flag: `inv backup VALUE`": "out target",
+        "a backup has no name of its own; for a copy: `inv backup ./VALUE.db`": (
             "name label tag comment"
         ),
     },
     "init": {
-        "inv init ADDRESS ... --name=VALUE": "cluster-name cluster",
-        "inv init VALUE@ADDRESS ...": "user ssh-user u",
+        "`inv init ADDRESS ... --name=VALUE`": "cluster-name cluster",
+        "`inv init VALUE@ADDRESS ...`": "user ssh-user u",
     },
     "add-member": {
         "leave it out: a new member is a learner first, and votes when in sync": (
             "learner"
         ),
     },
-    "doctor": {"inv doctor names the command for each problem": "fix repair auto"},
+    "doctor": {"to see the fix for each problem: `inv doctor`": "fix repair auto"},
     "upgrade": {
-        "write it without a flag: inv upgrade VALUE": "release",
-        "inv upgrade without a version takes the newest patch release": "latest newest",
+        "write it without a flag: `inv upgrade VALUE`": "release",
+        "to take the newest patch release, omit the version: `inv upgrade`": "latest newest",
     },
-    "downgrade": {"write it without a flag: inv downgrade VALUE": "release"},
+    "downgrade": {"write it without a flag: `inv downgrade VALUE`": "release"},
     "rotate-ca": {OWN_CA: "ca ca-file cacert cert key from import"},
     "gen-ca": {
         "before the first deploy, put ca.pem and ca-key.pem into pki/: "
         "docs/certificates.md#a-ca-of-your-own": "ca ca-cert ca-key cert key import",
-        "it keeps the CAs that exist; inv rotate-ca replaces them": "force new renew",
+        (
+            "it keeps the existing CAs; to replace them, after which every"
+            " client needs new files: `inv rotate-ca`"
+        ): "force new renew",
     },
     "client.renew": {NEW_PASSWORD: "new-password pass"},
-    "compact": {"inv compact --keep=N keeps the newest N revisions": "revision rev to"},
-    "history": {"inv history --limit=0": "all"},
-    "who": {"inv who shows slow requests, too; inv doctor looks for the cause": "slow"},
+    "compact": {
+        (
+            "to keep only the newest N revisions: `inv compact --keep=N`"
+        ): "revision rev to"
+    },
+    "history": {"`inv history --limit=0`": "all"},
+    "who": {
+        (
+            "to list slow requests: `inv who`; to look for the cause: `inv doctor`"
+        ): "slow"
+    },
     "snapshot.list": {"it lists all backups; --set-aside lists old data": "all"},
-    "snapshot.verify": {"one at a time: inv snapshot.verify NAME": "all"},
+    "snapshot.verify": {"one at a time: `inv snapshot.verify NAME`": "all"},
     "defrag": ONE_MEMBER,
     "reboot": ONE_MEMBER,
     "restart": ONE_MEMBER,
     "start": ONE_MEMBER,
     "stop": ONE_MEMBER,
     "status": {
-        "one cluster at a time, in its folder, or: inv -f FOLDER/config.yaml status": (
-            "all clusters"
-        ),
-        "watch -n 5 inv status": "watch follow live refresh",
+        (
+            "one cluster at a time, in its folder, or:"
+            " `inv -f FOLDER/config.yaml status`"
+        ): ("all clusters"),
+        "`watch -n 5 inv status`": "watch follow live refresh",
     },
     "client.add": {
         "an application whose program logs in with a password gets one: --for=PROGRAM;"
         " otherwise its certificate is enough": "password pass",
-        "the access has no end date; inv client.revoke NAME ends it": (
+        "access does not expire; to revoke it: `inv client.revoke NAME`": (
             "ttl expire expires expiry days until valid-for duration lifetime"
         ),
     },
     "": {
-        "inv TASK --dry-run shows what would change": "what-if simulate noop",
+        "to see what would change: `inv TASK --dry-run`": "what-if simulate noop",
         "no flag overrides a refusal; --yes answers questions": "force",
-        "type it in the folder of that cluster, or: inv -f FOLDER/config.yaml TASK": (
+        "type it in the folder of that cluster, or: `inv -f FOLDER/config.yaml TASK`": (
             "cluster-name"
         ),
-        "leave it out: inv knows all members, and their certificates": (
+        "leave it out: etcdops knows all members and their certificates": (
             "cluster endpoints endpoint cacert cert insecure-skip-tls-verify"
         ),
         "this task has none; docs/json.md lists those that do": "json",
         "for scripts there is --json": "write-out w o output format csv yaml",
-        "the members are in config.yaml: inv init ADDRESS ... writes one": (
+        "the members are in config.yaml; to write one: `inv init ADDRESS ...`": (
             "host hosts inventory nodes"
         ),
     },
 }
 # What to do instead of naming one member, or another thing, after these tasks.
 INSTEAD_OF_WORD = {
-    "rotate-certs": "inv rotate-certs replaces those of all members, without a restart",
-    "history": "inv history shows all",
-    "config": "inv config KEY VALUE, with quotes around a value that has spaces",
-    "compact": "inv compact --keep=N keeps the newest N revisions",
+    "rotate-certs": (
+        "to replace the certificates of all members without a restart:"
+        " `inv rotate-certs`"
+    ),
+    "history": "to show all: `inv history`",
+    "config": "quote a value that has spaces: `inv config KEY VALUE`",
+    "compact": "to keep only the newest N revisions: `inv compact --keep=N`",
     "deploy": (
-        "inv deploy changes the members that differ from config.yaml;"
-        " inv restart NAME restarts one"
+        "to change the members that differ from config.yaml: `inv deploy`; to restart"
+        " one: `inv restart NAME`"
     ),
     **{
-        task: f"inv {task} is about all members; inv logs NAME shows the log of one"
+        task: f"{task} covers all members; for the log of one: `inv logs NAME`"
         for task in ("check", "doctor", "health", "status")
     },
     "certs": (
-        "inv certs shows all; for the names in one: openssl x509 -noout -text -in FILE"
+        "to list all: `inv certs`; for the names in one:"
+        " `openssl x509 -noout -text -in FILE`"
     ),
 }
 # What etcdctl only shows. Its other commands would avoid the checks of our tasks.
@@ -474,7 +501,7 @@ def instead_of_flag(task: str, flag: str, value: str) -> str:
         return _set(task, setting)
     if wanted == "user" and ":" in value:  # etcdctl's, with the password
         name = shlex.quote(value.partition(":")[0])
-        return f"inv config auth.user {name}; then you are asked for the password"
+        return f"`inv config auth.user {name}`; then you are asked for the password"
     if answer := _look_up(wanted, INSTEAD_OF_FLAG.get(task, {}), INSTEAD_OF_FLAG[""]):
         return _with_value(answer.replace("TASK", task), value)
     setting = setting_for(task, wanted, value)
@@ -508,10 +535,10 @@ def _set(task: str, setting: str) -> str:
         following = "snapshot.prune --dry-run"
     key, typed = shlex.split(setting)
     if "..." in typed:  # no value was given
-        return f"inv config {setting}; then inv {following}"
+        return f"`inv config {setting}`; then `inv {following}`"
     from etcdops.tasks.config.suggestions import without_file  # takes long to load
 
-    return f"{without_file(key, typed)}; then inv {following}"
+    return f"`{without_file(key, typed)}`; then `inv {following}`"
 
 
 def instead_of_word(task: str, word: str) -> str:
@@ -535,7 +562,7 @@ def task_for(typed: str, *more: str) -> str:
     answer = _answer(words) or _answer(typed)
     if words in ETCDCTL:
         own = shlex.join([typed, *more])
-        return f"{answer}; etcdctl's own: inv etcdctl {own}"
+        return f"{answer}; etcdctl's own: `inv etcdctl {own}`"
     return answer
 
 

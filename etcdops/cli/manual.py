@@ -36,7 +36,7 @@ def read(link: str) -> str:
     text = section(page, anchor) if anchor else page
     if not text:
         raise UsageError(
-            f"{name} has no section {anchor}", hint=f"for all of it: inv help {name}"
+            f"{name} has no section {anchor}", hint=f"for all of it: `inv help {name}`"
         )
     return text.rstrip()
 

@@ -45,8 +45,8 @@ FLAGS = {  # that several tasks have, with their help
         "Write test keys during the run, and report failed writes and the longest wait."
     ),
     "without": (
-        "Leave these members out, because their hosts are away, such as etcd05. They"
-        " get their part from inv deploy when they are back."
+        "Leave these members out, because their hosts are away, such as etcd05. The"
+        " next deploy updates them."
     ),
     "max_gap": (
         "Stop before the next member if writes waited longer than this many seconds [5]"

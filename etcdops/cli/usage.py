@@ -28,8 +28,8 @@ REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
 # Hints for a missing argument, by task
 EXAMPLES = {
     "put": (
-        "inv put KEY - < FILE reads the value from a file; one that begins with a dash"
-        " stands after --"
+        "to read the value from a file: `inv put KEY - < FILE`; a value that begins"
+        " with a dash stands after --"
     ),
 }
 
@@ -71,7 +71,11 @@ class _Explainer:
         for pattern, plain in REWORDED.items():
             message = re.sub(pattern, plain, message)
         task_name = context.name or ""
-        hint = f"inv {task_name} --help" if task_name else "inv --list shows the tasks"
+        hint = (
+            f"`inv {task_name} --help`"
+            if task_name
+            else "to list the tasks: `inv --list`"
+        )
         if message.startswith("missing: "):
             hint = EXAMPLES.get(task_name, hint)
         if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
@@ -109,8 +113,8 @@ class _Explainer:
             return ""
         phrase = f"{task_name} {word}"
         meant = guesses.same_words(phrase, self._collection.task_names)
-        answer = f"inv {meant[0]}" if meant else guesses.task_for(phrase)
-        return "" if answer == f"inv {task_name}" else answer
+        answer = f"`inv {meant[0]}`" if meant else guesses.task_for(phrase)
+        return "" if answer == f"`inv {task_name}`" else answer
 
     def _value_of(self, flag: str) -> str:
         """Return the value typed for an unknown flag: '1h' in ``--every 1h``."""
@@ -136,13 +140,13 @@ class _Explainer:
             meant = guesses.that_mention(word, texts)
         if not meant:
             return ""
-        return f"did you mean {', '.join(meant)}? inv --list shows the tasks"
+        return f"did you mean {', '.join(meant)}? to list the tasks: `inv --list`"
 
     def _with_words(self, answer: str, words: list[str]) -> str:
         """Carry the typed argument over to a suggestion, if its task takes one."""
-        name = answer.removeprefix("inv ")
+        name = answer.strip("`").removeprefix("inv ")
         task = self._collection[name] if name in self._collection.task_names else None
         takes_one = isinstance(task, OpsTask) and task.optional_positional
         if takes_one and words and not words[0].startswith("-"):
-            return f"{answer} {shlex.quote(words[0])}"
+            return f"`inv {name} {shlex.quote(words[0])}`"
         return answer

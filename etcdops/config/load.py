@@ -91,7 +91,7 @@ def read_file(path: Path) -> bytes:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
     except OSError as error:
-        way = "inv init writes one"
+        way = "to write one: `inv init`"
         if isinstance(error, IsADirectoryError):
             way = "name the file in it"
         elif isinstance(error, PermissionError):

@@ -1,59 +1,23 @@
-"""Lay out a message on a terminal: each command to type on a line of its own, and the
-rest wrapped between words.
+"""Lay out a message on a terminal: the statement, then each command below its label.
 
-"20 MiB unused; inv defrag gives it back" becomes
+"20 MiB unused; to reclaim it: `inv defrag`" becomes
 
     20 MiB unused
-      ./inv defrag
-    gives it back
+      to reclaim it:
+        ./inv defrag
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from itertools import groupby
 
+from etcdops.output import markup
 from etcdops.output.screen import Screen, Style, width_of
-from etcdops.program_name import typed_command, users_text, with_typed_name
+from etcdops.program_name import users_text, with_typed_name
 
-# A command ends before one of these words. tests/unit/output/test_message.py names
-# the messages whose word is missing.
-VERBS = """
-    adds begins brings changes checks compares connects copies corrects creates does
-    drops ends explains finds finishes frees gives goes installs issues keeps lets lists
-    looks makes measures moves names prevents prints puts reads removes repairs replaces
-    resets restarts restores revokes says sets shows signs starts stops stores takes
-    tells turns uses writes
-"""
-LINKS = """
-    afterwards again alone also and before first for if in instead later only or those
-    to what when with without
-"""
-# After these, a command is only spoken of: "inv recover was interrupted".
-STATEMENTS = "by can cannot could has is knows may that was will would"
-OTHER_PROGRAMS = """
-    chmod chown cp dnf firewall-cmd firewall-offline-cmd journalctl kubectl loginctl
-    mkdir mv openssl patronictl podman printf rclone rm scp shred ssh-add ssh-copy-id
-    ssh-keygen systemctl usermod uv
-"""
-
-
-def _one_of(words: str) -> str:
-    """A pattern for one of these words, if nothing but punctuation follows it."""
-    return rf"(?:{'|'.join(words.split())})(?![^\s,;:.)])"
-
-
-PROGRAM = rf"(?:sudo )?(?:(?:\.\.?/)*inv|etcdops(?= init )|{_one_of(OTHER_PROGRAMS)})"
-WORD = r"""(?:'[^']*'|"[^"]*"|[^\s;'"()])+"""
-NO_PUNCTUATION = r"(?<![,:])(?<!\w\.)"
-ARGUMENT = (
-    rf"(?: (?=-)|{NO_PUNCTUATION} (?!{_one_of(f'{VERBS} {LINKS} {STATEMENTS}')})){WORD}"
-)
-# A key may end with a colon: "inv keys --prefix=user: lists them".
-COMMAND = rf"{PROGRAM}(?:{ARGUMENT})+(?:{NO_PUNCTUATION}|(?= {_one_of(VERBS)}|$))"
-CLAUSE_BEGINS = r"(?:^|[;:,?] |\b(?:and|example|first|or|run|such as|then|use|with) )"
-STATEMENT = rf" (?:{_one_of(STATEMENTS)}|does not )"
+DEFAULT_LABEL = "run"
 AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
 # A pipe gets it without commas, because scripts read it.
 LARGE_COUNT = (
@@ -61,49 +25,34 @@ LARGE_COUNT = (
 )
 
 
-class Piece(NamedTuple):
-    text: str
-    is_command: bool = False
-
-
 def lay_out(text: str, screen: Screen, first: str = "", indent: int = 2) -> list[str]:
-    """The lines for a message of one line.
+    """Return the lines for a one-line message.
 
     The first line begins with ``first``, and the others are indented.
     """
     lines: list[str] = []
     start = first
-    for piece in split(text):
-        if piece.is_command:
-            if start.strip():
-                lines.append(start.rstrip())
-            lines.append(_command_line(piece.text, screen, indent + 2))
-        else:
-            lines += fill(_words(piece.text), screen.width, start, indent)
+    for prose, command in _blocks(text):
+        if prose:
+            lines += fill(_words(prose), screen.width, start, indent)
+        if command:
+            lines.append(_command_line(command, screen, indent + 2))
         start = " " * indent
     return lines or [first.rstrip()]
 
 
-def split(text: str) -> Iterator[Piece]:
-    """The commands to type, and the text between them."""
-    command = rf"(?>{re.escape(typed_command())}(?=;|$)|{COMMAND})(?!{STATEMENT})"
-    pattern = rf"{users_text()}|{CLAUSE_BEGINS}(?P<command>{command})"
-    position = 0
-    for match in re.finditer(pattern, text):
-        if not match["command"]:
+def _blocks(text: str) -> Iterator[tuple[str, str]]:
+    """Yield each run of prose with '', and each label with its command.
+
+    Consecutive commands without a label of their own share one.
+    """
+    for has_command, run in groupby(markup.clauses(text), lambda c: bool(c.command)):
+        if not has_command:
+            yield markup.SEPARATOR.join(clause.text for clause in run), ""
             continue
-        yield from _between(text[position : match.start("command")], position)
-        yield Piece(match["command"], is_command=True)
-        position = match.end()
-    yield from _between(text[position:], position)
-
-
-def _between(text: str, position: int) -> Iterator[Piece]:
-    """The text without the punctuation that only set it apart from a command."""
-    if position:
-        text = text.lstrip(",;:. ")
-    if text := text.removesuffix("; ").rstrip():
-        yield Piece(text)
+        for number, clause in enumerate(run):
+            label = clause.text.rstrip(",: ") or ("" if number else DEFAULT_LABEL)
+            yield label and f"{label}:", clause.command
 
 
 def _command_line(command: str, screen: Screen, indent: int) -> str:
@@ -117,12 +66,12 @@ def _command_line(command: str, screen: Screen, indent: int) -> str:
 
 def _words(text: str) -> Iterator[str]:
     """What stays together on a line, with the spaces before it."""
-    whole = rf"{users_text()}|{LARGE_COUNT}|(?<![\w/.-]){COMMAND}|{AMOUNT}"
+    whole = rf"{users_text()}|{markup.MARKED}|inv \S+|{LARGE_COUNT}|{AMOUNT}"
     for match in re.finditer(rf" *(?:{whole}|[^ ])+", text):
         word = match[0]
         if number := match["number"]:
             word = word.replace(number, f"{int(number):,}", 1)
-        yield with_typed_name(word)
+        yield markup.as_shown(word)
 
 
 def fill(words: Iterable[str], width: int, first: str, indent: int) -> list[str]:

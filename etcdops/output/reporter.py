@@ -13,6 +13,7 @@ from typing import Any, TextIO
 
 from etcdops.errors import OpsError
 from etcdops.output import message, table
+from etcdops.output.markup import as_shown
 from etcdops.output.own_advice import WAY_OUT, without_own_advice
 from etcdops.output.screen import Screen, Style
 from etcdops.output.sign_of_life import sign_of_life
@@ -24,7 +25,6 @@ from etcdops.output.text import (
     printable,
 )
 from etcdops.output.transfer import Transfer, describe
-from etcdops.program_name import with_typed_name
 
 MANY_CHANGES = 8  # lines; more are counted instead
 LINE_SECONDS = 10  # between two lines about a transfer
@@ -54,7 +54,7 @@ class Reporter:
     def step(self, title: str) -> None:
         """Print what the task does now. The sign of life repeats it."""
         self.heading(title)
-        sign_of_life.activity = one_line(with_typed_name(title))
+        sign_of_life.activity = one_line(as_shown(title))
 
     def line(self, text: str) -> None:
         self._say(f"    {text}")
@@ -71,7 +71,7 @@ class Reporter:
         lines = group_by_line(by_host)
         if len(lines) > MANY_CHANGES and not self.details:
             numbers = {host: [count(len(by_host[host]), "change")] for host in hosts}
-            lines = [*group_by_line(numbers), "to list them: inv history latest"]
+            lines = [*group_by_line(numbers), "to list them: `inv history latest`"]
         for line in lines:
             self.line(line)
 
@@ -93,7 +93,7 @@ class Reporter:
 
         Commands in it get the program name that the user typed.
         """
-        self.on_line(with_typed_name(text))
+        self.on_line(as_shown(text))
         self._print(_laid_out(text, Screen.of(sys.stdout), style), sys.stdout)
 
     def data(self, text: str, *, keep_line_breaks: bool = False) -> None:
@@ -180,7 +180,7 @@ class Reporter:
 
     def _say(self, text: str) -> None:
         text = without_own_advice(text)
-        self.on_line(with_typed_name(text))
+        self.on_line(as_shown(text))
         self._print(_laid_out(text, Screen.of(sys.stderr)), sys.stderr)
 
     def _print(self, text: str, stream: TextIO, end: str = "\n") -> None:
@@ -202,7 +202,7 @@ def _update(
 def _laid_out(text: str, screen: Screen, style: Style = Style.PLAIN) -> str:
     """One of our messages as the screen shows it."""
     if not screen.width:
-        return printable(with_typed_name(text))
+        return printable(as_shown(text))
     lines = []
     for line in printable(text).split("\n"):
         spaces = line.removesuffix(line.lstrip())

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from etcdops.output import message
+from etcdops.output.markup import as_shown
 from etcdops.output.screen import Screen, Style, width_of
 from etcdops.output.text import one_line
-from etcdops.program_name import with_typed_name
 
 Row = Sequence[str]
 GAP = "  "
@@ -51,7 +51,7 @@ class Cell:
 
     @property
     def shown(self) -> str:
-        return with_typed_name(self.text) if self.is_advice else self.text
+        return as_shown(self.text) if self.is_advice else self.text
 
     @property
     def is_verdict(self) -> bool:

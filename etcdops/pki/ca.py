@@ -83,8 +83,8 @@ _SIGN_AND_ENCIPHER = x509.KeyUsage(
 _CA_USAGE = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
 ANOTHER_CA = (
-    "use another CA; or move this one and its key to another folder, then run inv"
-    " gen-ca to make a new one"
+    "use another CA; or move this one and its key to another folder, then create a new"
+    " one: `inv gen-ca`"
 )
 
 
@@ -269,9 +269,9 @@ class CA:
         raise PemError(
             "certificate",
             f"the CA {wrong_dates(last, now)}",
-            "if the clocks of the hosts and of the control machine are right, run inv"
-            " rotate-ca to replace it; if there is no cluster yet, move its files away,"
-            " then run inv gen-ca",
+            "if the clocks of the hosts and of the control machine are right, replace"
+            " the CA, after which every client needs new files: `inv rotate-ca`; if"
+            " there is no cluster yet, move its files away, then run `inv gen-ca`",
         )
 
     def issuer_for(self, request: LeafRequest, now: datetime) -> x509.Certificate:

@@ -186,7 +186,7 @@ class PkiFolder:
             f"{self.key(stem)}: its certificate {stem}.pem is missing",
             hint=(
                 f"put it beside the key, or move the key out of {self.folder} and run"
-                " inv gen-ca"
+                " `inv gen-ca`"
             ),
         )
 

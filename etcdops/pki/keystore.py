@@ -113,7 +113,7 @@ class Keystore(PkiFolder):
         except ValueError:
             raise UsageError(
                 f"{self.folder / ROTATING}: does not contain a date and time",
-                hint="delete this file, then run inv rotate-certs again",
+                hint="delete this file, then repeat: `inv rotate-certs`",
             ) from None
 
     def for_rotation(self, now: datetime) -> Keystore:
@@ -169,7 +169,7 @@ class Keystore(PkiFolder):
             atomic_file.secret_folder(self.folder)
         elif not all(ca for _, ca in self.cas()):
             raise UsageError(
-                f"{self.folder}: there is no CA yet", hint="run inv gen-ca"
+                f"{self.folder}: there is no CA yet", hint="run `inv gen-ca`"
             )
         if leaves:
             self._correct_rotation(now)
@@ -404,8 +404,8 @@ class Keystore(PkiFolder):
             f"{self.key(ca_stem)}: the CA's key is missing, but {stem}.pem is needed:"
             f" {why}",
             hint=(
-                "put the CA's key there; or have your CA sign requests: inv"
-                " gen-server-cert --requests; for an application:"
+                "put the CA's key there; or have your CA sign requests:"
+                " `inv gen-server-cert --requests`; for an application:"
                 " docs/certificates.md#a-ca-whose-key-is-elsewhere"
             ),
         )

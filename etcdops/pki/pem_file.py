@@ -30,35 +30,42 @@ _KINDS = (
     (
         _DER + rb"\x02\x01\x03",
         "it is PKCS#12",
-        "mv {file} {file}.old; openssl pkcs12 -in {file}.old -nokeys -out {stem}.pem"
-        "; openssl pkcs12 -in {file}.old -nocerts -nodes -out {stem}-key.pem",
+        "`mv {file} {file}.old`; `openssl pkcs12 -in {file}.old -nokeys -out"
+        " {stem}.pem`; `openssl pkcs12 -in {file}.old -nocerts -nodes -out"
+        " {stem}-key.pem`",
     ),
     (
         _DER + rb"\x06\x09\x2a\x86\x48",
         "it is PKCS#7",
-        "mv {file} {file}.old; "
-        "openssl pkcs7 -inform DER -print_certs -in {file}.old -out {file}",
+        "`mv {file} {file}.old`; `openssl pkcs7 -inform DER -print_certs -in"
+        " {file}.old -out {file}`",
     ),
     (
         _DER,
         "it is DER",
-        "mv {file} {file}.old; openssl {tool} -inform DER -in {file}.old -out {file}",
+        (
+            "`mv {file} {file}.old`; `openssl {tool} -inform DER -in {file}.old -out"
+            " {file}`"
+        ),
     ),
     (
         rb".*BEGIN PKCS ?#?7",
         "it is PKCS#7",
-        "mv {file} {file}.old; openssl pkcs7 -print_certs -in {file}.old -out {file}",
+        (
+            "`mv {file} {file}.old`; `openssl pkcs7 -print_certs -in {file}.old -out"
+            " {file}`"
+        ),
     ),
     (
         rb".*BEGIN OPENSSH PRIVATE",
         "it is a private key in OpenSSH's format",
-        "cp -p {file} {file}.old; chmod 600 {file}; "
-        "ssh-keygen -p -m PKCS8 -N '' -f {file}",
+        "`cp -p {file} {file}.old`; `chmod 600 {file}`;"
+        " `ssh-keygen -p -m PKCS8 -N '' -f {file}`",
     ),
     (
         rb".*BEGIN TRUSTED",
         "it is a TRUSTED CERTIFICATE",
-        "mv {file} {file}.old; openssl x509 -in {file}.old -out {file}",
+        "`mv {file} {file}.old`; `openssl x509 -in {file}.old -out {file}`",
     ),
     (
         rb".*BEGIN ([\w ]+)-+\s+M(?!.*END \1-)",

@@ -123,7 +123,9 @@ def config(
 
     try:
         if key is None and (unset or value is not None):
-            raise UsageError("the setting is missing", hint="inv config lists them")
+            raise UsageError(
+                "the setting is missing", hint="to list the settings: `inv config`"
+            )
         if key is None:
             one_setting.show_all(run)
         elif unset:

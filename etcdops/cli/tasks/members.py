@@ -113,7 +113,7 @@ def replace_member(
         run.config.require_address(address)
     except UsageError as error:  # two names, as for a new name on the same host
         member = run.config.member(run.config.name_of(old))
-        command = f"inv replace-member {member.name} {address} {member.address}"
+        command = f"`inv replace-member {member.name} {address} {member.address}`"
         error.hint = f"for a new name on the same host: {command}"
         raise
     replace_member(run, run.config.name_of(old), with_ or new, address, ssh)

@@ -62,7 +62,7 @@ def restore(
     if {snapshot, at, revision} == {None}:
         raise UsageError(
             "missing: 'snapshot'",
-            hint="pass latest, or --at=TIME; inv restore --help",
+            hint="pass latest, or --at=TIME; `inv restore --help`",
         )
     from etcdops.tasks.restore.restore import restore
 
@@ -141,7 +141,7 @@ def restore_keys(
         if prefix or to is not None or exact or hex:
             raise UsageError(
                 "--namespace and --object go without a prefix, --to, --exact and --hex",
-                hint="inv restore-keys --help",
+                hint="`inv restore-keys --help`",
             )
         from etcdops.formats.kubernetes.target import parse_target
         from etcdops.tasks.restore.restore_objects import restore_objects

@@ -18,6 +18,6 @@ def not_in_backups(settings: Mapping[str, FlagValue]) -> Reason | None:
     return Reason(
         "keys of the old API v2 (enable-v2) are in no backup, and a restore or a"
         " recovery drops them",
-        "move its clients to v3 (Patroni: the section etcd3); once there is none: inv"
-        " config cluster.settings.enable-v2 false",
+        "move its clients to v3 (Patroni: the section etcd3); once there is none:"
+        " `inv config cluster.settings.enable-v2 false`",
     )

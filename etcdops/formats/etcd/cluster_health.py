@@ -40,9 +40,9 @@ class ClusterHealth:
 
     def hint(self, *ways: str) -> str:
         """A hint with these ways to go on, without commands if a reason names one."""
-        names_command = any("inv " in reason.hint for reason in self.reasons)
+        names_command = any("`inv " in reason.hint for reason in self.reasons)
         return "; ".join(
-            way for way in ways if not (names_command and way.startswith("inv "))
+            way for way in ways if not (names_command and way.startswith("`inv "))
         )
 
 
@@ -152,18 +152,17 @@ def unfinished_members(
             urls = ", ".join(member.peer_urls)
             yield Reason(
                 f"member {id_} at {urls} has never started",
-                f"inv remove-member {id_}, or add it again",
+                f"add it again, or remove it: `inv remove-member {id_}`",
             )
 
 
 def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
     """What ends an `inv add-member` that was interrupted."""
     if not learner.name:
-        return f"inv remove-member {learner.id:x}"
+        return f"`inv remove-member {learner.id:x}`"
     address = urlsplit(learner.peer_urls[0]).hostname
-    return f"inv add-member {learner.name}" + (
-        "" if learner.name in names else f" --address={address}"
-    )
+    flag = "" if learner.name in names else f" --address={address}"
+    return f"`inv add-member {learner.name}{flag}`"
 
 
 def unfinished_upgrade(views: Mapping[str, View]) -> Reason | None:
@@ -172,7 +171,7 @@ def unfinished_upgrade(views: Mapping[str, View]) -> Reason | None:
         if view.version_pin and view.status:
             return Reason(
                 "an upgrade was interrupted, and the cluster version is still pinned",
-                f"to keep this release: inv upgrade --to={view.status.version}",
+                f"to keep this release: `inv upgrade --to={view.status.version}`",
             )
     return None
 
@@ -193,6 +192,6 @@ def unfinished_downgrade(views: Mapping[str, View]) -> Reason | None:
     finish = (older or [NEWEST[enabled[0]]])[0]
     return Reason(
         f"the downgrade to {enabled[0]} is not finished",
-        f"to finish it: inv downgrade --to={finish}; to cancel it: inv upgrade"
-        f" --to={newer[0]}",
+        f"to finish it: `inv downgrade --to={finish}`; to cancel it:"
+        f" `inv upgrade --to={newer[0]}`",
     )

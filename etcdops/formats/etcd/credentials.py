@@ -21,8 +21,8 @@ ROOT = "root"  # authentication cannot be enabled without this user
 PROMETHEUS = "prometheus"
 PASSWORD = "ETCDOPS_ETCD_PASSWORD"  # the name of the variable  # noqa: S105
 BY_CERTIFICATE = (
-    "inv distribute gives the hosts a certificate for the user root; or set auth.user"
-    " in config.yaml"
+    "to give the hosts a certificate for the user root: `inv distribute`; or set"
+    " auth.user in config.yaml"
 )
 UNKNOWN_USER = (
     "authentication is on, and etcd has no user with the name in the host's certificate"

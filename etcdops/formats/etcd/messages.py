@@ -80,10 +80,10 @@ IN_SCRIPTS = {
 }
 
 DELETE_V2_KEYS = "copy and delete them under etcd 3.5: docs/upgrade.md#the-v2-api"
-OTHER_HOST = "use another host: inv replace-member {name} ADDRESS"
+OTHER_HOST = "use another host: `inv replace-member {name} ADDRESS`"
 REPAIR_DISK = (
-    "on the host, journalctl -k shows the errors of the disk; repair or change it, then"
-    f" inv start; or {OTHER_HOST}"
+    "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
+    f" disk, then `inv start`; or {OTHER_HOST}"
 )
 
 # Errors with which etcd ends, and what to do about each.
@@ -91,48 +91,49 @@ HINTS = {
     DISK_ERROR: REPAIR_DISK,
     MAY_NOT_RUN: (
         "security software on the host forbids it; for fapolicyd, after each upgrade:"
-        " fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli --update; for SELinux:"
-        " restorecon -R /opt/etcd; for AppArmor, journalctl -k names the profile; then"
-        " inv start"
+        " `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
+        " --update`; for SELinux: `restorecon -R"
+        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then `inv start`"
     ),
-    DAMAGE: "its data is damaged: inv replace-member {name}",
+    DAMAGE: "its data is damaged: `inv replace-member {name}`",
     WAL_LACKS_ITS_END: (
-        "inv replace-member {name}, because this member has lost a part of its WAL"
+        "this member has lost a part of its WAL: `inv replace-member {name}`"
     ),
     HAS_OTHER_DATA: (
-        "inv check-data shows which member has other data; see docs/night.md#check-data"
+        "to find the member whose data differs: `inv check-data`; see"
+        " docs/night.md#check-data"
     ),
     MEMBER_LOST_ITS_DATA: (
-        "the cluster knows this member, but its data is lost: inv replace-member {name}"
+        "the cluster knows this member, but its data is lost:"
+        " `inv replace-member {name}`"
     ),
     V2_REQUEST_IN_WAL: (
         "its WAL contains v2 API requests, which may be only health checks from the"
-        " time of enable-v2; to return to 3.5, write a Raft snapshot and try again: inv"
-        " upgrade VERSION"
+        " time of enable-v2; to return to 3.5, write a Raft snapshot and try again:"
+        " `inv upgrade VERSION`"
     ),
     V2_KEYS: f"it has keys of the v2 API; {DELETE_V2_KEYS}",
     DISK_IS_FULL: (
         "free some space for /var/lib/etcd on that host, or some inodes (df -i), then"
-        " inv start"
+        " `inv start`"
     ),
     DATA_IS_NEWER: "its data is from a newer etcd: set cluster.version back to that",
     OTHER_MEMBERS: (
-        "config.yaml does not have the same members as the cluster: inv members lists"
-        " those"
+        "config.yaml does not have the same members as the cluster: `inv members`"
     ),
     WRONG_SETTING: (
         "correct it under cluster.settings in config.yaml, unless somebody has changed"
-        " it on the host; then inv deploy"
+        " it on the host; then `inv deploy`"
     ),
-    FILE_IS_MISSING: "inv deploy puts it back",
+    FILE_IS_MISSING: "to put it back: `inv deploy`",
     "permission denied|operation not permitted": (
         "if the file is etcd's own, security software on the host or chattr +i forbids"
-        " it; for SELinux: restorecon -R /var/lib/etcd /etc/etcd; journalctl -k names"
-        " other rules; then inv start"
+        " it; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
+        " rules: `journalctl -k`; then `inv start`"
     ),
     "^panic: ": (
-        "on the host: journalctl -u etcd -e; if its data is damaged: inv replace-member"
-        " {name}"
+        "on the host: `journalctl -u etcd -e`; if its data is damaged:"
+        " `inv replace-member {name}`"
     ),
 }
 

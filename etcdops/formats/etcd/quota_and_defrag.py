@@ -94,7 +94,7 @@ def filled_by_keys(databases: Mapping[str, DatabaseSize]) -> str:
     if share < NEARLY_FULL:
         return ""
     return (
-        f"the keys themselves take {100 * share:.0f} % of the quota: delete some (inv"
-        " snapshot.sizes latest shows the largest), or raise quota-backend-bytes in"
-        " config.yaml, then inv deploy"
+        f"the keys themselves take {100 * share:.0f} % of the quota; to find the"
+        " largest: `inv snapshot.sizes latest`; delete some, or raise"
+        " quota-backend-bytes in config.yaml, then `inv deploy`"
     )

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 WAY_TO_END = (
-    "run the same inv restore again, or inv restore-undo; if it was inv recover, or a"
-    " host is lost for good: inv recover again"
+    "run the same restore again, or put the old data back: `inv restore-undo`; if it"
+    " was a recovery, or a host is lost for good, repeat: `inv recover`"
 )
 
 

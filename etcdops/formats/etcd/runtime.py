@@ -60,7 +60,9 @@ class OwnUnit(Runtime):
 class AdoptedUnit(Runtime):
     """A unit that somebody else has set up, until `inv deploy` replaces it."""
 
-    way_to_change = "run inv deploy first; if a member has lost its data: docs/adopt.md"
+    way_to_change = (
+        "first run `inv deploy`; if a member has lost its data: docs/adopt.md"
+    )
 
 
 class Container(Runtime):
@@ -80,9 +82,9 @@ class KubeadmPods(Runtime):
     stop = "move the manifests of etcd and the API server away"
     start = "move the manifests of etcd and the API server back"
     way_to_change = (
-        "on its hosts, kubeadm upgrade changes the release and renews the certificates,"
-        " and kubeadm join and reset change the members; to run etcd with systemd"
-        " instead: inv deploy --from-kubeadm"
+        "on its hosts, kubeadm upgrade changes the release and renews the"
+        " certificates, and kubeadm join and reset change the members; to run etcd"
+        " with systemd instead: `inv deploy --from-kubeadm`"
     )
 
 

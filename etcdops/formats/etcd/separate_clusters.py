@@ -40,7 +40,7 @@ class Split:
 
     @property
     def reason(self) -> Reason:
-        return Reason(str(self), "inv status")
+        return Reason(str(self), "`inv status`")
 
     def __str__(self) -> str:
         parts = ", ".join(map(str, self.parts))

@@ -87,7 +87,7 @@ def upgrade_path(start: str, to: str) -> list[VersionStep]:
     if parse_version(to) < parse_version(start):
         raise UsageError(
             f"{to} is older than {start}, the running version",
-            hint=f"inv downgrade --to={to}",
+            hint=f"`inv downgrade --to={to}`",
         )
     stops = [start]
     first = SUPPORTED_MINORS.index(minor(start)) + 1
@@ -107,14 +107,15 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
     if parse_version(to) > parse_version(start):
         raise UsageError(
             f"{to} is newer than {start}, the running version",
-            hint=f"inv upgrade --to={to}",
+            hint=f"`inv upgrade --to={to}`",
         )
     if minor(to) == NO_WAY_BACK != minor(start):
         raise Refused(
             f"etcdops does not go back from 3.5 to {NO_WAY_BACK}",
             hint=(
-                "set cluster.version to that release, then inv restore with a backup"
-                " from before the upgrade"
+                "set cluster.version to that release, then restore a backup from"
+                " before the upgrade, which loses all later writes:"
+                " `inv restore BACKUP`"
             ),
             kind="no-downgrade",
         )

@@ -16,8 +16,8 @@ from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.restore_state import NO_RESTORE, WAY_TO_END, RestoreState
 from etcdops.output import format_size
 
-START = "inv start"
-DEPLOY = "inv deploy"
+START = "`inv start`"
+DEPLOY = "`inv deploy`"
 # With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
 LOG_FILE = 64_000_000
 CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
@@ -25,9 +25,9 @@ LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
 KILLED = "9"  # the signal that a process cannot catch
 # what shows the container of etcd, by the tool that runs it
 CONTAINERS = {
-    "kubeadm": "crictl ps --all --name etcd; journalctl -u kubelet",
-    "Docker": "docker ps --all",
-    "Podman": "podman ps --all",
+    "kubeadm": "`crictl ps --all --name etcd`; `journalctl -u kubelet`",
+    "Docker": "`docker ps --all`",
+    "Podman": "`podman ps --all`",
 }
 
 
@@ -129,13 +129,16 @@ def _causes(
     """What is wrong on the host, and what helps."""
     # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
-        yield "inv recover was interrupted, so etcd does not start", "inv recover again"
+        yield (
+            "recover was interrupted, so etcd does not start",
+            "continue with: `inv recover`",
+        )
     # the kubelet starts a pod whose manifest is back, however far the restore is
     if service.pods_stopped or (restore.unfinished and not service.manager):
         yield "a restore was interrupted, so etcd does not start", WAY_TO_END
     if service.manager and service.failure and not service.runs:
         what = f"its etcd, which {service.manager} runs, does not start"
-        yield f"{what}: {service.failure}", f"inv logs {name} --errors"
+        yield f"{what}: {service.failure}", f"`inv logs {name} --errors`"
     if service.manager:
         way = CONTAINERS.get(service.manager, "look at its container")
         yield (
@@ -152,7 +155,7 @@ def _causes(
             f"mount its disk, then {START}",
         )
     if service.lost_log:
-        yield LOST_WAL, f"inv replace-member {name}"
+        yield LOST_WAL, f"`inv replace-member {name}`"
     if service.cannot_execute:
         mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
         yield (
@@ -175,7 +178,7 @@ def _causes(
         left = f"only {format_size(service.free_bytes)} left"
         way = f"free some space, then {START}"
         if service.has_old_wal:
-            way = f"{START} deletes old files of its WAL, which etcd does not need"
+            way = f"to delete the old WAL files that etcd does not need: {START}"
         yield f"etcd does not run, and {folder} has {left}", way
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
@@ -186,7 +189,7 @@ def _causes(
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield (
             f"etcd does not run, and {service.foreign_file} is not its file",
-            f"{START} gives it back to etcd",
+            f"to give it back to etcd: {START}",
         )
     if service.denial:
         yield _denied(service.denial)
@@ -219,7 +222,7 @@ def _denied(line: str) -> tuple[str, str]:
         f" which has the label {fields.get('tcontext')}"
     )
     if program == "systemd" and target in {"wal", "log"}:
-        return message, f"{DEPLOY} writes a unit in which systemd follows no link"
+        return message, f"to write a unit in which systemd follows no link: {DEPLOY}"
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
     return message, f"{on_host(relabel, START)}; ausearch -m avc shows all denials"
 
@@ -242,7 +245,7 @@ def other_host(name: str) -> str:
 
 def on_host(command: str, then: str) -> str:
     """A hint with a command for the host itself, and the task that comes after it."""
-    return f"on the host: {command}; then {then}"
+    return f"on the host: `{command}`; then {then}"
 
 
 def changed_unit(path: str, name: str) -> Reason:
@@ -250,7 +253,7 @@ def changed_unit(path: str, name: str) -> Reason:
     return Reason(
         f"{path} changes the unit of etcd; what you need of it belongs in cluster.unit"
         " or cluster.settings",
-        on_host(_remove_drop_in(path), "inv restart"),
+        on_host(_remove_drop_in(path), "`inv restart`"),
         name,
     )
 
@@ -270,10 +273,10 @@ def _hanging(service: ServiceFacts, name: str) -> tuple[str, str]:
         return (
             f"etcd runs, but does not answer: it has {service.files} files open, and"
             " takes no more connections",
-            f"{START} restarts it; if clients need so many, raise LimitNOFILE in"
+            f"to restart it: {START}; if clients need so many, raise LimitNOFILE in"
             " cluster.unit",
         )
-    return "etcd runs, but does not answer", f"{START} restarts it"
+    return "etcd runs, but does not answer", f"to restart it: {START}"
 
 
 def _failed(service: ServiceFacts, name: str) -> tuple[str, str]:

@@ -25,6 +25,7 @@ from etcdops.formats.etcd.why_down import (
     find_cause,
     on_host,
 )
+from etcdops.output.markup import first_remedy
 
 OLDER = (
     "is still in the cluster from before a restore or recovery, and clients may write"
@@ -36,7 +37,7 @@ def no_member(does: str, views: Views, error: type[OpsError] = Unhealthy) -> Ops
     """The ``error`` that no member ``does`` something, with the reasons and one next
     step."""
     reasons = unhealthy_members(views)
-    hint = "" if any(reason.hint for reason in reasons) else "inv status"
+    hint = "" if any(reason.hint for reason in reasons) else "`inv status`"
     return error(f"no member {does}: {join_reasons(reasons)}", hint=hint)
 
 
@@ -47,7 +48,7 @@ def unhealthy_members(views: Views) -> list[Reason]:
     it starts the others as well.
     """
     reasons = [reason for name in views.names if (reason := why_unhealthy(name, views))]
-    if any(reason.hint.startswith(DEPLOY) for reason in reasons):
+    if any(first_remedy(reason.hint) == DEPLOY for reason in reasons):
         return [
             replace(reason, hint=reason.hint.replace(START, DEPLOY))
             for reason in reasons
@@ -70,7 +71,7 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
             "healthy, but does not show its status and member list", host=name
         )
     if view.error == OLDER:
-        return Reason(OLDER, f"inv add-member {name}", name)
+        return Reason(OLDER, f"`inv add-member {name}`", name)
     if view.is_damaged:
         return Reason(
             f"its data is damaged ({view.failure})", _way_to_new_data(name, views), name
@@ -101,12 +102,14 @@ def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reas
     elif view.hangs and not has_quorum(views):
         # `inv stop` needs all hosts
         one_host = on_host("systemctl stop etcd", START)
-        hint = one_host if views.errors else "inv stop, then inv start"
+        hint = one_host if views.errors else "`inv stop`; then `inv start`"
     elif service.is_new and members:
         is_listed = any(member.name == name for member in members)
-        hint = f"inv {'replace' if is_listed else 'add'}-member {name}"
+        hint = f"`inv {'replace' if is_listed else 'add'}-member {name}`"
     elif is_no_member(name, views):
-        return Reason("is not a member of the cluster", f"inv add-member {name}", name)
+        return Reason(
+            "is not a member of the cluster", f"`inv add-member {name}`", name
+        )
     return replace(reason, hint=hint)
 
 
@@ -130,8 +133,8 @@ def _way_to_new_data(name: str, views: Views) -> str:
     if views[name].manager == "kubeadm":
         return "docs/kubernetes.md#a-member-is-down says what to do"
     if has_quorum(views):
-        return f"inv replace-member {name}"
-    return way_without_majority(views) or f"{START}, for the other members"
+        return f"`inv replace-member {name}`"
+    return way_without_majority(views) or f"to start the other members: {START}"
 
 
 def way_without_majority(views: Views) -> str:
@@ -148,7 +151,7 @@ def way_without_majority(views: Views) -> str:
     # one with a damaged database still has its WAL, and the other way round
     has_half = any(view.is_damaged or view.has_lost_wal for view in views.values())
     has_data = len(lost) < len(views) or has_half
-    return "inv recover" if has_data else "inv restore latest"
+    return "`inv recover`" if has_data else "`inv restore latest`"
 
 
 def too_many_lack_data(total: int, answers: Iterable[View]) -> bool:

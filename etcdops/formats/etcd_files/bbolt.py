@@ -186,8 +186,8 @@ class Database:
         ]
         if not metas:
             hint = (
-                "name a file that inv backup or etcdctl snapshot save has written; if"
-                " it is compressed, decompress it first"
+                "name a file written by the backup task or by etcdctl snapshot save;"
+                " if it is compressed, decompress it first"
             )
             raise NoDatabase(f"{self.path}: is not an etcd database", hint=hint)
         return max(metas, key=lambda meta: meta.transaction)

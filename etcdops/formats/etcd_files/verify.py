@@ -33,7 +33,10 @@ OTHER_FILES = {
     ),
     rb".{8}\x08\x04\x10": (
         "is a file of etcd's WAL, not a snapshot",
-        "inv snapshot.rebuild --data=FOLDER --to=FILE makes one of the data folder",
+        (
+            "to make a snapshot from the data directory:"
+            " `inv snapshot.rebuild --data=FOLDER --to=FILE`"
+        ),
     ),
     rb"\x28\xb5\x2f\xfd": ("is compressed with zstd", "decompress it first: unzstd"),
     rb"\xfd7zXZ\0": ("is compressed with xz", "decompress it first: unxz"),

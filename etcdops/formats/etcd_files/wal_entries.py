@@ -63,7 +63,10 @@ KINDS = {
 }
 # Bytes. Python is a fifth faster if it does one kind of work for a while.
 READ_AHEAD = 128 << 10
-WITHOUT_LOG = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
+WITHOUT_LOG = (
+    "to list the backups: `inv snapshot.list`; to restore one without its later"
+    " writes: `inv restore NAME`"
+)
 
 
 @dataclass(slots=True)

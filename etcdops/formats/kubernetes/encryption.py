@@ -125,7 +125,7 @@ def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
     if provider not in PROVIDERS:
         raise OpsError(
             f"{what}, which only an API server with that provider can decrypt",
-            hint="inv restore-keys writes it back into its cluster as it is",
+            hint="to write it back into its cluster unchanged: `inv restore-keys KEY`",
         )
     if keys is None:
         raise OpsError(what, hint=f"add --encryption-config=FILE, {WHICH_FILE}")

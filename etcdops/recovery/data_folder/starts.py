@@ -131,8 +131,9 @@ def find_starts(
         f"nothing sound is left to start from: {wal}, and does not begin with an empty"
         " cluster",
         hint=(
-            "add --base=SNAPSHOT, the newest one that you have; without one, this reads"
-            " what is left: inv keys --snapshot=FOLDER/member/snap/db --allow-damage"
+            "add --base=SNAPSHOT, the newest one that you have; without one, this"
+            " reads what is left:"
+            " `inv keys --snapshot=FOLDER/member/snap/db --allow-damage`"
         ),
         kind="no-earlier-backup",
     )

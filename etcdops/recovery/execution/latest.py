@@ -59,7 +59,7 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
             _require_last_backup(executor, None)
             hint = f"{why.hint}; {newer_on_hosts(run)}"
             if run.config.copy_of and executor.backups.repository.is_own:
-                hint = f"inv restore latest --of-cluster={run.config.copy_of.cluster}"
+                hint = f"`inv restore latest --of-cluster={run.config.copy_of.cluster}`"
             raise OpsError(why.message, hint=hint) from None
         if executor.damage.files:
             raise OpsError(why.message, hint=why.hint) from None
@@ -78,7 +78,7 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id
     if not (plan and is_same and plan.end.revision >= last.manifest.revision):
-        way = "name the backup that you want instead of latest: inv snapshot.list"
+        way = "name the backup that you want instead of latest: `inv snapshot.list`"
         if plan and plan.timeline.id:
             furthest = AtRevision(plan.end.revision, timeline=plan.timeline.id)
             way = f"restore the furthest that it has: {command_for(furthest)}; or {way}"
@@ -102,6 +102,7 @@ def warn_of_doubts(backups: Backups, name: str, latest: Manifest) -> None:
 def newer_on_hosts(run: Run) -> str:
     """Where there may be newer backups than those in the store."""
     return (
-        "if backups are scheduled, the hosts may have newer ones: inv ssh all ls"
-        f" {run.config.backup.schedule.dir}; then name one instead of latest"
+        "if backups are scheduled, the hosts may have newer ones:"
+        f" `inv ssh all ls {run.config.backup.schedule.dir}`; then name one instead of"
+        " latest"
     )

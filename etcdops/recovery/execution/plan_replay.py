@@ -181,11 +181,11 @@ class PlanReplay:
         if run.task in ("restore", "recover"):
             return (
                 f"to go back to that point: {back}; to take what the WAL gives,"
-                f" although it may be wrong: {run.command} --trust-wal"
+                f" although it may be wrong: `{run.command} --trust-wal`"
             )
         return (
-            "while the cluster runs, compare its members and make a new backup: inv"
-            f" check-data; inv backup; to go back to that point: {back}"
+            "while the cluster runs, compare its members and make a new backup:"
+            f" `inv check-data`; `inv backup`; to go back to that point: {back}"
         )
 
 

@@ -31,8 +31,8 @@ WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable
 READS = (" get", " list")
 FILES = 3  # of a member's WAL, in which its newest writes are searched
 GIVE_UP = (
-    "or, if nobody needs these writes, on that host: systemctl stop etcd; mv"
-    f" {paths.DATA_DIR} {paths.DATA_DIR}.old"
+    "or, if nobody needs these writes, on that host: `systemctl stop etcd`;"
+    f" `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
 
 Writes = dict[int, int]  # a hash of each request, by its index in the WAL
@@ -85,8 +85,8 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
         "writes are missing in the cluster, and its data may be all that is left of"
         f" them: its WAL has {count(lacking, 'acknowledged write')} or more that the"
         " cluster lacks",
-        f"inv restore {name} goes on with its data, and first saves what the cluster"
-        f" has instead in a backup; {GIVE_UP}",
+        "to continue with its data, after saving the cluster's data in a backup:"
+        f" `inv restore {name}`; {GIVE_UP}",
         name,
     )
 

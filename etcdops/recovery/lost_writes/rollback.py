@@ -56,7 +56,7 @@ class ClusterRollback:
         return Reason(
             "writes are missing, because old data has come back, for example after a"
             f" VM snapshot rollback: {fall}",
-            self.command or "look for a backup from before: inv snapshot.list",
+            self.command or "look for a backup from before: `inv snapshot.list`",
         )
 
 
@@ -65,7 +65,7 @@ def of_backup(backup: Manifest) -> Reached:
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
-        command=f"inv restore {backup.name}",
+        command=f"`inv restore {backup.name}`",
         taken=backup.taken,
     )
 
@@ -100,7 +100,7 @@ def of_records(views: Mapping[str, View]) -> list[Reached]:
 
 def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
     return Reached(
-        cluster_id, revision, f"data of {name}", command=f"inv restore {name}"
+        cluster_id, revision, f"data of {name}", command=f"`inv restore {name}`"
     )
 
 

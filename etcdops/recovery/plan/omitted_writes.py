@@ -104,7 +104,7 @@ def command_to_undo(
         for name, backup in backups.items():
             is_rescue = backup.purpose == "rescue" and backup.cluster_id != id_
             if is_rescue and since <= backup.taken:
-                return f"inv restore {shlex.quote(name)}"
+                return f"`inv restore {shlex.quote(name)}`"
         if before.cluster_id and catalog.timeline(before.cluster_id).has_data:
             return command_for(Latest(before.cluster_id))
     return ""

@@ -42,7 +42,10 @@ from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
 from etcdops.recovery.store.revision_times import by_revision
 from etcdops.remote.runs.typed_times import show
 
-OTHERS = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
+OTHERS = (
+    "to list the backups: `inv snapshot.list`; to restore one without its later"
+    " writes: `inv restore NAME`"
+)
 MISSING = "if the backups are there, mount its disk, or correct the path in config.yaml"
 
 
@@ -217,7 +220,7 @@ def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
         raise Refusal(
             f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
             f" {_no_wal_on_hosts(catalog)}",
-            hint="inv status",
+            hint="`inv status`",
             kind="no-later-backup",
         )
     if isinstance(target, AtRevision):
@@ -360,7 +363,7 @@ def _falls_short(
 ) -> Refusal:
     reasons = [*coverage.damage.reasons, *catalog.listing.unreadable]
     why = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
-    hint = "while the cluster runs, inv backup makes it safe again"
+    hint = "while the cluster runs, protect it with a new backup: `inv backup`"
     if not end:
         others = _other_timelines(catalog, coverage.timeline, coverage.damage)
         return Refusal(why, hint=f"{hint}; {others}", kind="stored-log-broken")
@@ -382,7 +385,7 @@ def _latest_unknown(catalog: Catalog, timeline: Timeline, later: Manifest) -> Re
         " old data has come back",
         hint=(
             f"the furthest is: {command_for(target)}; or name the backup that you want"
-            " instead of latest: inv snapshot.list"
+            " instead of latest: `inv snapshot.list`"
         ),
         kind="latest-unknown",
         alternatives=[target],
@@ -408,7 +411,7 @@ def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
     if catalog.listing.is_missing:
         return _missing_folder(catalog)
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
-    hint = "inv backup makes one; if it has had backups, mount its disk"
+    hint = "to make one: `inv backup`; if it has had backups, mount its disk"
     others = _other_timelines(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
     if unreadable := catalog.listing.unreadable:
@@ -421,8 +424,8 @@ def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
         message += f", only of {', '.join(names)}"
         name = "NAME" if names[1:] else names[0]
         hint = (
-            f"for a copy beside it: inv restore latest --of-cluster={name}; if it is"
-            " lost, and these hosts replace it: etcdops init --from=STORE"
+            f"for a copy beside it: `inv restore latest --of-cluster={name}`; if it is"
+            " lost, and these hosts replace it: `etcdops init --from=STORE`"
         )
     return Refusal(message, hint=hint, kind="no-backup")
 

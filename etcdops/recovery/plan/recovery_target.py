@@ -72,7 +72,7 @@ class AtRevision:
         raise Refused(
             f"revision {self.revision} is not in this history, which has the revisions"
             f" {oldest} to {newest}{times}",
-            hint="choose one of these, or another backup: inv snapshot.list",
+            hint="choose one of these, or another backup: `inv snapshot.list`",
             kind="revision-not-in-history",
         )
 
@@ -118,7 +118,7 @@ class AtTime:
                 f"it is unknown which revision the cluster had at {show(self.time)};"
                 f" {_nearest(self.time, known, covered)}",
                 hint=(
-                    "inv snapshot.changes shows what happened when; then use"
+                    "to see what happened when: `inv snapshot.changes`; then use"
                     " --revision=N"
                 ),
                 kind="revision-unknown",
@@ -178,7 +178,7 @@ def flags_of(target: Typed) -> str:
 
 
 def command_for(target: Typed) -> str:
-    return f"inv restore {flags_of(target)}"
+    return f"`inv restore {flags_of(target)}`"
 
 
 def parse_wanted(

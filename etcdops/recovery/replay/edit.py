@@ -35,7 +35,7 @@ class SnapshotEditor:
         if self._etcd.revision != expected:
             raise OpsError(
                 f"{self._snapshot.name}: etcd has refused to change a key in it",
-                hint="use another backup: inv snapshot.list",
+                hint="use another backup: `inv snapshot.list`",
             )
 
     def grant_leases(self, ids: Iterable[int], seconds: int) -> None:

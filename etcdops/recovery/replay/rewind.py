@@ -48,7 +48,7 @@ def rewind(
             raise EtcdFailed(
                 f"{later.name}: etcd has saved other keys than those of revision"
                 f" {revision}",
-                hint="use another backup: inv snapshot.list",
+                hint="use another backup: `inv snapshot.list`",
             )
     return saved, sum(by_lease[id_] for id_ in ended)
 

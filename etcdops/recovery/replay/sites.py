@@ -99,7 +99,7 @@ class Sites:
             raise EtcdFailed(unknown.message, hint=unknown.hint)
         raise EtcdFailed(
             f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
-            hint=f"{GET_RELEASE}; if this is no Linux: inv check",
+            hint=f"{GET_RELEASE}; if this is no Linux: `inv check`",
         )
 
     def _here(self, version: str) -> Site | None:

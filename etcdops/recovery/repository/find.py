@@ -83,7 +83,9 @@ class Backups:
                 raise denial
         for what in self.store.damaged:
             if name in what:
-                raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
+                raise OpsError(
+                    f"{self.store.where}: {what}", hint="`inv snapshot.list`"
+                )
         backup = name.removesuffix(".db")
         is_backup = FILE_NAME.fullmatch(f"{backup}.json")
         if is_backup and (on_host := self._from_host(backup)):
@@ -93,12 +95,12 @@ class Backups:
         self.repository.require_store()
         if is_backup:
             self.on_hosts.raise_errors(
-                f"{backup} is not in {self.store.where}, and may be on a host that does"
-                " not answer; inv snapshot.list"
+                f"{backup} is not in {self.store.where}, and may be on a host that"
+                " does not answer; `inv snapshot.list`"
             )
         raise UsageError(
             f"there is no file {name} here and no such backup in {self.store.where}",
-            hint="inv snapshot.list",
+            hint="`inv snapshot.list`",
         )
 
     def _from_host(self, name: str) -> Snapshot | None:

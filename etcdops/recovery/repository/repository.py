@@ -11,7 +11,7 @@ from etcdops.errors import OpsError, Reason, Refused
 from etcdops.output import Progress
 from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
 from etcdops.recovery.plan.coverage import Damage
-from etcdops.recovery.plan.recovery_target import command_for
+from etcdops.recovery.plan.recovery_target import flags_of
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.listing import (
     UnsentRecords,
@@ -154,9 +154,9 @@ class Repository:
             return None
 
     def _go_on_without(self, what: str, why: str, repair: str) -> None:
-        way = "inv snapshot.list"  # after a restore, plain `latest` means its result
+        way = "`inv snapshot.list`"  # after a restore, plain `latest` means its result
         if self.id_:
-            way = f"{command_for(Latest(self.id_))} --dry-run"
+            way = f"`inv restore {flags_of(Latest(self.id_))} --dry-run`"
         self.run.go_on_despite(
             f"going on without {what}, which may have later writes: {why}; when it is"
             f" back, this shows them: {way}",
@@ -249,7 +249,7 @@ class Repository:
                 f"{warning}; nor has this machine: {error}",
                 Reason(
                     f"{rescue.name} is not kept, so only the hosts have that data",
-                    "inv snapshot.list --set-aside",
+                    "`inv snapshot.list --set-aside`",
                 ),
             )
             return rescue

@@ -22,8 +22,8 @@ from etcdops.remote.runs.local_record import LocalRecord
 from etcdops.remote.runs.typed_times import show
 
 MOUNT_IT = (
-    "mount its disk; or, if the backups were moved or deleted on purpose: inv backup"
-    " --new-store"
+    "mount its disk; or, if the backups were moved or deleted on purpose:"
+    " `inv backup --new-store`"
 )
 
 
@@ -87,7 +87,7 @@ class KnownWindow(StoreRecord):
         return Reason(
             f"the store no longer goes back to {show(since)}, as backup.continuous.keep"
             " says: a lifecycle rule, a person or another machine has deleted files",
-            "put them back; or to go on without them: inv backup --new-store",
+            "put them back; or to go on without them: `inv backup --new-store`",
         )
 
 

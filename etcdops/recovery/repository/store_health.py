@@ -30,13 +30,13 @@ from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.remote.runs.typed_times import show
 
 FOLLOW = (
-    "inv backup --follow stores it, or says why not; inv upkeep.schedule makes a"
-    " service of that, or restarts it"
+    "to store it, or to see why that fails: `inv backup --follow`; to install or"
+    " restart the archiver's service: `inv upkeep.schedule`"
 )
-KEEP_RUNNING = "to go on with the running cluster: inv backup --new-timeline"
+KEEP_RUNNING = "to go on with the running cluster: `inv backup --new-timeline`"
 REPAIR = (
     "nothing old is deleted until you put a good copy in its place, or delete it from"
-    " the store; then inv upkeep"
+    " the store; then `inv upkeep`"
 )
 
 
@@ -49,8 +49,8 @@ def lost_writes(end: End, member: str) -> Reason:
     return Reason(
         f"the cluster has lost writes that the store has, up to {end.record}:"
         " VM snapshots may have been rolled back; no more WAL is archived",
-        "inv restore latest brings those writes back; to go on without them: inv"
-        f" restore {member}",
+        "to bring those writes back: `inv restore latest`; to go on without them:"
+        f" `inv restore {member}`",
     )
 
 
@@ -59,15 +59,18 @@ def lost_cluster(catalog: Catalog) -> Reason | None:
     if catalog.listing.is_missing:
         return Reason(
             f"these hosts are empty, and {catalog.listing.where} does not exist",
-            f"{MISSING}, then inv restore latest; to make a new cluster: inv deploy",
+            (
+                f"{MISSING}, then `inv restore latest`; to make a new cluster:"
+                " `inv deploy`"
+            ),
         )
     if not catalog.history.has_data:
         return None
     return Reason(
         f"these hosts are empty, and {catalog.listing.where} has backups of"
         f" {catalog.cluster}",
-        "to bring the cluster back: inv restore latest; to make an empty one:"
-        " inv deploy",
+        "to bring the cluster back: `inv restore latest`; to make an empty one:"
+        " `inv deploy`",
     )
 
 
@@ -78,13 +81,13 @@ def unchosen(catalog: Catalog, id_: str) -> Reason:
     what = "was replaced, and has come back" if was_replaced else "is new"
     stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
     kept = f"timeline {stored}" if stored else "a backup that cannot be read"
-    hint = f"to bring the stored data back: inv restore latest; {KEEP_RUNNING}"
+    hint = f"to bring the stored data back: `inv restore latest`; {KEEP_RUNNING}"
     if was_replaced and (others := catalog.chosen_elsewhere(catalog.addresses_of(id_))):
         what = "was replaced"
         kept += f", which was restored at {' or '.join(others.values())}"
         hint = (
             f"if that was a rehearsal, {KEEP_RUNNING}; if clients use that one now,"
-            " stop this one: inv stop"
+            " stop this one: `inv stop`"
         )
     return Reason(
         f"this cluster {what} (timeline {id_}), so it is not backed up: the store keeps"
@@ -220,8 +223,8 @@ class StoreHealth:
             yield Reason(
                 f"{name} runs on timeline {id_}, which is not backed up: the store"
                 f" keeps to that of {chosen}",
-                f"to keep it so: inv add-member {name}; to go on with the data of"
-                f" {name} instead: inv restore {name}",
+                f"to keep it so: `inv add-member {name}`; to go on with the data of"
+                f" {name} instead: `inv restore {name}`",
             )
         timeline = self.timeline
         if timeline and timeline.archive_end and self._is_rolled_back(timeline):
@@ -241,7 +244,7 @@ class StoreHealth:
         latest = self.latest
         # If the key does not fit, that has to be corrected first.
         if self.why_backup_is_due and not self.catalog.listing.keys.misfit:
-            yield Reason(self.why_backup_is_due, "inv backup")
+            yield Reason(self.why_backup_is_due, "`inv backup`")
         if isinstance(latest, Refusal) and latest.kind == "latest-unknown":
             yield Reason(latest.message, latest.hint)
         yield from unreadable_reasons(self.catalog)
@@ -268,9 +271,9 @@ class StoreHealth:
             yield Reason(
                 f"the WAL archive is dated {format_duration(-age)} ahead, so it is not"
                 " known whether it still grows",
-                "inv doctor compares the clocks",
+                "to compare the clocks: `inv doctor`",
             )
         elif age > patience(settings):
             yield Reason(f"the WAL archive ends {format_duration(age)} ago", FOLLOW)
         if not timeline.bases:
-            yield Reason("no backup leads into the WAL archive", "inv backup")
+            yield Reason("no backup leads into the WAL archive", "`inv backup`")

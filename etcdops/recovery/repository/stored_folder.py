@@ -73,7 +73,7 @@ class StoredFolder:
     def way_to_newest(self) -> str:
         if not self.has_other_copy:
             return USE_NEWEST
-        return f"to get the present one: inv {init_command(self.config)}"
+        return f"to get the present one: `inv {init_command(self.config)}`"
 
     @property
     def why_outdated(self) -> Reason | None:

@@ -32,8 +32,8 @@ def check_take_over(repository: Repository) -> None:
     catalog = repository.catalog()
     name = catalog.cluster
     copy = (
-        "to rehearse, or for a copy, in a new folder: etcdops init"
-        f" {_store_flags(run.config)} --of-cluster={name} --name=staging ADDRESS..."
+        "to rehearse, or for a copy, in a new folder: `etcdops init"
+        f" {_store_flags(run.config)} --of-cluster={name} --name=staging ADDRESS...`"
     )
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
         if id_ == repository.id_:  # its hosts have got new addresses

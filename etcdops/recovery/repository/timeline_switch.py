@@ -71,7 +71,7 @@ def begin_timeline(
     except OpsError as error:
         run.ui.warn(
             f"the store has no record of the new timeline {id_} yet: {error}; the next"
-            " inv backup or inv upkeep in this folder stores it"
+            " backup or upkeep in this folder stores it"
         )
         with suppress(OpsError):  # status asks the operator then
             _queue(run, record)

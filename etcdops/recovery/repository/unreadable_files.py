@@ -72,11 +72,11 @@ def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
         yield Reason(
             f"backup.age.identity cannot read {count(len(names), 'backup')}, the newest"
             f" {names[0]}, so nothing old is deleted",
-            "add the old key to that file; if it is lost, delete the backups that inv"
-            " snapshot.list warns of, and then: inv backup --new-store",
+            "add the old key to that file; if it is lost, find the unreadable backups:"
+            " `inv snapshot.list`; delete them, and then: `inv backup --new-store`",
         )
     if cold := list(in_cold_storage(catalog).values()):
         yield Reason(
             f"a restore would have to wait for {count(len(cold), 'file')}: {cold[0]}",
-            "inv snapshot.list names all; see docs/stores.md#lifecycle-rules",
+            "to list all: `inv snapshot.list`; see docs/stores.md#lifecycle-rules",
         )

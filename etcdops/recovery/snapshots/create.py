@@ -45,7 +45,9 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
         views.raise_errors()
     if not names:
         health = cluster_health.check_health(run.config.names, views)
-        hint = health.hint("inv status; if most members are lost for good: inv recover")
+        hint = health.hint(
+            "`inv status`; if most members are lost for good: `inv recover`"
+        )
         raise Unhealthy(f"no backup: no member can commit: {health}", hint=hint)
     failed: list[OpsError] = []
     for name in names:
@@ -62,7 +64,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
             path.unlink(missing_ok=True)
             if name != names[-1]:
                 run.ui.warn(f"{error}; trying the next member")
-    raise HostsFailed(failed, hint="no backup was made; inv status")
+    raise HostsFailed(failed, hint="no backup was made; `inv status`")
 
 
 def require_one_cluster(views: Views) -> None:

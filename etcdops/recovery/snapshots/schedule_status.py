@@ -130,7 +130,7 @@ def summarize(views: Views) -> ScheduleStatus | None:
         reasons.append(
             Reason(
                 f"{late}, and one is due every {format_duration(every)}",
-                "journalctl -u etcdops-backup on the hosts says why",
+                "for the cause, on the hosts: `journalctl -u etcdops-backup`",
             )
         )
     return ScheduleStatus(
@@ -142,14 +142,14 @@ def _reasons(schedules: Mapping[str, HostSchedule | None]) -> Iterator[Reason]:
     for name, schedule in schedules.items():
         if schedule is None:
             what = "makes no scheduled backups, but other hosts do"
-            yield Reason(what, "inv snapshot.schedule", name)
+            yield Reason(what, "`inv snapshot.schedule`", name)
             continue
         if future := schedule.from_future:
             way = f"check the clock of {name}, and if it is right, delete that backup"
             yield Reason(f"its backup {future} is dated in the future", way, name)
         if not schedule.timer_runs:
             what = "the timer of its scheduled backups does not run"
-            yield Reason(what, "inv snapshot.schedule", name)
+            yield Reason(what, "`inv snapshot.schedule`", name)
         elif schedule.last_run_failed:
-            way = "journalctl -u etcdops-backup on the host says why"
+            way = "for the cause, on the host: `journalctl -u etcdops-backup`"
             yield Reason("its last scheduled backup failed", way, name)

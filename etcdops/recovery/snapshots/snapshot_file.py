@@ -147,8 +147,8 @@ def require_file(file: LocalFile) -> None:
         raise OpsError(
             f"{file.word}: No such file or directory",
             hint=(
-                "inv snapshot.list shows the backups; inv restore-keys PREFIX brings"
-                " back deleted keys"
+                "to list the backups: `inv snapshot.list`; to restore deleted keys:"
+                " `inv restore-keys PREFIX`"
             ),
         )
     if file.path.is_dir():

@@ -45,7 +45,7 @@ def parse_stored(word: str, *, raw: bool = False) -> Stored:
     ``UsageError`` for '', as from an unset variable.
     """
     if not word.strip("/."):
-        raise UsageError(f"'{word}' names no backup", hint="inv snapshot.list")
+        raise UsageError(f"'{word}' names no backup", hint="`inv snapshot.list`")
     if word == Latest.word:
         return Latest()
     try:

@@ -59,8 +59,8 @@ class AgeKeys:
         return Reason(
             f"{self._identity} has the secret key of none of backup.age.recipients, so"
             " it can read no new backup",
-            "add their secret key to this file; or to encrypt for the key in it: inv"
-            f" config backup.age.recipients '[{own}]'",
+            "add their secret key to this file; or to encrypt for the key in it:"
+            f" `inv config backup.age.recipients '[{own}]'`",
         )
 
     def encrypt(self, content: bytes) -> bytes:

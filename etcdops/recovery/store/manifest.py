@@ -190,7 +190,7 @@ class Manifest(BaseModel):
             raise OpsError(
                 f"{where}: is not the file that {self.document} describes: its SHA-256"
                 f" is {info.sha256}, not {self.sha256}",
-                hint="copy both again, or use another backup: inv snapshot.list",
+                hint="copy both again, or use another backup: `inv snapshot.list`",
             )
 
 

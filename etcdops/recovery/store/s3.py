@@ -89,7 +89,7 @@ class S3Store(Store):
         except Archived as error:
             # in the message, because a restore that tries other files keeps only that
             command = self._restore_command(name)
-            raise Archived(f"{error}; to read it in some hours: {command}") from None
+            raise Archived(f"{error}; to read it in some hours: `{command}`") from None
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
         reads = {

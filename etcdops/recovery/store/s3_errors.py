@@ -61,7 +61,7 @@ REFUSALS = (
         "NoSuchKey|404",
         NoSuchObject,
         "the object does not exist",
-        "inv snapshot.list shows the backups",
+        "to list the backups: `inv snapshot.list`",
     ),
     (
         "InvalidObjectState",

@@ -70,8 +70,8 @@ class Canary:
                 "no member was restarted: the canary cannot write"
                 f" ({self._trouble or 'no answer'})",
                 hint=(
-                    "inv status; or run it without the canary: leave out --canary, or"
-                    " add --no-canary"
+                    "`inv status`; or run it without the canary: leave out --canary,"
+                    " or add --no-canary"
                 ),
                 kind="canary-cannot-write",
             )
@@ -96,8 +96,8 @@ class Canary:
         raise Unhealthy(
             f"stopped: {what}",
             hint=(
-                "find out why (inv status, the members' journals); then"
-                f" {self._run.command}"
+                "find the cause in the members' journals, or with `inv status`; then"
+                f" `{self._run.command}`"
             ),
         )
 
@@ -224,7 +224,7 @@ def running_canary(
     if lost := canary.report().lost:
         raise Unhealthy(
             f"the cluster has lost at least {lost} writes that it had acknowledged",
-            hint="inv check-data",
+            hint="`inv check-data`",
         )
 
 

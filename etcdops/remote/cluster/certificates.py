@@ -23,8 +23,8 @@ def require_tls(run: Run) -> None:
             f"{run.config.path}: cluster.tls is false, and a plain-http cluster has no"
             " certificates",
             hint=(
-                "for a running cluster: inv enable-tls; for a new one: set cluster.tls"
-                " to true"
+                "for a running cluster: `inv enable-tls`; for a new one: set"
+                " cluster.tls to true"
             ),
         )
 

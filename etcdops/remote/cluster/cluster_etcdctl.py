@@ -84,7 +84,7 @@ def _require_answer(run: Run, name: str, away: list[str]) -> None:
         raise OpsError(
             f"no quorum: no member answers a read from {name}, and {', '.join(away)}"
             " cannot be reached",
-            hint="inv status; docs/night.md says what to do",
+            hint="`inv status`; docs/night.md says what to do",
         )
 
 

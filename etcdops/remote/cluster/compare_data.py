@@ -179,7 +179,7 @@ def _ask_all(run: Run, views: Views) -> DataAtRevision:
     if not statuses:
         if not views:
             views.raise_errors()
-        raise Unhealthy("no member reports its revision", hint="inv status")
+        raise Unhealthy("no member reports its revision", hint="`inv status`")
     revision = min(status.revision for status in statuses.values())
     answers = run.fleet.try_all(
         lambda host: ask(host, revision, statuses[host.name].db_size), statuses

@@ -25,8 +25,8 @@ POLL = 0.2  # seconds between two looks at the members, if they answer quickly
 # hosts are asked less often.
 MAX_POLL = 1.0
 ALARM_HINTS = {
-    etcdctl_output.NOSPACE: "inv space frees space and clears the alarm",
-    etcdctl_output.CORRUPT: "inv check-data shows which member has different data",
+    etcdctl_output.NOSPACE: "to free space and clear the alarm: `inv space`",
+    etcdctl_output.CORRUPT: "to find the member whose data differs: `inv check-data`",
 }
 FIRST_MESSAGE = 2.0  # seconds of waiting before the operator is told why
 NEXT_MESSAGE = 5.0  # seconds between two such messages
@@ -105,7 +105,7 @@ def wait_until(
 
 
 def resume_hint(run: Run) -> str:
-    return f"inv status shows every member; then {run.command}"
+    return f"to see every member: `inv status`; then `{run.command}`"
 
 
 def wait_healthy(

@@ -35,9 +35,9 @@ LARGER = (
 )
 # What etcd or etcdctl says, and what to do about it.
 HINTS = {
-    messages.QUOTA_IS_FULL: "inv space frees space",
+    messages.QUOTA_IS_FULL: "to free space: `inv space`",
     messages.IS_COMPACTED: (
-        "inv restore-keys KEY --revision=N --to=/old/ takes it from a backup"
+        "to copy it from a backup: `inv restore-keys KEY --revision=N --to=/old/`"
     ),
     messages.REQUEST_IS_TOO_LARGE: LARGER,
     messages.MESSAGE_IS_TOO_LARGE: LARGER,
@@ -112,7 +112,7 @@ class KeyClient:
                 return answers
         message = reason(done.stderr, done.rc)
         known = (hint for text, hint in HINTS.items() if text in message)
-        hint = "" if done.rc == 127 else next(known, "inv status")
+        hint = "" if done.rc == 127 else next(known, "`inv status`")
         raise self._run.credentials.denial(message) or OpsError(message, hint=hint)
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> Iterator[KeyValue]:

@@ -85,7 +85,7 @@ def successor(views: Mapping[str, View], leader: str) -> str:
     if not applied:
         raise Refused(
             f"{leader} is the leader, and no other member can take over",
-            hint="inv status",
+            hint="`inv status`",
             kind="no-successor",
         )
     return max(applied, key=lambda name: applied[name])

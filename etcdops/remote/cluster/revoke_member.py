@@ -26,7 +26,9 @@ from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 
-NEW_CAS = "inv rotate-ca ends that"
+NEW_CAS = (
+    "only new CAs end that, and every client then needs new files: `inv rotate-ca`"
+)
 
 
 def has_keys(run: Run, name: str, own: HostFacts | None = None) -> bool:
@@ -232,8 +234,9 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     for bug in known_bugs(version, run.config.cluster.settings):
         if bug.what == ACCEPTS_REVOKED:
             run.ui.warn(
-                f"etcd {version} {bug.what}, so those of {name} still give access; inv"
-                f" upgrade --to={bug.fixed_in}, or newer, ends that"
+                f"etcd {version} {bug.what}, so those of {name} still give access; to"
+                " end that, upgrade at least this far:"
+                f" `inv upgrade --to={bug.fixed_in}`"
             )
     if setting := setting_of_own_list(run):
         run.ui.warn(
@@ -248,5 +251,5 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     if old:
         run.ui.warn(
             f"the certificates of {name} still give access to {', '.join(old)}, until"
-            " the next restart; inv deploy restarts them now, one at a time"
+            " the next restart; to restart them now, one at a time: `inv deploy`"
         )

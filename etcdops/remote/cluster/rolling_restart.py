@@ -142,7 +142,7 @@ def restart_error(run: Run, name: str, error: OpsError) -> OpsError:
     if isinstance(error, Unhealthy):
         message = f"not healthy after the restart of {name}: {error.message}"
         return Unhealthy(message, hint=health_gate.resume_hint(run))
-    hint = f"{_hint(error)}; once that is fixed: {run.command}"
+    hint = f"{_hint(error)}; once that is fixed: `{run.command}`"
     return HostError(cause(error).message, host=name, hint=hint)
 
 
@@ -157,7 +157,7 @@ def roll_back(
         return HostError(
             f"{message}; {why}: {rollback.old} is not put back",
             host=name,
-            hint=f"{hint}; systemctl start etcd; once it runs: {run.command}",
+            hint=f"{hint}; `systemctl start etcd`; once it runs: `{run.command}`",
         )
     try:
         run.ui.step(f"Put {name} back to {rollback.old}")
@@ -167,13 +167,13 @@ def roll_back(
             f"{message}; and putting it back to {rollback.old} failed:"
             f" {cause(error).message}",
             host=name,
-            hint=f"inv status; {_hint(error)}; then {run.command}",
+            hint=f"`inv status`; {_hint(error)}; then `{run.command}`",
         )
     cancel = f"; {rollback.cancel_hint}" if rollback.cancel_hint else ""
     return HostError(
         f"{message}; it is back to {rollback.old}",
         host=name,
-        hint=f"{hint}; once that is fixed: {run.command}{cancel}",
+        hint=f"{hint}; once that is fixed: `{run.command}`{cancel}",
     )
 
 
@@ -209,10 +209,10 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
     task = run.command.split()
     then = "the same command again"
     if "restart" in task:
-        then = "inv start"
+        then = "`inv start`"
     elif "reboot" in task:
         then = "reboot both hosts, which starts it again"
-    hint = f"a cluster of two members must be stopped for this: inv stop, then {then}"
+    hint = f"a cluster of two members must be stopped for this: `inv stop`; then {then}"
     raise Refused(unsafe, host=name, hint=hint, kind="would-lose-quorum")
 
 
@@ -229,4 +229,4 @@ def restart_and_wait(run: Run, name: str) -> None:
 
 
 def _hint(error: OpsError) -> str:
-    return cause(error).hint or "on the host: journalctl -u etcd -e"
+    return cause(error).hint or "on the host: `journalctl -u etcd -e`"

@@ -52,9 +52,7 @@ def start_members(
         # no other member can replace them
         if len(run.names) - len(damaged) < quorum(len(run.names)):
             for failure in damaged:
-                failure.hint = (
-                    "its data is damaged; inv status names the command that helps"
-                )
+                failure.hint = "its data is damaged; to see the fix: `inv status`"
         raise
 
 

@@ -28,11 +28,11 @@ def require_others(run: Run, answers: Answers[Any], *, restarts: bool = False) -
         answers.raise_errors()
     voters = len(run.config.names)
     names = ",".join([*run.left_out, *away])
-    way = f"to leave it out until it is back: {run.command} --without={names}"
+    way = f"to leave it out until it is back: `{run.command} --without={names}`"
     if run.without is None:
         way = (
-            "this needs all hosts: bring it back, or, if it is lost for good: inv"
-            f" replace-member {names}"
+            "this needs all hosts: bring it back, or, if it is lost for good:"
+            f" `inv replace-member {names}`"
         )
     elif restarts and not may_stop_one(voters, len(answers)):
         way = (
@@ -56,7 +56,7 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             f"a new cluster needs all of its hosts, also {away}",
-            hint=f"take {away} out of {run.path.name}, and use inv add-member later",
+            hint=f"take {away} out of {run.path.name}, and use add-member later",
             kind="all-hosts-needed",
         )
     running = sum(fact.view.has_quorum for fact in facts.values())
@@ -72,4 +72,6 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
 def remind(run: Run) -> None:
     """Say at the end what is left to do."""
     if run.left_out:
-        run.ui.line(f"left out: {', '.join(run.left_out)}; when it is back: inv deploy")
+        run.ui.line(
+            f"left out: {', '.join(run.left_out)}; when it is back: `inv deploy`"
+        )

@@ -157,12 +157,12 @@ def _way_in_firewall(config: Config, host: HostPorts, target: Target) -> str:
     assert host.firewall
     name, port = target
     if lacks_rules(config, name, host):
-        return "inv deploy adds the rules"
-    way = f"on that host: {host.firewall.command_to_open(port)}"
+        return "to add the rules: `inv deploy`"
+    way = f"on that host: `{host.firewall.command_to_open(port)}`"
     if config.firewall:
         return way
     if len(config.members) == 1:
-        way += "; or, if all clients run there: inv config firewall.clients '[]'"
+        way += "; or, if all clients run there: `inv config firewall.clients '[]'`"
     return f"{way}; or let etcdops keep the rules: docs/hosts.md#firewalls"
 
 

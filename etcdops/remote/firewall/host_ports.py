@@ -71,7 +71,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
         raise HostError(
             f"firewalld does not list its rules{saying(output.stderr, lines=1)}",
             host=host.name,
-            hint="on that host: systemctl status firewalld",
+            hint="on that host: `systemctl status firewalld`",
         )
     return HostPorts(
         parse_connections(report),

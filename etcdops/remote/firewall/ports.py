@@ -23,7 +23,7 @@ from etcdops.remote.ssh import Host
 NOTHING = Step([], lambda: None)
 ONLY_RULES = "so far, only firewall rules were added"
 RULES_ARE_DUE = Reason(
-    "the firewalls are not as config.yaml says", "correct the error, then inv deploy"
+    "the firewalls are not as config.yaml says", "correct the error, then `inv deploy`"
 )
 
 

@@ -137,7 +137,7 @@ def _why_failed(host: Host, said: str) -> Reason:
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""
-        hint = "on the host: journalctl -u etcd -e"
+        hint = "on the host: `journalctl -u etcd -e`"
         if said.startswith("not ready after"):
             hint += "; if it still loads a large database, raise cluster.start_timeout"
         return Reason(f"{said}{last}", hint)

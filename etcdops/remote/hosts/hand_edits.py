@@ -72,7 +72,10 @@ def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             yield (
                 f"etcd.conf has {flag}={value}, {LOST}, and the clients of other CAs in"
                 " that file are locked out",
-                "to keep them, copy it to the control machine, then inv trust-ca FILE",
+                (
+                    "to keep them, copy it to the control machine, then"
+                    " `inv trust-ca FILE`"
+                ),
             )
         elif MANAGED_SETTINGS.fullmatch(flag):
             continue
@@ -87,7 +90,7 @@ def _keep(config: Config, flag: str, value: str) -> str:
         return f"etcd {config.cluster.version} has no such setting"
     if flag_values.wrong_value(flag, value):
         return "etcd does not accept that value"
-    return f"to keep it: inv config cluster.settings.{flag} {shlex.quote(value)}"
+    return f"to keep it: `inv config cluster.settings.{flag} {shlex.quote(value)}`"
 
 
 def _in_unit(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
@@ -111,4 +114,4 @@ def _keep_in_unit(config: Config, section: str, key: str, value: str) -> str:
     # A key may stand several times, and the command would replace the others.
     if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):
         return f"to keep it, add it to {setting}"
-    return f"to keep it: inv config {shlex.join([setting, value])}"
+    return f"to keep it: `inv config {shlex.join([setting, value])}`"

@@ -108,7 +108,10 @@ def _in_change(want: DesiredHost, change: Change, now: datetime) -> Iterator[Han
         reason = Reason(
             f"{path} was given to {fact.owner} with mode {fact.mode:o} by hand, and"
             " another program may need that",
-            "inv client.add gives a program files of its own; inv deploy sets it back",
+            (
+                "to give a program its own files: `inv client.add NAME`; to set it"
+                " back: `inv deploy`"
+            ),
             facts.name,
         )
         yield HandMade(path, reason)
@@ -124,8 +127,7 @@ def _is_only_damaged(want: DesiredHost, path: str) -> bool:
 def _changed(want: DesiredHost, path: str, task: str = "deploy") -> HandMade:
     reason = Reason(
         f"{path} was changed by hand",
-        f"inv {task} replaces it, and keeps a copy beside it; to keep the change:"
-        f" {PAGE}",
+        f"{task} replaces it, and keeps a copy beside it; to keep the change: {PAGE}",
         want.facts.name,
     )
     return HandMade(path, reason)
@@ -147,8 +149,8 @@ def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
                 continue
             name = ca.subject.rfc4514_string()
             message = (
-                f"{path} has the CA {name}, which {want.config.pki.dir} lacks: inv"
-                f" deploy would remove it, and lock out the {who} of that CA"
+                f"{path} has the CA {name}, which {want.config.pki.dir} lacks: deploy"
+                f" would remove it, and lock out the {who} of that CA"
             )
             if ca not in in_file:
                 message = (
@@ -156,7 +158,7 @@ def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
                     f" locks out the {who} of that CA"
                 )
             reason = Reason(
-                message, f"to keep it: inv trust-ca {facts.name}", facts.name
+                message, f"to keep it: `inv trust-ca {facts.name}`", facts.name
             )
             yield HandMade(
                 path, reason, ca in in_file and not _was_sent(want, path, ca)
@@ -185,18 +187,18 @@ def _certificate(
     lost_names = sorted(set(info.sans) - pki.names) if path != paths.CLIENT else []
     if not any(signed_by(leaf, ca) for ca in certificates_in(pki.known_cas)):
         reason = Reason(
-            f"{path} is of the CA {leaf.issuer.rfc4514_string()}: inv deploy would"
-            " replace it, and lock out those who trust only that CA",
-            "to move to that CA: inv rotate-ca --ca-cert=FILE --ca-key=FILE",
+            f"{path} is of the CA {leaf.issuer.rfc4514_string()}: deploy would replace"
+            " it, and lock out those who trust only that CA",
+            "to move to that CA: `inv rotate-ca --ca-cert=FILE --ca-key=FILE`",
             facts.name,
         )
         yield HandMade(path, reason, locks_out=path == paths.SERVER)
     elif lost_names:
         names = json.dumps([*(want.config.pki.names or ()), *lost_names])
         reason = Reason(
-            f"{path} is also for {', '.join(lost_names)}: inv deploy would replace it,"
-            " and lock out those who connect by that name",
-            f"to keep it: inv config pki.names {shlex.quote(names)}",
+            f"{path} is also for {', '.join(lost_names)}: deploy would replace it, and"
+            " lock out those who connect by that name",
+            f"to keep it: `inv config pki.names {shlex.quote(names)}`",
             facts.name,
         )
         yield HandMade(path, reason, locks_out=is_changed)

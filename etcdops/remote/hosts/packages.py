@@ -33,4 +33,6 @@ def way_to_install(programs: Iterable[str], manager: str) -> str:
     if not install:
         return f"install {', '.join(packages)}"
     command = " ".join([install, *packages])
-    return f"on that host: {command}; for all in config.yaml: inv ssh all '{command}'"
+    return (
+        f"on that host: `{command}`; for all in config.yaml: `inv ssh all '{command}'`"
+    )

@@ -16,7 +16,7 @@ class EtcdctlFailed(HostError):
     """``why`` is the reason in the words of etcd, without what has ``failed``."""
 
     def __init__(self, failed: str, why: str) -> None:
-        super().__init__(f"{failed}{why}", hint="inv status")
+        super().__init__(f"{failed}{why}", hint="`inv status`")
         self.why = why
 
 

@@ -89,8 +89,8 @@ def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
             f"etcd runs in a container of {manager}, with its data in"
             f" {runtime.data_dir}",
             hint=(
-                "inv restore-keys restores keys there; for all data: stop its"
-                " containers, and replace that folder by one of etcdutl snapshot"
+                "to restore keys there: `inv restore-keys PREFIX`; for all data: stop"
+                " its containers, and replace that folder by one of etcdutl snapshot"
                 " restore"
             ),
             kind="runs-in-container",

@@ -219,13 +219,13 @@ def unfinished_change(
         return UnfinishedChange(
             f"{', '.join(wrong)} {verb} {known[wrong[0]]}, but config.yaml asks for"
             f" {asked}",
-            f"inv {'enable' if tls else 'disable'}-tls changes that",
+            f"to change that: `inv {'enable' if tls else 'disable'}-tls`",
         )
     if tls and min(known.values()) >= TlsStage.PEERS:
         names = [name for name, at in known.items() if HTTP in at.clients]
         return UnfinishedChange(
             f"clients can still use plain http on {', '.join(names)}",
-            "when no client needs it: inv enable-tls --close-http",
+            "when no client needs it: `inv enable-tls --close-http`",
             waits_for_clients=True,
         )
     names = [name for name, at in known.items() if at is TlsStage.BOTH]
@@ -233,12 +233,12 @@ def unfinished_change(
         return UnfinishedChange(
             "members use plain http between them, and clients can still use https on"
             f" {', '.join(names)}",
-            "when no client needs https: inv disable-tls --close-https; to return to"
-            " TLS: inv enable-tls",
+            "when no client needs https: `inv disable-tls --close-https`; to return to"
+            " TLS: `inv enable-tls`",
             waits_for_clients=len(names) == len(known),
         )
     return UnfinishedChange(
         "the change to TLS is not finished: the other members still use plain http to"
         f" reach {', '.join(names)}",
-        "to finish it: inv enable-tls; to return to plain http: inv disable-tls",
+        "finish with: `inv enable-tls`; to return to plain http: `inv disable-tls`",
     )

@@ -132,7 +132,9 @@ class Interrupts:
         if not self.touched:
             return "interrupted", "no host was changed"
         progress = f": {self.progress}" if self.progress else ""
-        hint = f"to continue: {command or 'the same command again'}"
+        hint = (
+            f"continue with: `{command}`" if command else "run the same command again"
+        )
         if isinstance(error, Interrupted):
             return f"interrupted{progress}", hint
         return (

@@ -74,7 +74,7 @@ class Units:
         return Reason(
             "lingering is off, so upkeep and the WAL archiver run only while you are"
             " logged in",
-            f"to turn it on: sudo loginctl enable-linger {user}",
+            f"to turn it on: `sudo loginctl enable-linger {user}`",
         )
 
     def starting(

@@ -167,7 +167,10 @@ class Lock:
         self._lost = LockLost(
             f"stopped: {owner.text} has taken the lock on {host.name}, with"
             " --break-lock or while this run was cut off",
-            hint="see what that run did (inv status), then run the same command again",
+            hint=(
+                "to see what that run did: `inv status`; then run the same command"
+                " again"
+            ),
         )
         return self._lost
 

@@ -30,7 +30,7 @@ class Owner:
     @property
     def text(self) -> str:
         """For messages, and for a host's journal."""
-        return f"inv {self.task} by {self.who} ({self.run})"
+        return f"{self.task} by {self.who} ({self.run})"
 
     @property
     def line(self) -> str:
@@ -99,13 +99,11 @@ def refusal(held: Mapping[str, Held], command: str) -> Locked:
     age = format_duration(timedelta(seconds=winner.age))
     hosts = [name for name, other in held.items() if other.owner.run == owner.run]
     names = ", ".join(sorted(hosts))
+    takeover = f"`{command} --break-lock`" if command else "add --break-lock"
     return Locked(
-        f"another run has locked {names}: inv {owner.task} by {owner.who} (process"
+        f"another run has locked {names}: {owner.task} by {owner.who} (process"
         f" {owner.pid}), for {age}{said}",
-        hint=(
-            f"wait until it ends; if it hangs: {command or 'the same command'}"
-            " --break-lock"
-        ),
+        hint=f"wait until it ends; if it hangs: {takeover}",
         kind="locked",
     )
 

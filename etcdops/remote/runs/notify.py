@@ -13,6 +13,7 @@ from typing import Literal
 from etcdops.config.notify_url import with_real_url
 from etcdops.errors import OpsError
 from etcdops.output import printable
+from etcdops.output.markup import plain
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
@@ -38,7 +39,7 @@ def notify(
     Whatever goes wrong here costs the run some seconds and a warning, no more.
     """
     settings = run.config.notify
-    body = printable(text)[-LONGEST:].encode()
+    body = printable(plain(text))[-LONGEST:].encode()
     if url := _url(run, event, job):
         # The timeout of a request counts from the last byte, and does not count while a
         # name is looked up.

@@ -11,6 +11,7 @@ from typing import Any
 from etcdops import __version__
 from etcdops.errors import OpsError, exit_code, refusal_kinds
 from etcdops.output import Reporter, error_lines
+from etcdops.output.markup import plain
 from etcdops.programs import ShellProgram
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.lock import Lock
@@ -115,7 +116,7 @@ class Operation:
         code = exit_code(error)
         fields: dict[str, Any] = {}
         if isinstance(error, OpsError):
-            fields["error"] = error_lines(error)
+            fields["error"] = [plain(line) for line in error_lines(error)]
             if kinds := refusal_kinds(error):
                 fields["refused"] = kinds
         elif error:

@@ -249,7 +249,7 @@ class Run:
         if changes := list(changes_since(facts, now)):
             raise Refused(
                 f"the hosts have changed since you were asked: {'; '.join(changes)}",
-                hint="inv status; then run the same command again",
+                hint="`inv status`; then run the same command again",
                 kind="hosts-changed",
             )
 
@@ -368,7 +368,7 @@ class Run:
         hint = f"the addresses are in {self.path}"
         is_lab = self.path == paths.LAB / "config.yaml"
         if is_lab and len(away) == len(self.config.members):
-            hint += ", and the lab seems to be down: inv lab.up"
+            hint += ", and the lab seems to be down: `inv lab.up`"
         return HostsFailed(error.reasons, hint=hint)
 
     def only(self, names: Sequence[str]) -> Run:

@@ -14,7 +14,7 @@ from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.remote.runs.local_record import LocalRecord
 
-AGAIN = "then inv upkeep"
+AGAIN = "then `inv upkeep`"
 AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
 
 
@@ -58,7 +58,7 @@ class LastRun(LocalRecord):
             age = format_duration(now - self.ended)
             yield Reason(
                 f"upkeep has not run by itself for {age}",
-                "inv upkeep.schedule repairs its timer",
+                "to repair its timer: `inv upkeep.schedule`",
             )
 
 

@@ -169,7 +169,7 @@ class Host:
             if output.rc < 0:
                 raise HostError(
                     f"the command was killed by a signal{saying(output.stderr)}",
-                    hint="on the host: journalctl -e",
+                    hint="on the host: `journalctl -e`",
                 )
             if check and output.rc != 0:
                 words = last_words(output.stderr) or last_words(output.stdout)

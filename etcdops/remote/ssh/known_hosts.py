@@ -204,7 +204,7 @@ class KnownHosts:
             hint=(
                 "another machine may pretend to be this host. If the host was"
                 " installed again, compare the key on its console, then remove the old"
-                f" one: ssh-keygen -f {others[0].path} -R '{name}'"
+                f" one: `ssh-keygen -f {others[0].path} -R '{name}'`"
             ),
         )
 

@@ -257,8 +257,8 @@ def _lost() -> ConnectionLost:
     return ConnectionLost(
         "the connection was lost while a command ran",
         hint=(
-            "it is unknown whether that command finished: inv status, then run the same"
-            " command again"
+            "it is unknown whether that command finished: `inv status`; then run the"
+            " same command again"
         ),
     )
 

@@ -43,7 +43,7 @@ SIGNATURE = 60.0
 _USUAL = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_ED25519 = (
     "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
-    " key that it knows; ssh-keygen -t ecdsa makes one"
+    " key that it knows; to create one: `ssh-keygen -t ecdsa`"
 )
 
 
@@ -180,7 +180,7 @@ class KeyLogin:
         )
         if locked:
             names = " ".join(map(str, locked))
-            hint = f"unlock the key for this session: ssh-add {names}"
+            hint = f"unlock the key for this session: `ssh-add {names}`"
         return HostError(f"login as {self._user} refused, tried {offers}", hint=hint)
 
 

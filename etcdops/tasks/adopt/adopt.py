@@ -51,7 +51,7 @@ from etcdops.tasks.deploy import deploy
 from etcdops.tasks.init.folder_script import missing_script
 from etcdops.tasks.init.new_config import is_practice
 
-OTHER_FILE = "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
+OTHER_FILE = "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
 LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"
 PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
 
@@ -77,7 +77,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         plan.document(changes, dry_run=run.dry_run), lambda: _show(run, plan, changes)
     )
     if trouble:
-        run.ui.warn(f"inv deploy would refuse to run now: {trouble}")
+        run.ui.warn(f"deploy would refuse to run now: {trouble}")
 
 
 @dataclass(frozen=True)
@@ -251,7 +251,7 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
     if not words:
         raise UsageError(
             "--hosts is missing",
-            hint="inv adopt --hosts=ADDRESS,ADDRESS,ADDRESS; one is enough",
+            hint="`inv adopt --hosts=ADDRESS,ADDRESS,ADDRESS`; one is enough",
         )
     users = {word.rpartition("@")[0] for word in words}
     user = users.pop() if len(users) == 1 and not old.text.strip() else ""
@@ -357,8 +357,8 @@ def _describe_deployed(
             atomic_file.write(script)
             lines = [
                 f"{old.path} describes {names} again, which etcdops has deployed",
-                "add what else it had, such as the section backup, and compare: inv"
-                " deploy --dry-run",
+                "add what else it had, such as the section backup, and compare:"
+                " `inv deploy --dry-run`",
             ]
             if config.cluster.tls and not _read_pki(config):
                 lines.append(LOST_PKI)
@@ -550,7 +550,7 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
     for line in plan.notes():
         run.ui.result(line)
     if changes:
-        run.ui.result("inv deploy will change:")
+        run.ui.result("the first deploy will change:")
         for line in output.group_by_line(changes):
             run.ui.result(f"    {line}")
     if not run.dry_run:
@@ -562,6 +562,6 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         then = (
             f"{plan.manager} goes on to run it"
             if plan.manager
-            else f"inv deploy takes it over{newer}"
+            else f"to take it over{newer}: `inv deploy`"
         )
         run.ui.result(f"{done}: {cluster.name}, {size}, etcd {version}; {then}")

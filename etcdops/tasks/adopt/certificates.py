@@ -143,11 +143,11 @@ def _cannot_issue(
             )
         except PemError as error:
             yield Refused(
-                f"inv deploy could not issue its certificates: {error.message}",
+                f"deploy could not issue its certificates: {error.message}",
                 host=member.name,
                 hint=(
                     "to keep the present certificates, move the CA's key"
-                    f" ({issuer.key_at}) to another machine, then run inv adopt again"
+                    f" ({issuer.key_at}) to another machine, then run adopt again"
                 ),
                 kind="cannot-issue-certificate",
             )
@@ -212,6 +212,6 @@ def _unusable(member: RunningMember, role: Role, why: str, stem: str) -> Refused
         f"its {role} certificate cannot be used ({why}), and the CA's key to sign a new"
         " one was not found",
         host=member.name,
-        hint=f"put that key into pki.dir as {stem}-key.pem, then run inv adopt again",
+        hint=f"put that key into pki.dir as {stem}-key.pem, then run adopt again",
         kind="unusable-certificate",
     )

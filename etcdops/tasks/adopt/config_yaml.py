@@ -76,7 +76,7 @@ class OldConfig:
         """``UsageError`` if the sections are in braces, as in JSON."""
         if IN_BRACES.match(self.text):
             raise UsageError(
-                f"{self.path}: inv adopt cannot edit this file",
+                f"{self.path}: adopt cannot edit this file",
                 hint="write each top-level key on a line of its own",
             )
 

@@ -224,8 +224,8 @@ def _warnings(
     if len(members) == 2:
         yield (
             "two members",
-            "the cluster stops while one of them restarts: run inv stop before the"
-            " deploy",
+            "the cluster stops while one of them restarts; before the deploy, run"
+            " `inv stop`",
         )
     if member.cluster_token == DEFAULT_TOKEN:
         yield (

@@ -99,10 +99,10 @@ def _tell_kubeadm(run: Run, pki: str) -> None:
         "kubeadm still takes etcd for its own, so its next upgrade would fail; with the"
         " kubectl of an administrator, type:"
     )
-    run.ui.line(command_for_kubeadm(run.config.client_urls, pki))
+    run.ui.line(f"`{command_for_kubeadm(run.config.client_urls, pki)}`")
     run.ui.warn(
-        "kubeadm certs renew leaves out apiserver-etcd-client from then on: before it"
-        " expires, inv client.add kubernetes makes a new one, and says where to copy it"
+        "kubeadm certs renew leaves out apiserver-etcd-client from then on; before it"
+        " expires, make a new one and copy it as shown: `inv client.add kubernetes`"
     )
     run.ui.warn(
         "kubeadm reset would still delete the data of etcd: on these hosts, always add"

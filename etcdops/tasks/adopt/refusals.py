@@ -28,8 +28,8 @@ from etcdops.tasks.adopt.running_etcd import (
 
 SAFE_IN_SHELL = re.compile(r"[A-Za-z0-9/._@:+,=\[\]-]*")
 SYMLINK_HINT = (
-    "stop this member; rm {new} && mkdir {new} && mount --bind {old} {new}, and the"
-    " same in /etc/fstab; start it"
+    "stop this member; `rm {new} && mkdir {new} && mount --bind {old} {new}`; add that"
+    " mount to /etc/fstab; start it"
 )
 # Tools that run an etcd of their own, by a part of their paths, and what to type there
 OTHER_TOOLS = {
@@ -111,8 +111,8 @@ def _host(host: EtcdHost) -> Iterator[Refused]:
             f"its etcd (pid {etcd.pid}) does not run as a systemd service",
             hint=(
                 "adopt cannot take over an etcd that was started by hand; to move its"
-                " data into a new cluster: etcdctl snapshot save FILE, stop all old"
-                " members, then inv restore FILE: see docs/adopt.md"
+                " data into a new cluster: `etcdctl snapshot save FILE`; stop all old"
+                " members, then `inv restore FILE`; see docs/adopt.md"
             ),
             kind="not-a-service",
         )
@@ -124,7 +124,7 @@ def _host(host: EtcdHost) -> Iterator[Refused]:
             ),
             hint=(
                 "write 'exec' before etcd in the script that starts it, restart it,"
-                " then run inv adopt again"
+                " then run adopt again"
             ),
             kind="not-main-process",
         )
@@ -197,7 +197,7 @@ def _member(member: RunningMember) -> Iterator[Refused]:
                 ),
                 hint=(
                     "remove that setting and restart the members, one at a time; then"
-                    " run inv adopt again"
+                    " run adopt again"
                 ),
                 kind="allowed-names",
             )
@@ -216,8 +216,10 @@ def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
         also = folder and f", and data-dir to {folder}"
         yield Refused(
             "has the name 'default', which etcd gives to every member without a name",
-            hint=f"where it is configured, set name (ETCD_NAME) to etcd01{also};"
-            " restart it, which keeps its data; then run inv adopt again",
+            hint=(
+                f"where it is configured, set name (ETCD_NAME) to etcd01{also};"
+                " restart it, which keeps its data; then run adopt again"
+            ),
             kind="default-name",
         )
     if member.address in {LOOPBACK, "localhost", "::1"}:
@@ -228,8 +230,10 @@ def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
         yield Refused(
             f"its peer URL is {member.listed.peer_urls[0]}, and a member needs an"
             " address that other hosts can reach",
-            hint=f"on the host: {etcdctl} member update {member.listed.id:x}"
-            f" --peer-urls={url}; then run inv adopt again",
+            hint=(
+                f"on the host: `{etcdctl} member update {member.listed.id:x}"
+                f" --peer-urls={url}`; then run adopt again"
+            ),
             kind="loopback-peer-url",
         )
 
@@ -345,7 +349,7 @@ def _certificates(member: RunningMember) -> Iterator[Refused]:
             yield Refused(
                 f"{prefix}auto-tls: no CA has signed its certificates",
                 hint=(
-                    "give it certificates of a CA, one member at a time; then run inv"
+                    "give it certificates of a CA, one member at a time; then run"
                     " adopt again"
                 ),
                 kind="auto-tls",
@@ -358,7 +362,7 @@ def _certificates(member: RunningMember) -> Iterator[Refused]:
                 ),
                 hint=(
                     f"give them certificates, then set {prefix}trusted-ca-file, member"
-                    " by member; then run inv adopt again"
+                    " by member; then run adopt again"
                 ),
                 kind="no-client-cert-auth",
             )
@@ -425,15 +429,17 @@ def _data(member: RunningMember) -> Iterator[Refused]:
     if member.has_wal_elsewhere and log.startswith(f"{old}/member/"):
         yield Refused(
             f"its write-ahead log is in {log}, inside of {old}/member",
-            hint=f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal;"
-            " start it",
+            hint=(
+                f"stop this member; `mv {log} {old}/wal`; set wal-dir to {old}/wal;"
+                " start it"
+            ),
             kind="wal-inside-member",
         )
     # two paths with the same inode are one folder
     if there.has_data and here.inode != there.inode:
         yield Refused(
             f"its data is in {old}, but {new} has data, too",
-            hint=f"mv {new} {new}.old",
+            hint=f"`mv {new} {new}.old`",
             kind="data-in-both-folders",
         )
 
@@ -467,7 +473,7 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
     for reason in member_list_differences(views):
         yield Refused(
             reason.message,
-            hint="wait a moment, then run inv adopt again",
+            hint="wait a moment, then run adopt again",
             kind="member-lists-differ",
         )
     running_ids = {member.listed.id for member in members if member.listed}

@@ -15,7 +15,8 @@ from etcdops.remote.runs.run import Run
 
 RENEW_IN_POD = "on that host: kubeadm certs renew apiserver-etcd-client"
 RENEW = (
-    "inv client.add kubernetes makes a new one; its kubeadm.yaml says where to copy it"
+    "to make a new one: `inv client.add kubernetes`; its kubeadm.yaml says where to"
+    " copy it"
 )
 
 

@@ -30,7 +30,7 @@ ITS_NAMESPACE = "namespaces/kube-system"
 # It comes into a command for the shell, so only a plain path counts.
 CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
 NEW_FILES = (
-    "inv client.add kubernetes; copy its three files as its kubeadm.yaml says, and"
+    "`inv client.add kubernetes`; copy its three files as its kubeadm.yaml says, and"
     " restart each API server"
 )
 
@@ -140,12 +140,12 @@ class Kubernetes:
         nodes = "every other node" if in_pods else "every node"
         yield Reason(
             f"Kubernetes: pods may run that the snapshot does not have; on {nodes}",
-            "systemctl restart kubelet",
+            "`systemctl restart kubelet`",
         )
         if self.kubeadm_has_etcd and not in_pods:
             yield Reason(
                 "kubeadm takes etcd for its own again, so its next upgrade would fail",
-                command_for_kubeadm(run.config.client_urls, self.pki),
+                f"`{command_for_kubeadm(run.config.client_urls, self.pki)}`",
             )
 
 
@@ -179,7 +179,7 @@ def not_ready(
             why = f"{server.certificate_file} is from the old CA"
         elif stage is OnClients.NEW_CA_SIGNS and not server.has_read_ca:
             why = f"it has not read {server.ca_file} yet"
-            hint = f"restart it: inv ssh {host} kill {server.pid}"
+            hint = f"restart it: `inv ssh {host} kill {server.pid}`"
         else:
             continue
         yield Refused(

@@ -125,7 +125,7 @@ def _new_file(run: Run, name: str) -> Path:
     if "://" in name:
         raise UsageError(
             f"{name} is no file",
-            hint="inv config backup.s3.bucket NAME stores all backups in a bucket",
+            hint="to store all backups in a bucket: `inv config backup.s3.bucket NAME`",
         )
     path = Path(name)
     with file_errors(path):

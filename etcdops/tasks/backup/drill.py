@@ -100,8 +100,8 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
                 f"{name} holds other data at revision {manifest.revision} than the"
                 f" snapshot: hash {live.hash}, not {restored.hash}",
                 hint=(
-                    "the member or the snapshot is damaged; compare the members: inv"
-                    " check-data"
+                    "the member or the snapshot is damaged; compare the members:"
+                    " `inv check-data`"
                 ),
             )
     return bool(answers)

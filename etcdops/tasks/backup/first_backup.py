@@ -28,7 +28,7 @@ def first_backup(run: Run, facts: Facts) -> Step:
     serving = {name: view for name, view in views_of(facts).items() if view.has_quorum}
     id_ = cluster_id_of(serving)
     if not id_:
-        run.ui.warn("there is no quorum, so no backup can be made now; inv status")
+        run.ui.warn("there is no quorum, so no backup can be made now; `inv status`")
     names = list(serving) if id_ and not _backup_on_hosts(run, id_) else []
     return Step.on(names, CHANGE, lambda: _make(run, names, id_))
 
@@ -43,7 +43,10 @@ def _make(run: Run, names: list[str], id_: str) -> None:
         why = "; ".join(reasons) or "no member has made it"
         raise OpsError(
             f"backups are scheduled, but the first one has failed: {why}",
-            hint="see journalctl -u etcdops-backup there; then inv snapshot.schedule",
+            hint=(
+                "for the cause, on that host: `journalctl -u etcdops-backup`; then"
+                " `inv snapshot.schedule`"
+            ),
         )
     run.ui.line(f"{backup.name} is on {backup.member}")
 

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
 from etcdops.output import format_duration, format_size
+from etcdops.output.markup import plain_document
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.member_wal import WALS
@@ -71,7 +72,7 @@ def list_(run: Run) -> None:
         if not window:
             run.ui.line(describe_begin(back_to))
 
-    run.emit(document, show_begin)
+    run.emit(plain_document(document), show_begin)
 
 
 def _back_to(run: Run, catalog: Catalog, damage: Damage) -> datetime | None:

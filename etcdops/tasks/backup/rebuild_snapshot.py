@@ -121,8 +121,8 @@ def _show_losses(ui: Reporter, result: Rebuilt, wal: FolderWal) -> bool:
         ui.warn(
             f"the writes of the revisions {revision + 1} to at least {reached} are"
             f" lost: {trouble or 'the WAL ends before the database'}; this reads what"
-            " is left of them: inv get '' --prefix --snapshot=FOLDER/member/snap/db"
-            " --allow-damage"
+            " is left of them: `inv get '' --prefix --snapshot=FOLDER/member/snap/db"
+            " --allow-damage`"
         )
     elif trouble:
         ui.warn(f"writes after revision {revision} may be lost: {trouble}")

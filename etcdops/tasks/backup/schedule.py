@@ -146,11 +146,11 @@ def what_goes_on(config: Config) -> str:
     if config.backup.continuous or units.archiver.exists():
         return (
             "the WAL archiver goes on where it runs; to stop it together with upkeep:"
-            " inv upkeep.unschedule; to stop only the archiver: inv config --unset"
-            " backup.continuous; then inv upkeep.schedule"
+            " `inv upkeep.unschedule`; to stop only the archiver:"
+            " `inv config --unset backup.continuous`; then `inv upkeep.schedule`"
         )
     if units.timer.exists():
-        return "upkeep goes on, and makes backups; to stop it: inv upkeep.unschedule"
+        return "upkeep goes on, and makes backups; to stop it: `inv upkeep.unschedule`"
     return ""
 
 
@@ -173,14 +173,16 @@ def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
     has_certificate = facts.runtime.in_container or paths.CLIENT in facts.paths
     if config.cluster.tls and not has_certificate:
         yield facts.refused(
-            f"{paths.CLIENT} does not exist yet", "inv distribute", kind="not-deployed"
+            f"{paths.CLIENT} does not exist yet",
+            "`inv distribute`",
+            kind="not-deployed",
         )
     if config.auth.user and not config.cluster.tls:
         yield facts.refused(
             f"without TLS a backup needs the password of {config.auth.user}, and"
             " etcdops stores no password on a host",
-            "run inv backup in cron on the control machine instead, with the password"
-            f" in {PASSWORD}",
+            "instead, run the backup task from cron on the control machine, with the"
+            f" password in {PASSWORD}",
             kind="schedule-needs-password",
         )
 

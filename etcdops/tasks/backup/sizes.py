@@ -54,7 +54,7 @@ def sizes(
         common = table.common_prefix()
         if common is None:
             what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
-            raise OpsError(what, hint="inv keys lists the present ones")
+            raise OpsError(what, hint="to list the current keys: `inv keys`")
         if by:
             groups = table.usage(partial(_part_of_place, by))
         else:

@@ -45,7 +45,7 @@ TIMERS = {
     "snapshot.schedule": paths.BACKUP_TIMER,
     "export-metrics": paths.METRICS_TIMER,
 }
-LATER = "to try it again: inv backup"
+LATER = "try again: `inv backup`"
 
 
 class FolderState(NamedTuple):

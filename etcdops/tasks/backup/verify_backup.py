@@ -23,7 +23,9 @@ from etcdops.tasks.backup.drill import drill
 from etcdops.tasks.backup.drill_archive import drill_archive
 from etcdops.tasks.backup.new_file import new_snapshot_path, write_copy
 
-WITH_CONFIG = "inv init writes a config.yaml, in which release.archive can name an etcd"
+WITH_CONFIG = (
+    "release.archive in a config.yaml can name an etcd; to write one: `inv init`"
+)
 
 
 def verify(
@@ -117,8 +119,8 @@ def _count_keys(snapshot: Snapshot) -> int:
             f"{snapshot.name}: has {keys} keys, but the cluster had {manifest.keys} at"
             " that revision",
             hint=(
-                "use another backup (inv snapshot.list), and compare the members: inv"
-                " check-data"
+                "use another backup: `inv snapshot.list`; compare the members:"
+                " `inv check-data`"
             ),
         )
     return keys

@@ -54,7 +54,7 @@ def _refuse_needless_requests(run: Run) -> None:
     if revoke_member.can_issue(run):
         raise UsageError(
             f"{run.config.pki.dir}: the key of the CA is here",
-            hint="inv gen-server-cert signs with it",
+            hint="to sign with it: `inv gen-server-cert`",
         )
 
 
@@ -74,7 +74,7 @@ def _write_requests(run: Run, *, signs_for_members: bool) -> None:
     if items:
         run.ui.result(
             "have your CA sign each .csr, and put the answer beside it with the ending"
-            " .pem; then inv deploy"
+            " .pem; then `inv deploy`"
         )
     else:
         run.ui.result("nothing to do: no certificate is missing or expires soon")

@@ -47,7 +47,7 @@ from etcdops.tasks.certificates import given_ca
 from etcdops.tasks.certificates.rotate_certs import look_at_cluster, send_certificates
 from etcdops.tasks.deploy import deploy
 
-RENEW = "for the applications of client.add: inv client.renew"
+RENEW = "for the applications of client.add: `inv client.renew`"
 ASK_FIRST = (
     "run it in a terminal, where it waits before each stage; --yes waits for no client,"
     " and shuts out all that are not ready"
@@ -71,8 +71,8 @@ CLIENTS_NEED: Mapping[RolloverStage, str] = {
     ),
     "retire": (
         "from now on every client must use a certificate of the new CA; {renew}; to"
-        " sign others: openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
-        " {pki}/ca-key.pem"
+        " sign others: `openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
+        " {pki}/ca-key.pem`"
     ),
 }
 CAS = f"{paths.CLIENT_CA}, {paths.PEER_CA}"
@@ -167,7 +167,7 @@ class Rotation:
             return
         verdict = check_health(run.config.names, views_of(facts))
         if not verdict:
-            hint = "inv status; if certificates have expired: inv rotate-certs"
+            hint = "`inv status`; if certificates have expired: `inv rotate-certs`"
             raise Refused(
                 f"nothing was changed: {verdict}", hint=hint, kind="unhealthy"
             )
@@ -282,8 +282,8 @@ class Rotation:
         run.confirm(
             what,
             otherwise=(
-                f"stage {STAGES.index(stage)} of {len(STAGES)} is done; to continue:"
-                f" {run.command}"
+                f"stage {STAGES.index(stage)} of {len(STAGES)} is done; continue with:"
+                f" `{run.command}`"
             ),
             hint=ASK_FIRST,
         )
@@ -372,7 +372,7 @@ class CaRotation:
 
     stage: RolloverStage
     missing: Mapping[str, str]
-    hint = "to continue: inv rotate-ca"
+    hint = "continue with: `inv rotate-ca`"
 
     @property
     def document(self) -> dict[str, Any]:

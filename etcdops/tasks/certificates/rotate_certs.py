@@ -53,7 +53,7 @@ def rotate_certs(run: Run) -> None:
         f" and both ports of {count(len(facts), 'member')} use theirs"
     )
     if any((keystore.folder / CLIENTS).glob("*")):
-        run.ui.line("applications keep theirs: inv client.renew")
+        run.ui.line("applications keep theirs: `inv client.renew`")
 
 
 def look_at_cluster(run: Run) -> Facts:
@@ -64,7 +64,7 @@ def look_at_cluster(run: Run) -> Facts:
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             "there is no cluster here yet",
-            hint="inv deploy creates one, with its CAs and certificates",
+            hint="to create one, with its CAs and certificates: `inv deploy`",
             kind="no-cluster",
         )
     refusals.refuse_hosts(facts, refusals.tls.peer_port_without_tls)
@@ -93,8 +93,8 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
                 "the new certificates are installed, but not tested: etcd does not run"
                 f" on {', '.join(stopped)}",
                 hint=(
-                    f"inv start; then {run.command}, which tests them and issues no"
-                    " others"
+                    "`inv start`; then, to test them without issuing others:"
+                    f" `{run.command}`"
                 ),
             )
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)

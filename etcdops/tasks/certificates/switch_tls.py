@@ -99,8 +99,8 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
         raise Refused(
             "a cluster of two members cannot serve while one of them restarts",
             hint=(
-                "stop all writers; inv backup; change cluster.tls in config.yaml; inv"
-                " restore latest"
+                "stop all writers; `inv backup`; change cluster.tls in config.yaml;"
+                " `inv restore latest`"
             ),
             kind="two-members",
         )
@@ -125,7 +125,7 @@ def _find_failed(run: Run, facts: Answers[HostFacts]) -> dict[str, TlsStage]:
             return {down[0]: before}
     raise Refused(
         f"the cluster is not healthy: {verdict}",
-        hint="inv status; inv start",
+        hint="`inv status`; `inv start`",
         kind="unhealthy",
     )
 
@@ -139,15 +139,16 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
             f"with etcd {version}, a member that serves both http and https does not"
             " answer http after some starts",
             hint=(
-                "inv upgrade first, to 3.4.25, 3.5.8 or newer; or stop all writers; inv"
-                " backup; change cluster.tls in config.yaml; inv restore latest"
+                "first upgrade to 3.4.25, 3.5.8 or newer: `inv upgrade`; or stop all"
+                " writers; `inv backup`; change cluster.tls in config.yaml;"
+                " `inv restore latest`"
             ),
             kind="http-unreliable",
         )
     if ca_rollover.current_stage(config.resolve(config.pki.dir)):
         yield Refused(
             "a rotation of the CAs is under way",
-            hint="inv rotate-ca finishes it",
+            hint="to finish it: `inv rotate-ca`",
             kind="rotation-under-way",
         )
     wants = [change.desired_host(name, stage) for name, stage in change.stages.items()]
@@ -158,7 +159,7 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
         if why := desired.restart_reason(want, sends_cas=change.tls):
             yield want.facts.refused(
                 f"a restart would change more than TLS: {why}",
-                "run inv deploy first",
+                "first run `inv deploy`",
                 kind="other-changes",
             )
     for want in wants:

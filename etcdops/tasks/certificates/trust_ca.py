@@ -39,13 +39,13 @@ def trust_ca(run: Run, source: str) -> None:
     if carry_out(run, steps, effects=()) is None:
         return
     if steps:
-        run.ui.result("inv deploy restarts the members with it, one at a time")
+        run.ui.result("to restart the members with it, one at a time: `inv deploy`")
     else:
         run.ui.result(f"nothing to do: {run.config.pki.dir} has every CA of {source}")
         if source in run.names:
             run.ui.line(
                 f"one that was removed earlier is in {paths.CLIENT_CA}.before-* there:"
-                " copy that file here, then inv trust-ca FILE"
+                " copy that file here, then `inv trust-ca FILE`"
             )
 
 

@@ -96,7 +96,7 @@ def _require_ca(run: Run) -> None:
             f"{run.config.pki.dir}: there is no CA",
             hint=(
                 "copy the folder from the machine that has deployed the cluster; for a"
-                " new cluster: inv deploy"
+                " new cluster: `inv deploy`"
             ),
         )
 

@@ -113,8 +113,8 @@ class Application(BaseModel):
         if auth_is_on:
             return f"{self.name} can {limited}"
         return (
-            f"{self.name} can do everything, as every client, because authentication is"
-            f" off; after inv auth-enable it can {limited}"
+            f"{self.name} can do everything, as every client, because authentication"
+            f" is off; after auth-enable it can {limited}"
         )
 
     @property
@@ -144,7 +144,7 @@ def choose(
     if name == PROMETHEUS:
         raise UsageError(
             f"{name} is not added as an application",
-            hint="to write its certificate, rules and dashboard: inv monitoring",
+            hint="to write its certificate, rules and dashboard: `inv monitoring`",
         )
     if read_only is None:
         read_only = known is not None and known.read_only
@@ -234,7 +234,7 @@ def read(keystore: Keystore, name: str) -> Application | None:
         application = Application.model_validate_json(record)
     except ValidationError:
         raise UsageError(
-            f"{path}: damaged", hint="delete it, then run inv client.add again"
+            f"{path}: damaged", hint="delete it, then run client.add again"
         ) from None
     # one folder for both, as on most Macs
     if application.name != name and application.name.lower() == name.lower():
@@ -269,8 +269,8 @@ def find(keystore: Keystore, name: str) -> Application:
     raise UsageError(
         f"no application is called '{name}'",
         hint=(
-            f"applications: {known or 'none'}; a person who had a copy of pki/ is shut"
-            " out by inv rotate-ca"
+            f"applications: {known or 'none'}; to lock out a person who had a copy of"
+            " pki/, after which every client needs new files: `inv rotate-ca`"
         ),
     )
 

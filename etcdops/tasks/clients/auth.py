@@ -207,7 +207,7 @@ def auth_disable(run: Run) -> None:
     if auth_state.is_on(run):
         raise Unhealthy(
             "authentication was turned off, but is still on for some members",
-            hint="inv status",
+            hint="`inv status`",
         )
     run.ui.result("authentication is off; users and roles stay")
 
@@ -242,7 +242,9 @@ def _look(run: Run) -> Facts:
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
     if not health:
         raise Refused(
-            f"the cluster is not healthy: {health}", hint="inv status", kind="unhealthy"
+            f"the cluster is not healthy: {health}",
+            hint="`inv status`",
+            kind="unhealthy",
         )
     return facts
 
@@ -266,6 +268,6 @@ def _turn_off_again(run: Run, rescue: Credentials) -> str:
                     password = f"; {own} has the password that you gave" if own else ""
                     return f"authentication is off, as before{password}"
     return (
-        "authentication may still be on: run inv auth-enable again; or on a host:"
-        f" etcdctl --user {ROOT} auth disable"
+        "authentication may still be on; repeat: `inv auth-enable`; or on a host:"
+        f" `etcdctl --user {ROOT} auth disable`"
     )

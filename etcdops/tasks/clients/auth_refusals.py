@@ -47,7 +47,7 @@ def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 "its scheduled backups would fail: without TLS they need a password,"
                 " and etcdops stores none on a host",
-                "inv snapshot.unschedule, and run inv backup in cron instead",
+                "`inv snapshot.unschedule`; run the backup task from cron instead",
                 kind="schedule-needs-password",
             )
 
@@ -73,21 +73,21 @@ def tasks_cut_off(
             yield fact.refused(
                 "etcd does not accept certificates here: it was started without"
                 " client-cert-auth",
-                "inv deploy",
+                "`inv deploy`",
                 kind="no-client-cert-auth",
             )
         elif needs_certificate and state.common_name != ROOT:
             yield fact.refused(
                 "the certificate of etcdctl on this host is for the user"
                 f" {state.common_name or '(none)'}, not {ROOT}",
-                "inv deploy",
+                "`inv deploy`",
                 kind="certificate-not-root",
             )
         is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
         if is_scheduled and diff(backup_units.resources(run.config, fact), fact):
             yield fact.refused(
                 "its scheduled backups would fail: what makes them is out of date",
-                "inv snapshot.schedule",
+                "`inv snapshot.schedule`",
                 kind="schedule-outdated",
             )
 
@@ -144,8 +144,8 @@ def programs_cut_off(
                 f"{name} has keys in this cluster, and would be refused: no user of"
                 f" etcd has a role for {refused[0]}",
                 hint=(
-                    f"inv client.add {name}, and give it the new files if it still"
-                    " runs; without TLS: docs/access.md says how"
+                    f"`inv client.add {name}`; give it the new files if it still runs;"
+                    " without TLS: docs/access.md says how"
                 ),
                 kind="keys-without-role",
             )
@@ -155,8 +155,8 @@ def programs_cut_off(
                 f"{client.name} would be refused: etcd has no user for it, as after the"
                 " restore of a backup from before it",
                 hint=(
-                    f"inv client.add {client.name}; or, if it is gone: inv"
-                    f" client.revoke {client.name}"
+                    f"`inv client.add {client.name}`; or, if it is gone:"
+                    f" `inv client.revoke {client.name}`"
                 ),
                 kind="client-without-user",
             )

@@ -44,8 +44,8 @@ def renew(run: Run, name: str = "") -> None:
         run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
         if client.kind.uses_gateway:
             run.ui.line(
-                f"its password stays; for a new one: inv client.renew {client.name}"
-                " --password"
+                "its password stays; for a new one:"
+                f" `inv client.renew {client.name} --password`"
             )
 
     steps = []
@@ -53,7 +53,7 @@ def renew(run: Run, name: str = "") -> None:
         if application.is_revoked(keystore, client.name):
             revoked = Refused(
                 f"{client.name} is revoked, so its certificate is not renewed",
-                hint=f"inv client.add {client.name} gives it access again",
+                hint=f"to give it access again: `inv client.add {client.name}`",
                 kind="client-revoked",
             )
             if name:

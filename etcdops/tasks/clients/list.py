@@ -31,8 +31,8 @@ def list_(run: Run) -> None:
     def show() -> None:
         if not rows:
             run.ui.result(
-                "no application has a certificate from here; inv client.add NAME"
-                " --prefix=/NAME/ makes one"
+                "no application has a certificate from here; to make one:"
+                " `inv client.add NAME --prefix=/NAME/`"
             )
             return
         lines = [
@@ -48,8 +48,8 @@ def list_(run: Run) -> None:
         run.ui.table(("name", "prefix", "rights", "days left", "cluster"), lines)
         if known and not known.on:
             run.ui.warn(
-                "authentication is off, so each of them can do everything; inv"
-                " auth-enable changes that"
+                "authentication is off, so each of them can do everything; to change"
+                " that: `inv auth-enable`"
             )
 
     document = {"authentication": known.on if known else None, "clients": rows}
@@ -89,12 +89,15 @@ def _row(
 def _agreement(client: Application, row: dict[str, Any], known: Access | None) -> str:
     if row["renew"]:
         return (
-            f"needs a new certificate ({row['renew']}); inv client.renew {client.name}"
+            f"needs a new certificate ({row['renew']});"
+            f" `inv client.renew {client.name}`"
         )
     if known is None:
         return "unknown"
     # client.add helps only if something is missing: it takes no rights away.
     advice = (
-        f"; inv client.add {client.name}" if users_and_roles.plan(client, known) else ""
+        f"; `inv client.add {client.name}`"
+        if users_and_roles.plan(client, known)
+        else ""
     )
     return f"{row['difference']}{advice}" if row["difference"] else "agrees"

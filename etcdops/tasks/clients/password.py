@@ -21,18 +21,18 @@ def renew_password(run: Run, name: str) -> None:
     """
     certificates.require_tls(run)
     if not name:
-        raise UsageError("missing: 'name'", hint="inv client.renew NAME --password")
+        raise UsageError("missing: 'name'", hint="`inv client.renew NAME --password`")
     client = application.find(run.keystore, name)
     if not client.kind.uses_gateway:
         raise UsageError(
             f"{name} has no password: it logs in with its certificate",
-            hint=f"inv client.renew {name} makes a new one",
+            hint=f"to make a new one: `inv client.renew {name}`",
         )
     member, access = users_and_roles.read(run, [name])
     if name not in access.users:
         raise Refused(
             f"etcd has no user for {name}",
-            hint=f"inv client.add {name}",
+            hint=f"`inv client.add {name}`",
             kind="client-without-user",
         )
     password = application.make_password()
@@ -50,9 +50,7 @@ def renew_password(run: Run, name: str) -> None:
     ]
     effects = [NewLogin(client.prefix)] if access.on else []
     if carry_out(run, steps, effects=effects) is not None:
-        when = (
-            "now: the old one" if access.on else "before inv auth-enable: the old one"
-        )
+        when = "now: the old one" if access.on else "before auth-enable: the old one"
         run.ui.result(
             f"give {name} the password in {shown}/{passwords.PASSWORD} {when} no"
             " longer works"

@@ -89,8 +89,8 @@ def revoke(run: Run, name: str) -> None:
         )
     if not restarts:
         run.ui.result(
-            f"connections that {name} has open now stay open until the members restart:"
-            " inv restart"
+            f"connections that {name} has open now stay open until the members"
+            " restart: `inv restart`"
         )
 
 
@@ -104,8 +104,10 @@ def _refuse_user_of_other_copy(run: Run, name: str) -> None:
             raise UsageError(
                 f"etcd has a user {name}, but {run.config.pki.dir} does not have its"
                 " certificate",
-                hint=f"{users_and_roles.IF_ADDED_ELSEWHERE}; to delete only the user:"
-                f" inv etcdctl user delete {shlex.quote(name)}",
+                hint=(
+                    f"{users_and_roles.IF_ADDED_ELSEWHERE}; to delete only the user:"
+                    f" `inv etcdctl user delete {shlex.quote(name)}`"
+                ),
             )
 
 
@@ -152,15 +154,15 @@ def _reasons_against(
         yield Refused(
             f"cluster.settings has a {setting} of your own",
             hint=(
-                "add the certificate to that list yourself; or remove the setting, then"
-                " run inv deploy"
+                "add the certificate to that list yourself; or remove the setting,"
+                " then run `inv deploy`"
             ),
             kind="own-revocation-list",
         )
     elif not resumes and not _is_as_configured(run, plan):
         yield Refused(
             "the hosts are not as in config.yaml, and this would change that, too",
-            hint="run inv deploy first",
+            hint="first run `inv deploy`",
             kind="other-changes",
         )
     elif not resumes:
@@ -168,7 +170,7 @@ def _reasons_against(
             yield Refused(
                 "etcd does not run, or is just starting",
                 host=host,
-                hint="inv start",
+                hint="`inv start`",
                 kind="member-down",
             )
 

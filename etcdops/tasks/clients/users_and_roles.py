@@ -180,17 +180,17 @@ def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
     """Why a user or role that client.add has not made must not become that of the
     application."""
     name = wanted.name
-    hint = "choose another name; or delete it first, if nobody uses it: inv etcdctl "
+    hint = "choose another name; or delete it first, if nobody uses it"
     if others := _other_roles(wanted, access):
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
-            hint=f"{hint}user delete {name}",
+            hint=f"{hint}: `inv etcdctl user delete {name}`",
             kind="user-exists",
         )
     if wanted.role == name and _has_other_rights(wanted, access):
         yield Refused(
             f"etcd already has a role {name}, with other rights",
-            hint=f"{hint}role delete {name}",
+            hint=f"{hint}: `inv etcdctl role delete {name}`",
             kind="role-exists",
         )
 

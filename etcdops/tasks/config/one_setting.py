@@ -24,13 +24,13 @@ TASKS_AFTER = {
     "backup.schedule": "snapshot.schedule",
     "backup.continuous": "upkeep.schedule",
     "upkeep": "upkeep.schedule",
-    "notify": "upkeep.schedule and inv snapshot.schedule",
+    "notify": "upkeep.schedule snapshot.schedule",
 }
 # what a new value does to a cluster that is deployed already
 WARNINGS = {
     "cluster.name": (
-        "a cluster that is deployed cannot change its name: inv deploy refuses hosts"
-        " that belong to {old}"
+        "a cluster that is deployed cannot change its name: deploy refuses hosts that"
+        " belong to {old}"
     ),
     "cluster.client_port": (
         "this adds no port: the next deploy closes port {old}, and shuts out every"
@@ -50,7 +50,7 @@ def show_all(run: Run) -> None:
         run.ui.data(line)
     run.ui.line("~/.ssh/config overrides the defaults of ssh")
     run.ui.line(
-        "docs/config.md explains each setting; to change one: inv config --help"
+        "docs/config.md explains each setting; to change one: `inv config --help`"
     )
 
 
@@ -71,7 +71,7 @@ def show(run: Run, key: str) -> None:
 
 def change(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
     if key in VERBS:
-        hint = f"inv config {VERBS[key]}{shlex.quote(typed)}"
+        hint = f"`inv config {VERBS[key]}{shlex.quote(typed)}`"
         raise UsageError(f"unknown word '{key}'", hint=hint)
     old = Draft.read(run.path)
     whole = keys.whole_key(key)
@@ -127,7 +127,7 @@ def _known_key(draft: Draft, key: str, *, unset: bool = False) -> str:
         raise suggestions.for_unknown_key(draft, key, unset=unset)
     if not keys.is_known(keys.whole_key(name)):
         raise suggestions.for_unknown_key(draft, name, typed)
-    hint = suggestions.command(draft, keys.whole_key(name), typed)
+    hint = f"`{suggestions.command(draft, keys.whole_key(name), typed)}`"
     raise UsageError("write a space instead of '='", hint=hint)
 
 
@@ -135,7 +135,7 @@ def _refuse_member(key: str) -> None:
     if re.match(r"members[.\[]", key):
         raise UsageError(
             f"{key}: config does not change single members",
-            hint="edit the file, or use inv add-member, remove-member or move-member",
+            hint="edit the file, or use add-member, remove-member or move-member",
         )
 
 
@@ -147,7 +147,7 @@ def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
         return
     key = numbered[1] if numbered else key
     items = find(draft.values, key)
-    hint = f"inv config --unset {shlex.quote(key)}"
+    hint = f"`inv config --unset {shlex.quote(key)}`"
     if isinstance(items, list) and keys.without_secrets(key, items) == items:
         others = [
             item
@@ -156,7 +156,7 @@ def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
         ]
         if others:
             command = suggestions.command(draft, key, as_text(others))
-            hint = f"to keep only the other items: {command}"
+            hint = f"to keep only the other items: `{command}`"
     raise UsageError("--unset removes a whole setting, and takes no value", hint=hint)
 
 
@@ -177,7 +177,8 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
         if any(is_within(name, section) for name in (key, *changed))
     )
     result += f" (before: {keys.shown(key, _value(old, key))})"
-    result += f"; next: inv {' and inv '.join(tasks)}" if tasks else ""
+    commands = [f"`inv {task}`" for names in tasks for task in names.split()]
+    result += f"; next: {'; and '.join(commands)}" if tasks else ""
     run.emit(listing.document(listing.in_force(new, key)), result)
     for name in changed:
         if not is_within(name, key):
@@ -203,7 +204,7 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
     for name, warning in WARNINGS.items():
         before = find(old.model_dump(), name)
         if before != find(new.model_dump(), name):
-            back = f"to go back: inv config {name} {before}"
+            back = f"to go back: `inv config {name} {before}`"
             yield f"{warning.format(old=before)}; {back}"
     if not is_within(key, "backup"):
         return
@@ -211,7 +212,7 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
     if key == "backup.dir" and (backup.s3 or backup.sftp):
         yield (
             f"backups still go to {address_of(new)}; to store them in this folder"
-            f" instead: inv config --unset backup.{'s3' if backup.s3 else 'sftp'}"
+            f" instead: `inv config --unset backup.{'s3' if backup.s3 else 'sftp'}`"
         )
     if old.backup.age and not backup.age:
         yield "new backups are not encrypted, and no task can read the encrypted ones"

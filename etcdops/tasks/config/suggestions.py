@@ -22,7 +22,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.recovery.store.address import settings_of
 
-ALL = "inv config lists all settings"
+ALL = "to list all settings: `inv config`"
 # what people type to turn something on or off
 SWITCHES = {
     **dict.fromkeys(("true", "on", "yes"), True),
@@ -31,7 +31,7 @@ SWITCHES = {
 
 
 class WrongSetting(UsageError):
-    """``suggestions``: commands to type instead, each with a comment."""
+    """``suggestions``: commands to type instead, each with a label."""
 
     def __init__(self, message: str, hint: str, suggestions: Sequence[str]) -> None:
         super().__init__(message, hint=hint)
@@ -74,7 +74,7 @@ def for_wrong_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
     lines = [*_to_store(draft, typed), _line(draft, first, typed)]
     lines += [_line(draft, name) for name in others]
     if SWITCHES.get(typed.lower()) is False and _can_turn_off(draft, key):
-        lines.insert(0, f"inv config --unset {key}  # Remove it")
+        lines.insert(0, f"to remove it: `inv config --unset {key}`")
     return WrongSetting(why, "use one of these:", lines)
 
 
@@ -97,7 +97,7 @@ def for_needed_key(draft: Draft, key: str, why: str) -> UsageError:
     if section:
         with suppress(UsageError):
             draft.without(section)
-            hint = f"to remove the whole section: inv config --unset {section}"
+            hint = f"to remove the whole section: `inv config --unset {section}`"
     why = "it is required" if why == f"{key}: {MISSING}" else why
     return UsageError(f"{key} cannot be removed: {why}", hint=hint)
 
@@ -169,7 +169,7 @@ def _needs_other_keys(draft: Draft, key: str) -> bool:
 
 def _to_store(draft: Draft, typed: str) -> list[str]:
     suggested = _store_command(draft, typed)
-    return [f"{suggested}  # Store backups there"] if suggested else []
+    return [f"to store backups there: `{suggested}`"] if suggested else []
 
 
 def _store_command(draft: Draft, typed: str) -> str:
@@ -201,8 +201,8 @@ def _line(draft: Draft, key: str, typed: str | None = None) -> str:
 
 
 def _explained(command: str, key: str) -> str:
-    """The comment names ``key`` if the command sets the section around it."""
+    """The label names ``key`` if the command sets the section around it."""
     is_flag = key.startswith(f"{keys.ETCD_SETTINGS}.")
     summary = described(key if is_flag else keys.field_name(key)).summary
     name = "" if key in command.split() else f"{key}: "
-    return f"{command}  # {name}{summary}"
+    return f"{name}{summary.rstrip('.')}: `{command}`"

@@ -420,8 +420,8 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
     if hosts := plan.with_newer_certificates:
         run.ui.warn(
             f"the certificates on {', '.join(hosts)} stay: they are of a later"
-            f" generation than those in {run.config.pki.dir}, which may be an old copy;"
-            " to replace them: inv rotate-certs"
+            f" generation than those in {run.config.pki.dir}, which may be an old"
+            " copy; to replace them: `inv rotate-certs`"
         )
     for what in plan.not_compared:
         run.ui.warn(f"not compared with the hosts: {what}")
@@ -626,5 +626,7 @@ def change_files(
     for name, why in plan.restart_reasons.items():
         if why:
             is_installed = run.config.cluster.version in facts[name].releases
-            way = "inv restart" if is_installed else "inv install, then inv restart"
+            way = (
+                "`inv restart`" if is_installed else "`inv install`; then `inv restart`"
+            )
             run.ui.warn(f"{name} still runs with its old configuration ({why}); {way}")

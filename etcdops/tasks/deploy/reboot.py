@@ -91,7 +91,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     health = check_health(run.names, views)
     if run.dry_run and not health:
         raise Unhealthy(
-            f"no host would be rebooted now: {health}", hint=health.hint("inv status")
+            f"no host would be rebooted now: {health}", hint=health.hint("`inv status`")
         )
     names = leader_last(names, views)
     require_third_member(run, views, names)
@@ -169,7 +169,7 @@ class Reboots:
         # the operator's command may have deleted or changed files of etcd
         now = {**self.facts, name: fact}
         if reasons := [*refusals.next_start.unsafe_reboot(now, [name])]:
-            raise HostsFailed(reasons, hint=f"once that is fixed: {run.command}")
+            raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the operator's command may have taken hours
         _reboot_host(run, name)
         self.rebooted.append(name)
@@ -204,7 +204,7 @@ def _run_before(run: Run, name: str, command: str) -> None:
         raise HostError(
             f"not rebooted, because the command failed: {cause(error).message}",
             host=name,
-            hint=f"correct that on the host, then {run.command}",
+            hint=f"correct that on the host, then `{run.command}`",
         ) from None
 
 

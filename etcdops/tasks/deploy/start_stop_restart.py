@@ -66,8 +66,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         if not run.dry_run:
             health_gate.wait_healthy(run)
             run.ui.result(
-                f"{count(len(run.names), 'member')} healthy, with their old setup; inv"
-                " deploy replaces it"
+                f"{count(len(run.names), 'member')} healthy, with their old setup; to"
+                " replace it: `inv deploy`"
             )
         return
     if _is_down_between_releases(run.config, facts):
@@ -75,8 +75,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         if not run.dry_run:
             health_gate.wait_healthy(run)
         run.ui.warn(
-            "not all members have the release of config.yaml; inv upgrade or inv"
-            " downgrade finishes a change that was interrupted"
+            "not all members have the release of config.yaml; to finish an interrupted"
+            " change: `inv upgrade`; or `inv downgrade`"
         )
         return
     refusals.refuse(refusals.for_deploy(run.config, facts))
@@ -180,7 +180,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
             run.announce(OnClients.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
-            f" {run.config.cluster.name} is down until inv start"
+            f" {run.config.cluster.name} is down until you start it"
         )
     facts = run.fleet.all(read_facts)
     _require_deployed(run, facts)
@@ -194,7 +194,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
         return
     done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
-    run.ui.result(f"{done}; inv start starts it again")
+    run.ui.result(f"{done}; to start it again: `inv start`")
 
 
 def stopping(run: Run, names: Sequence[str], facts: Facts) -> Step:
@@ -217,7 +217,7 @@ def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> N
     if len(run.names) - len(members) < quorum(len(run.names)):
         raise Refused(
             f"without {', '.join(members)}, the cluster has no quorum",
-            hint="inv stop stops the whole cluster",
+            hint="to stop the whole cluster: `inv stop`",
             kind="would-lose-quorum",
         )
     views = views_of(facts).map(View.without_nospace)
@@ -228,7 +228,7 @@ def _require_healthy(run: Run, views: Views, done: str) -> None:
     """``Refused``, because nothing can be ``done`` while something else is wrong."""
     health = check_health(run.config.names, views)
     if not health:
-        hint = health.hint("inv start", "then run the same command again")
+        hint = health.hint("`inv start`", "then run the same command again")
         raise Refused(f"nothing was {done}: {health}", hint=hint, kind="unhealthy")
 
 
@@ -292,7 +292,7 @@ def _require_deployed(run: Run, facts: Facts) -> None:
         raise Refused(
             "nothing is deployed here",
             host=", ".join(run.names),
-            hint="inv deploy",
+            hint="`inv deploy`",
             kind="not-deployed",
         )
     refusals.refuse_other_members(run.config, facts)
@@ -309,7 +309,7 @@ def require_running(run: Run, facts: Facts, version: str) -> None:
             f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} down, with etcd"
             f" {version} installed",
             hint=(
-                "on that host: systemctl start etcd; if it fails: journalctl -u etcd"
-                f" -e; then {run.command}"
+                "on that host: `systemctl start etcd`; if it fails:"
+                f" `journalctl -u etcd -e`; then `{run.command}`"
             ),
         )

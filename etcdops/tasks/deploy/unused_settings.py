@@ -64,7 +64,7 @@ def find(run: Run, facts: Facts) -> list[Unused]:
         with suppress(OpsError):  # a member that does not answer is reported anyway
             if not auth_state.is_on(run.only(serving[:1])):
                 why = "authentication is off"
-                unused.append(Unused("auth.user", why, "inv auth-enable"))
+                unused.append(Unused("auth.user", why, "`inv auth-enable`"))
     return unused
 
 
@@ -78,7 +78,7 @@ def in_file(config: Config) -> Iterator[Unused]:
         if any(member.names for member in config.members) and not config.firewall:
             keys.append("members[].names")
         for key in keys:
-            yield Unused(key, "cluster.tls is false", f"inv enable-tls, or {REMOVE}")
+            yield Unused(key, "cluster.tls is false", f"`inv enable-tls`; or {REMOVE}")
     for key in sorted(cluster.model_fields_set & MemberDefaults.model_fields.keys()):
         if all(getattr(member, key) is not None for member in config.members):
             yield Unused(f"cluster.{key}", "each member has its own")
@@ -110,21 +110,23 @@ def on_hosts(config: Config, facts: Facts) -> Iterator[Unused]:
     for name, fact in facts.items():
         if config.backup.schedule.model_fields_set and paths.BACKUP not in fact.paths:
             why = "its host has no timer for backups"
-            hint = f"inv snapshot.schedule, or {REMOVE}"
+            hint = f"`inv snapshot.schedule`; or {REMOVE}"
             yield Unused("backup.schedule", why, hint, name, needs_care=True)
         if config.monitoring.textfiles and paths.METRICS not in fact.paths:
             why = "its host exports no metrics"
-            yield Unused("monitoring.textfiles", why, "inv export-metrics", name)
+            yield Unused("monitoring.textfiles", why, "`inv export-metrics`", name)
     has_timers = any(paths.BACKUP in fact.paths for fact in facts.values())
     if config.notify and facts and not has_timers and not _runs_upkeep(config):
         why = "the hosts make no backups, and upkeep does not run on this machine"
-        yield Unused("notify", why, "inv snapshot.schedule, and inv upkeep.schedule")
+        yield Unused(
+            "notify", why, "`inv snapshot.schedule`; and `inv upkeep.schedule`"
+        )
 
 
 def on_this_machine(config: Config) -> Iterator[Unused]:
     """Settings for timers and files that the control machine does not have."""
     units = Units.of(config)
-    schedule = "inv upkeep.schedule, unless another machine does that"
+    schedule = "unless another machine does that: `inv upkeep.schedule`"
     if not _runs_upkeep(config):
         if config.upkeep.model_fields_set:
             yield Unused("upkeep", "it does not run on this machine", schedule)
@@ -134,11 +136,11 @@ def on_this_machine(config: Config) -> Iterator[Unused]:
             yield Unused("backup.continuous", why, schedule)
     if _lacks(units.timer, f"Every {format_duration(config.upkeep.every)}:"):
         why = "the timer has another interval"
-        yield Unused("upkeep.every", why, "inv upkeep.schedule", needs_care=True)
+        yield Unused("upkeep.every", why, "`inv upkeep.schedule`", needs_care=True)
     url = config.monitoring.runbook_url
     if url and _lacks(config.resolve("monitoring/rules.yml"), f"{url}#"):
         why = "monitoring/rules.yml does not have it"
-        yield Unused("monitoring.runbook_url", why, "inv monitoring")
+        yield Unused("monitoring.runbook_url", why, "`inv monitoring`")
     if config.ssh.key and not _exists(config.resolve(config.ssh.key)):
         yield Unused("ssh.key", "there is no such file", f"correct it, or {REMOVE}")
 
@@ -183,7 +185,7 @@ def in_firewall(
         if client.version == 6 and not firewall.has_ipv6:
             yield unused(
                 f"{firewall.name} takes no rule for {client}, because its IPv6 is off",
-                "set IPV6=yes in /etc/default/ufw, then ufw reload and inv deploy",
+                "set IPV6=yes in /etc/default/ufw, then `ufw reload`; and `inv deploy`",
             )
 
 

@@ -136,7 +136,7 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
     _show_what_stays(run, _require_nothing_left(run, delete_data))
     run.ui.result(
         f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
-        f" {destruction.backup.way_back}; for an empty cluster: inv deploy"
+        f" {destruction.backup.way_back}; for an empty cluster: `inv deploy`"
     )
 
 
@@ -208,4 +208,4 @@ def _show_what_stays(run: Run, remains_by_host: Mapping[str, Remains]) -> None:
         if remains.with_data:
             run.ui.line(f"{name}: the data stays in {', '.join(remains.with_data)}")
     if any(remains.with_data for remains in remains_by_host.values()):
-        run.ui.line("it is not encrypted; to delete it: inv destroy --delete-data")
+        run.ui.line("it is not encrypted; to delete it: `inv destroy --delete-data`")

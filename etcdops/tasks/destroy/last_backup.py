@@ -70,7 +70,7 @@ class FinalBackup:
             if snapshot.manifest not in backups.repository.manifests():
                 raise OpsError(
                     f"etcd is stopped, and the store lacks the last {writes}",
-                    hint="the same command goes on without them; or inv recover",
+                    hint="the same command goes on without them; or `inv recover`",
                 )
         self.manifest = snapshot.manifest
 

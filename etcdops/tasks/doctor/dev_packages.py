@@ -34,7 +34,7 @@ def install(run: Run) -> None:
     if sys.prefix == sys.base_prefix:
         raise UsageError(
             "the test tools are only installed in .venv",
-            hint="run ./inv instead, which makes it",
+            hint="run the clone's ./inv script instead, which creates it",
         )
     venv = Path(sys.prefix)
     # a copy of the lock file, written when all its packages are installed

@@ -9,6 +9,7 @@ from typing import Any
 
 from etcdops.errors import NeedsCare, Unhealthy, reason_lines
 from etcdops.output import count
+from etcdops.output.markup import plain_document
 from etcdops.remote.hosts import task_table
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor.checkup import Checkup
@@ -65,7 +66,7 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
-    run.emit(document, lambda: _show(run, results, show_all=show_all))
+    run.emit(plain_document(document), lambda: _show(run, results, show_all=show_all))
     cluster.hosts.raise_errors()
     if troubles:
         where = [result.rule for result in results if result.state in SERIOUS]
@@ -89,7 +90,7 @@ def _show(run: Run, results: Sequence[RuleResult], *, show_all: bool) -> None:
         summary = f"{count(passed, 'check')} passed"
         if unseen := len(counted) - passed:
             summary += f", {unseen} could not run"
-        run.ui.result(f"{summary}; to list them: inv doctor --all")
+        run.ui.result(f"{summary}; to list them: `inv doctor --all`")
 
 
 @dataclass(frozen=True)

@@ -45,7 +45,7 @@ def verify(run: Run) -> int:
     if not any(fact.identity for fact in facts.values()):
         raise Refused(
             "there is no cluster here yet",
-            hint="inv deploy creates one",
+            hint="to create one: `inv deploy`",
             kind="no-cluster",
         )
     if asking := [name for name in facts if run.fleet[name].open().password]:

@@ -62,8 +62,8 @@ def write_copy(
         raise UsageError(
             f"a copy needs the store of {of_cluster}, another name, and other hosts",
             hint=(
-                f"inv init --from={address or 'STORE'} --of-cluster={of_cluster}"
-                " --name=NAME ADDRESS..."
+                f"`inv init --from={address or 'STORE'} --of-cluster={of_cluster}"
+                " --name=NAME ADDRESS...`"
             ),
         )
     source = read_source(run, address, identity, of_cluster, "--of-cluster")
@@ -80,7 +80,7 @@ def write_copy(
             f"the store has no copy of the folder of {of_cluster}, so the copy has its"
             " etcd version, but none of its settings"
         )
-    return f"{wrote}; next: inv restore latest --of-cluster={of_cluster}"
+    return f"{wrote}; next: `inv restore latest --of-cluster={of_cluster}`"
 
 
 def copy_text(path: Path, source: FoundFolder, logins: Sequence[str], name: str) -> str:

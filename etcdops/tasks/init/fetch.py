@@ -96,7 +96,7 @@ def _refuse_older_copy(source: FoundFolder, origin: Origin) -> None:
         raise Refused(
             f"the store has only {record.path}, and this folder comes from the newer"
             f" {origin.path}: somebody has deleted or damaged that",
-            hint="inv backup stores this folder again",
+            hint="to store this folder again: `inv backup`",
             kind="older-pki",
         )
 
@@ -143,7 +143,7 @@ def _show_stored_config(run: Run, content: bytes) -> None:
     compare = shlex.join(["diff", str(run.path), str(path)])
     run.ui.warn(
         f"{run.path.name} stays, but the store has another one: {compare}; if yours is"
-        " right, apply and store it: inv deploy"
+        " right, apply and store it: `inv deploy`"
     )
 
 
@@ -192,7 +192,7 @@ def report(run: Run, source: FoundFolder) -> None:
     if any(stored.seal is Seal.BROKEN for stored in source.passed_over):
         raise NeedsCare(
             f"wrote {what}, but a newer copy may be among those that were not used",
-            hint="if the cluster is lost: inv restore latest",
+            hint="if the cluster is lost: `inv restore latest`",
         )
     own = PublicFacts.of(run.keystore)
     lacks = " and ".join(own.outdated_parts(source.newest_facts))
@@ -200,11 +200,11 @@ def report(run: Run, source: FoundFolder) -> None:
         raise NeedsCare(
             f"wrote {what}, but that copy {lacks}",
             hint=(
-                "where that was changed, run the same command and then inv backup; if"
-                " that folder and the cluster are lost: inv restore latest"
+                "where that was changed, run the same command and then `inv backup`;"
+                " if that folder and the cluster are lost: `inv restore latest`"
             ),
         )
-    run.ui.result(f"wrote {what}; if the cluster is lost: inv restore latest")
+    run.ui.result(f"wrote {what}; if the cluster is lost: `inv restore latest`")
 
 
 def warn_of_missing_files(run: Run) -> None:

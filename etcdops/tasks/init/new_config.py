@@ -88,7 +88,7 @@ def refuse_existing(path: Path) -> None:
         named = f", and {variable} names it" if os.environ.get(variable) else ""
         raise Refused(
             f"{path} exists already{named}",
-            hint="to write another file: inv -f FILE init",
+            hint="to write another file: `inv -f FILE init`",
             kind="config-exists",
         )
 

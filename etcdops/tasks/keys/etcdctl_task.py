@@ -49,7 +49,7 @@ def etcdctl(run: Run) -> int:
     """Run any etcdctl command; its output is passed on as it comes, and its exit code
     is returned."""
     if not run.words:
-        raise UsageError("no command for etcdctl", hint="inv etcdctl member list")
+        raise UsageError("no command for etcdctl", hint="`inv etcdctl member list`")
     return _pass_on(run, mark_secrets(run.words))
 
 

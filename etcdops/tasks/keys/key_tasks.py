@@ -125,7 +125,7 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
     refuse_negative(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
     if not entries:
-        hint = yaml_hint.for_missing_key(key, "") or "inv keys"
+        hint = yaml_hint.for_missing_key(key, "") or "`inv keys`"
         raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint=hint)
     (entry,) = entries
     raw = base64.b64decode(entry.get("value", ""))
@@ -243,7 +243,7 @@ def refuse_negative(revision: int) -> None:
 def parse_name(key: str, in_hex: bool) -> bytes:
     """The name of one key: etcd has none without a name."""
     if not key:
-        raise UsageError("the key is empty", hint="inv keys lists the keys")
+        raise UsageError("the key is empty", hint="to list the keys: `inv keys`")
     return parse_key(key, in_hex)
 
 
@@ -260,7 +260,7 @@ def put(
     if value is None:
         if not _is_whole_file(sys.stdin.buffer):
             raise UsageError(
-                "missing: 'value'", hint=f"inv put {shlex.quote(key)} - < FILE"
+                "missing: 'value'", hint=f"`inv put {shlex.quote(key)} - < FILE`"
             )
         value = "-"
     with sign_of_life.paused():  # the value may be typed
@@ -276,8 +276,8 @@ def put(
     # In a text of one line, such as a password, the line break is rarely meant.
     if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
         run.ui.warn(
-            'the value ends with a line break; without it: printf %s "$(cat FILE)" |'
-            " inv put KEY -"
+            "the value ends with a line break; without it:"
+            ' `printf %s "$(cat FILE)" | inv put KEY -`'
         )
 
 
@@ -301,7 +301,7 @@ def _new_lease(run: Run, seconds: float) -> str:
     words = ["lease", "grant", f"{seconds:.0f}", "--write-out=json"]
     done = run_etcdctl(run, choose_host(run, CAN_COMMIT), words)
     if done.rc:
-        raise OpsError(reason(done.stderr, done.rc), hint="inv status")
+        raise OpsError(reason(done.stderr, done.rc), hint="`inv status`")
     return f"{json.loads(done.stdout)['ID']:x}"
 
 
@@ -310,7 +310,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     if prefix and not key:
         raise UsageError(
             "the prefix is empty, and every key begins so",
-            hint="inv etcdctl del --prefix ''",
+            hint="`inv etcdctl del --prefix ''`",
         )
     name = parse_name(key, in_hex)
     run.announce(KeyEdit(name, is_prefix=prefix))
@@ -336,8 +336,8 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     elif not deleted:
         shown = on_one_line(name, in_hex)
         run.ui.warn(
-            f"there is no key {shown}; inv keys --prefix={as_argument(name)} lists"
-            " those that begin with it"
+            f"there is no key {shown}; to list the keys that begin with it:"
+            f" `inv keys --prefix={as_argument(name)}`"
         )
 
 
@@ -354,7 +354,7 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
         raise extended(
             error,
             f"the {verb} may or may not have happened",
-            hint=f"inv {look}{as_argument(key)} shows it",
+            hint=f"to see it: `inv {look}{as_argument(key)}`",
         ) from None
 
 

@@ -119,8 +119,8 @@ def _decode(
         raise OpsError(
             f"{name} is {one.opaque}, which etcdops does not decode",
             hint=(
-                "inv restore-keys writes it back into its cluster; for its bytes:"
-                f" {stored_bytes}"
+                "restore-keys writes it back into its cluster; for its bytes:"
+                f" `{stored_bytes}`"
             ),
         )
     try:
@@ -157,9 +157,9 @@ def _needs_schema(entry: KeyValue, name: str, stored_bytes: str) -> NeedsSchema:
         f"{name} is stored as protobuf, of which etcdops decodes only Secrets and"
         " ConfigMaps",
         hint=(
-            "inv restore-keys writes it back into its cluster; for YAML:"
-            f" {stored_bytes} | auger decode; or from the API server, while kubectl"
-            f" proxy runs: {stored_bytes} | {CURL} {shlex.quote(url)}"
+            "restore-keys writes it back into its cluster; for YAML:"
+            f" `{stored_bytes} | auger decode`; or from the API server, while kubectl"
+            f" proxy runs: `{stored_bytes} | {CURL} {shlex.quote(url)}`"
         ),
     )
 
@@ -190,7 +190,7 @@ def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyV
         )
     if existing:
         return existing.get(what) or next(iter(existing.values()))
-    hint = f"inv keys {source.flags}"
+    hint = f"`inv keys {source.flags}`"
     if namespace:
         what += f" in the namespace {namespace}"
         hint += f" {_flag('namespace', namespace)}"

@@ -107,7 +107,7 @@ def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
     if not entry or not entry.version:
         what = f"key {on_one_line(name, in_hex)}"
         hint = yaml_hint.for_missing_key(key, source.flags)
-        raise reader.missing(what, entry, hint or f"inv keys {source.flags}")
+        raise reader.missing(what, entry, hint or f"`inv keys {source.flags}`")
     (entry,) = _for_output(run, reader, [entry])
     revisions = {
         "create_revision": created,

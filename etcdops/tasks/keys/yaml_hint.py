@@ -46,5 +46,5 @@ def _command(source: str, namespace: str, name: str) -> str:
     flags = [f"--namespace={namespace}"] if namespace else []
     words = shlex.join([*flags, f"--object={name}"])
     if source:
-        return f"inv get {source} {words}"
-    return f"inv backup; then inv get --snapshot=latest {words}"
+        return f"`inv get {source} {words}`"
+    return f"`inv backup`; then `inv get --snapshot=latest {words}`"

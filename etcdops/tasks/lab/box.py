@@ -140,7 +140,7 @@ def _check_machine_and_folder() -> None:
     if platform.machine() != "x86_64":
         raise Refused(
             f"the box is for x86_64, and this machine has {platform.machine()}",
-            hint="inv lab.demo starts practice hosts in containers",
+            hint="to start practice hosts in containers: `inv lab.demo`",
             kind="unsupported-machine",
         )
     if not Path("Vagrantfile").exists():

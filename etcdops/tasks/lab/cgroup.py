@@ -38,8 +38,8 @@ class ControlGroup:
                 "no cgroup2 file system is mounted, and systemd in a container"
                 " needs one",
                 hint=(
-                    "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2"
-                    " /sys/fs/cgroup/unified"
+                    "`mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2"
+                    " /sys/fs/cgroup/unified`"
                 ),
             )
         return unified[0] / self.path

@@ -58,7 +58,7 @@ def _candidates(name: str) -> list[Engine]:
             f"there is a lab already, and {in_use.name} runs it",
             kind="lab-of-other-engine",
             hint=(
-                f"delete it first: inv lab.down; if {in_use.name} does not work any"
+                f"delete it first: `inv lab.down`; if {in_use.name} does not work any"
                 f" more, delete {in_use.owner_file}"
             ),
         )

@@ -187,7 +187,7 @@ def _platform_flag() -> str:
 class Podman(ContainerEngine):
     name = "podman"
     how_to_start = (
-        "on a Mac, type: podman machine init; podman machine start. On Linux, install"
+        "on a Mac: `podman machine init`; `podman machine start`; on Linux, install"
         " the package uidmap if it is missing"
     )
     network_flags = ("--disable-dns",)  # its DNS server is a package of its own

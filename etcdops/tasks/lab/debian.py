@@ -58,7 +58,7 @@ def default_release() -> str:
     raise Refused(
         "systemd-nspawn needs Ubuntu or a Debian release on this machine, and this"
         f" is {name}",
-        hint="use Podman or Docker: inv lab.up --engine=podman",
+        hint="use Podman or Docker: `inv lab.up --engine=podman`",
         kind="unsupported-system",
     )
 

@@ -194,7 +194,7 @@ class Lab:
     def _host(self, name: str) -> LabHost:
         hosts = {host.name: host for host in self.status()}
         if name not in hosts:
-            names = ", ".join(hosts) or "none; inv lab.up starts some"
+            names = ", ".join(hosts) or "none; to start some: `inv lab.up`"
             raise UsageError(f"the lab has no host '{name}'", hint=f"hosts: {names}")
         return hosts[name]
 
@@ -204,7 +204,7 @@ class Lab:
             raise OpsError(
                 "is off, so it has no network to cut or connect",
                 host=name,
-                hint=f"inv lab.on {name}",
+                hint=f"`inv lab.on {name}`",
             )
         return host
 

@@ -43,8 +43,8 @@ def open_lab(run: Run, engine: str = "") -> Lab:
             f"{paths.LAB} belongs to another user, such as root, who has made this lab",
             kind="lab-of-other-user",
             hint=(
-                "run the same command with sudo; or delete that lab: sudo inv lab.down;"
-                f" sudo rm -r {shlex.quote(str(paths.LAB))}"
+                "run the same command with sudo; or delete that lab:"
+                f" `sudo inv lab.down`; `sudo rm -r {shlex.quote(str(paths.LAB))}`"
             ),
         )
     return Lab(paths.LAB, run.ui.line, choose_engine(engine))
@@ -59,13 +59,13 @@ def up(
     """
     lab = open_lab(run, engine)
     hosts = _up(run, lab, count, re.findall(r"[^\s,]+", releases), plain=plain)
-    run.ui.result(f"to log in to {hosts[0].name}: {_sudo()}{lab.login}")
-    run.ui.result(f"to use these hosts: {_command('deploy')}")
+    run.ui.result(f"to log in to {hosts[0].name}: `{_sudo()}{lab.login}`")
+    run.ui.result(f"to use these hosts: `{_command('deploy')}`")
     listed = load_config(CONFIG).names
     for host in hosts:
         if host.name not in listed:
             add = _command(f"add-member {host.name} {_member_options(host)}")
-            run.ui.result(f"{host.name} is not in this file; {add}")
+            run.ui.result(f"{host.name} is not in this file; `{add}`")
 
 
 def _member_options(host: LabHost) -> str:
@@ -115,7 +115,7 @@ def status(run: Run) -> None:
         if rows:
             run.ui.table(("host", *COLUMNS[1:]), [tuple(row.values()) for row in rows])
         else:
-            run.ui.result("the lab is down: there are no hosts; inv lab.up")
+            run.ui.result("the lab is down: there are no hosts; `inv lab.up`")
 
     run.emit(rows, show)
 
@@ -127,7 +127,7 @@ def down(run: Run) -> None:
 
 def off(run: Run, name: str) -> None:
     open_lab(run).off(name)
-    run.ui.result(f"{name} is off; inv lab.on {name} starts it again")
+    run.ui.result(f"{name} is off; to start it again: `inv lab.on {name}`")
 
 
 def on(run: Run, name: str) -> None:
@@ -138,7 +138,7 @@ def on(run: Run, name: str) -> None:
 def cut(run: Run, name: str) -> None:
     open_lab(run).cut(name)
     run.ui.result(
-        f"{name} runs without a network; inv lab.heal {name} connects it again"
+        f"{name} runs without a network; to connect it again: `inv lab.heal {name}`"
     )
 
 
@@ -155,7 +155,7 @@ def demo(run: Run, engine: str = "") -> None:
         raise Refused(
             f"the lab on this machine, and the cluster on it, belong to {owner}",
             hint=(
-                "run this command there; or delete these hosts with inv lab.down, then"
+                "run this command there; or delete these hosts: `inv lab.down`; then"
                 " run it here again"
             ),
             kind="lab-of-other-checkout",
@@ -176,7 +176,8 @@ def demo(run: Run, engine: str = "") -> None:
         # Last, because status fails while the store has backups only of an earlier lab.
         health.status(cluster)
     run.ui.result(
-        f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
+        f"to try the cluster: `{_command('status')}`; to delete it:"
+        f" `{_sudo()}inv lab.down`"
     )
 
 

@@ -186,7 +186,8 @@ class Machine(LabHost):
                 f"its base image {self._base} does not exist any more",
                 host=self.name,
                 hint=(
-                    "delete the hosts and make new ones: inv lab.down, then inv lab.up"
+                    "delete the hosts and make new ones: `inv lab.down`; then"
+                    " `inv lab.up`"
                 ),
             )
         overlay.mount(self._base, self.folder)

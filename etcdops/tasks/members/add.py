@@ -34,7 +34,7 @@ def add_member(run: Run, name: str, address: str, ssh: str) -> None:
     if run.config.names == [name]:
         raise UsageError(
             f"{name} is the only member in {run.config.path}",
-            hint="inv deploy starts a cluster",
+            hint="to start a cluster: `inv deploy`",
         )
     all_run = run.with_config(edit.config) if edit else run
     survey = member_list.look(all_run, member.name)
@@ -54,7 +54,7 @@ def next_name(names: Sequence[str]) -> str:
     numbered = re.fullmatch(r"(.*?)(\d+)", names[-1])
     if not numbered:
         raise UsageError(
-            "the new member needs a name", hint="inv add-member NAME ADDRESS"
+            "the new member needs a name", hint="`inv add-member NAME ADDRESS`"
         )
     stem, digits = numbered.groups()
     following = itertools.count(int(digits) + 1)
@@ -155,14 +155,14 @@ def _new_member(
         if not address:
             raise UsageError(
                 f"the address of {name} is missing",
-                hint=f"inv add-member {name} ADDRESS",
+                hint=f"`inv add-member {name} ADDRESS`",
             )
         if all(member.peer_address for member in run.config.members):
             raise UsageError(
                 f"the other members have a peer_address, and {name} needs one, too",
                 hint=(
                     f"write {name} with both addresses into {run.config.path.name},"
-                    f" then: inv add-member {name}"
+                    f" then: `inv add-member {name}`"
                 ),
             )
         member = member_from_options(run.config.cluster, name, address, ssh)
@@ -174,8 +174,8 @@ def _new_member(
         raise UsageError(
             f"{name} is in {run.config.path} already, at {known.address}",
             hint=(
-                "choose another name; or, if its host has a new address: inv"
-                " move-member; if it is lost: inv replace-member"
+                "choose another name; or, if its host has a new address:"
+                " `inv move-member`; if it is lost: `inv replace-member`"
             ),
         )
     return known, None
@@ -202,8 +202,8 @@ def _require_healthy(join: Join) -> None:
     health = check_health(old, views.map(without_new))
     if not health:
         lost = without_quorum(views)
-        replacing = [f"if {name} is lost: inv replace-member {name}" for name in lost]
-        ways = ["inv start", *replacing] if lost else ["inv status"]
+        replacing = [f"if {name} is lost: `inv replace-member {name}`" for name in lost]
+        ways = ["`inv start`", *replacing] if lost else ["`inv status`"]
         raise Refused(
             f"a member can only be added to a healthy cluster: {health}",
             hint=health.hint(*ways),

@@ -36,9 +36,9 @@ MEMBER_FILES = (
 )
 # Not all of /etc/etcd: on a host that was adopted, other programs may have keys there.
 BY_HAND = (
-    "systemctl disable --now etcd etcdops-backup.timer; rm -f"
-    f" {paths.CONF} {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT}"
-    f" {paths.CLIENT_CA} {paths.PEER_CA} {paths.REVOKED}"
+    f"`systemctl disable --now etcd etcdops-backup.timer`; `rm -f {paths.CONF}"
+    f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.CLIENT_CA}"
+    f" {paths.PEER_CA} {paths.REVOKED}`"
 )
 
 

@@ -77,9 +77,9 @@ def _unfinished(other: ClusterMember) -> Refused:
         f"{who} at {', '.join(other.peer_urls)} is {kind}, and etcd adds one member at"
         " a time",
         hint=(
-            f"to finish adding it: inv add-member {other.name or 'NAME'}"
-            f" --address={next(iter(addresses(other)), 'A')}; to remove it: inv"
-            f" remove-member {who}"
+            f"to finish adding it: `inv add-member {other.name or 'NAME'}"
+            f" --address={next(iter(addresses(other)), 'A')}`; to remove it: `inv"
+            f" remove-member {who}`"
         ),
         kind="other-join-unfinished",
     )
@@ -93,22 +93,22 @@ def _refuse_other_member(
     if listed.name != member.name:
         raise fact.refused(
             f"{member.for_peers.host} is the address of member {listed.name}",
-            f"choose another address; or, to replace {listed.name} by it: inv"
-            f" replace-member {listed.name} --with={member.name}",
+            f"choose another address; or, to replace {listed.name} by it:"
+            f" `inv replace-member {listed.name} --with={member.name}`",
             kind="address-taken",
         )
     if url not in listed.peer_urls:
         raise fact.refused(
             f"the cluster has a member of this name at {', '.join(listed.peer_urls)}",
-            "choose another name; or, if its host has a new address: inv move-member"
-            f" {member.name} --address={member.address}",
+            "choose another name; or, if its host has a new address:"
+            f" `inv move-member {member.name} --address={member.address}`",
             kind="name-taken",
         )
     if not listed.learner and not runs_as(fact, listed):
         raise fact.refused(
             "is a voter, but its etcd does not run on this host",
-            "on the host: systemctl start etcd; if its data is lost: inv"
-            f" replace-member {member.name}",
+            "on the host: `systemctl start etcd`; if its data is lost:"
+            f" `inv replace-member {member.name}`",
             kind="member-down",
         )
 

@@ -50,7 +50,7 @@ from etcdops.tasks.clients import application
 RETRY_SECONDS = 15.0
 CONNECTION_LOST = "connection lost"
 TEMPORARY = f"{CONNECTION_LOST}|{messages.UNCERTAIN}|{messages.IS_NOT_READY}"
-HINT = "inv status, then run the same command again"
+HINT = "`inv status`; then run the same command again"
 
 Members = tuple[ClusterMember, ...]
 
@@ -160,7 +160,7 @@ def look(run: Run, changed: str) -> Survey:
         health = check_health(run.config.names, survey.views)
         raise Refused(
             f"no other member can commit, so the membership cannot change: {health}",
-            hint="inv status; if most members are lost for good: inv recover",
+            hint="`inv status`; if most members are lost for good: `inv recover`",
             kind="no-quorum",
         )
     if quorum_and_leader.is_corrupt(views):
@@ -200,12 +200,12 @@ def _check_same_data(run: Run, changed: str) -> None:
             "the alarm CORRUPT is raised, and this member serves other data than"
             f" {', '.join(rest.good)}",
             host=changed,
-            hint="on its host: systemctl stop etcd; then run the same command again",
+            hint="on its host: `systemctl stop etcd`; then run the same command again",
             kind="corrupt-alarm",
         )
     run.ui.warn(
-        "the alarm CORRUPT stays; when inv check-data finds no difference: inv etcdctl"
-        " alarm disarm"
+        "the alarm CORRUPT stays; compare the members: `inv check-data`; if there is"
+        " no difference: `inv etcdctl alarm disarm`"
     )
 
 
@@ -311,7 +311,7 @@ def warn_of_silent_hosts(run: Run, facts: Answers[HostFacts]) -> None:
     revocation list."""
     for name, error in facts.errors.items():
         run.ui.warn(
-            f"{name} does not answer ({error.message}): run inv deploy when it does"
+            f"{name} does not answer ({error.message}); when it does: `inv deploy`"
         )
 
 
@@ -368,8 +368,9 @@ def write_everywhere(
 def _warn_of_old_addresses(run: Run) -> None:
     if names := application.with_old_addresses(run.config, run.keystore):
         run.ui.warn(
-            f"{', '.join(names)}: the members' addresses have changed; inv client.add"
-            f" {names[0]} writes the new ones, to copy to the application's host"
+            f"{', '.join(names)}: the members' addresses have changed; to write the"
+            " new ones, which you then copy to the application's host:"
+            f" `inv client.add {names[0]}`"
         )
 
 

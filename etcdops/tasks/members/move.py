@@ -215,7 +215,7 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
     run.announce_look()
     facts = run.fleet.try_all(read_facts)
     if error := facts.errors.get(name):
-        way = f"if its address is another: inv move-member {name} --address=IP"
+        way = f"if its address is another: `inv move-member {name} --address=IP`"
         raise HostsFailed(
             [error],
             hint=f"SSH must reach {name} at {member.ssh or member.address}; {way}",
@@ -282,8 +282,8 @@ def _find_listed(
     if listed is None or listed.learner:
         raise facts[name].refused(
             "is still a learner" if listed else "has been removed from the cluster",
-            f"inv remove-member {name}, then inv add-member {name}"
-            f" --address={member.address}",
+            f"`inv remove-member {name}`; then"
+            f" `inv add-member {name} --address={member.address}`",
             kind="not-a-voter",
         )
     address = member.for_peers.host
@@ -292,7 +292,7 @@ def _find_listed(
         stays = other.name not in facts or facts[other.name].has_address(address)
         if other != listed and url in other.peer_urls and stays:
             taken = f"{address} is the address of member {other.name_or_id}"
-            raise Refused(taken, host=name, hint="inv members", kind="address-taken")
+            raise Refused(taken, host=name, hint="`inv members`", kind="address-taken")
     voters = sum(not entry.learner for entry in members) or len(run.names)
     serving = sum(
         fact.view.has_quorum for other, fact in facts.items() if other != name

@@ -22,7 +22,8 @@ def move_leader(run: Run, to: str) -> None:
     if not leader:
         health = check_health(run.config.names, views)
         raise Unhealthy(
-            f"the cluster has no leader: {health}", hint="inv status shows every member"
+            f"the cluster has no leader: {health}",
+            hint="to see every member: `inv status`",
         )
     if leader == to:
         run.ui.result(f"{leader} leads already")
@@ -32,7 +33,7 @@ def move_leader(run: Run, to: str) -> None:
         reason = why_unhealthy.why_unhealthy(target, views)
         why = reason.message if reason else "it is still a learner"
         raise Refused(
-            f"{target} cannot lead: {why}", hint="inv status", kind="cannot-lead"
+            f"{target} cannot lead: {why}", hint="`inv status`", kind="cannot-lead"
         )
     change = f"etcdctl move-leader: {target} leads"
     step = Step.on([leader], change, lambda: hand_over(run, views, target))

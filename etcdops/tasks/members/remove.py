@@ -138,8 +138,8 @@ def remove_member(run: Run, name: str) -> None:
             f"no member is called {name}, and one has never started and has no name"
             f" yet: {place}",
             hint=(
-                f"if that is {name}: inv remove-member {nameless.id:x}, then the same"
-                " command again"
+                f"if that is {name}: `inv remove-member {nameless.id:x}`; then run the"
+                " same command again"
             ),
             kind="nameless-member",
         )
@@ -194,7 +194,7 @@ def _plan(run: Run, name: str) -> Removal:
         raise Refused(
             "it is the only member",
             host=name,
-            hint="inv stop ends the cluster; its data stays",
+            hint="to stop the cluster and keep its data: `inv stop`",
             kind="only-member",
         )
     survey = member_list.look(run, name)
@@ -274,7 +274,7 @@ def require_removable(
     raise Refused(
         f"must not be removed: {why}",
         host=name,
-        hint="inv status; start the others first",
+        hint="`inv status`; start the others first",
         kind="would-lose-quorum",
     )
 

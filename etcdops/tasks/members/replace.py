@@ -158,8 +158,8 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             " host has others",
             host=old,
             hint=(
-                "write the addresses of the new host there, then: inv replace-member"
-                f" {old}"
+                "write the addresses of the new host there, then:"
+                f" `inv replace-member {old}`"
             ),
             kind="several-addresses",
         )
@@ -178,7 +178,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
         raise Refused(
             "it is the only member: no other has its data",
             host=old,
-            hint="inv restore latest",
+            hint="`inv restore latest`",
             kind="only-member",
         )
     last_copy.refuse_to_set_aside(run, old)
@@ -192,7 +192,7 @@ def _plan(
     survey = member_list.look(run, member.name)
     run, survey = add.without_later_members(run, survey, member.name)
     if error := survey.facts.errors.get(member.name):
-        way = f"to use another host: inv replace-member {old.name} ADDRESS"
+        way = f"to use another host: `inv replace-member {old.name} ADDRESS`"
         raise HostsFailed([error], hint=way)
     fact = survey.facts[member.name]
     own = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
@@ -231,13 +231,13 @@ def _warn_if_needless(
         return
     if runs_with_quorum(fact, listed):
         run.ui.warn(
-            f"{old.name} is healthy: it is safer to run inv add-member first, and inv"
+            f"{old.name} is healthy: it is safer to run add-member first, and"
             " remove-member afterwards"
         )
     elif fact.has_data and not (fact.is_running or view.needs_new_data):
         run.ui.warn(
-            f"{old.name} still has its data, and only its etcd does not run: inv start"
-            " may be enough"
+            f"{old.name} still has its data, and only its etcd does not run; this may"
+            " be enough: `inv start`"
         )
 
 
@@ -283,9 +283,9 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
                 f"etcd {version} accepts no new member while another one is down:"
                 f" {name}",
                 hint=(
-                    "inv start, if the data is there; if it is lost: inv remove-member"
-                    f" {name}, then the same command again, then inv add-member"
-                    f" {name} --address={address}"
+                    "if the data is there: `inv start`; if it is lost:"
+                    f" `inv remove-member {name}`; then run the same command again,"
+                    f" then `inv add-member {name} --address={address}`"
                 ),
                 kind="other-member-down",
             )

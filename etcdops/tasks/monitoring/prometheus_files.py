@@ -113,7 +113,7 @@ def _refuse_other_folder(path: Path, readme: bytes) -> None:
         readme_there.exists() and readme_there.read_bytes().startswith(title + b"\n")
     ):
         raise Refused(
-            f"{path}: has other files, and inv monitoring would replace those with the"
+            f"{path}: has other files, and monitoring would replace those with the"
             " same names",
             hint="choose a new folder with --dir",
             kind="folder-not-empty",

@@ -25,13 +25,13 @@ from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import export_metrics
 
-NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
-NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
+NOT_HANDED_OVER = Reason("nobody has looked at the applications", "`inv doctor`")
+NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
 NO_ARCHIVE = Reason(
-    "the WAL is not archived any more", "inv config backup.continuous.keep DURATION"
+    "the WAL is not archived any more", "`inv config backup.continuous.keep DURATION`"
 )
-NO_METRICS = Reason("the hosts export no metrics", "inv export-metrics")
-NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")
+NO_METRICS = Reason("the hosts export no metrics", "`inv export-metrics`")
+NO_SCHEDULE = Reason("not all hosts make backups again", "`inv snapshot.schedule`")
 
 
 def steps(
@@ -131,12 +131,14 @@ def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
         yield Reason(
             "the CAs are new, so no client gets in with its old certificate",
-            "inv client.add NAME for each application",
+            "for each application: `inv client.add NAME`",
         )
     if not had_schedule:
-        yield Reason("the hosts make no backups by themselves", "inv snapshot.schedule")
+        yield Reason(
+            "the hosts make no backups by themselves", "`inv snapshot.schedule`"
+        )
     upkeep = LastRun.read(run.config)
     if not upkeep or not upkeep.next_by:
         yield Reason(
-            "upkeep has not run by itself on this machine", "inv upkeep.schedule"
+            "upkeep has not run by itself on this machine", "`inv upkeep.schedule`"
         )

@@ -186,8 +186,8 @@ class Handover:
         except BaseException:
             if self.postgres:
                 self.run.ui.warn(
-                    "the data is restored, and Patroni may still be paused; inv doctor"
-                    " says what to do"
+                    "the data is restored, and Patroni may still be paused; to see"
+                    " what to do: `inv doctor`"
                 )
             raise
 
@@ -199,10 +199,10 @@ class Handover:
                 users_and_roles.change(run, run.names[0], [command], password)
             except OpsError as error:  # Patroni must be resumed nevertheless
                 what = f"{client.name} has the password of the snapshot"
-                way = f"inv client.renew {client.name} --password"
+                way = f"`inv client.renew {client.name} --password`"
                 run.go_on_despite(str(error), Reason(what, way))
         to_do = [
-            Reason(f"etcd has no user for {name}", f"inv client.add {name}")
+            Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
             for name in (client.name for client in self._without_user)
             if not application.is_revoked(run.keystore, name)
         ]
@@ -210,7 +210,7 @@ class Handover:
             Reason(
                 f"{name} keeps the password of the snapshot, which"
                 f" {run.config.pki.dir} does not have",
-                f"only if it cannot log in, inv client.renew {name} --password",
+                f"only if it cannot log in, `inv client.renew {name} --password`",
             )
             for name in self._passwords
             if name not in self.known_passwords

@@ -173,7 +173,10 @@ def read(run: Run) -> OldCluster:
     if len({runtime.manager for runtime in runtimes}) > 1:
         raise Refused(
             "some members have left kubeadm, and others are still static pods",
-            hint="inv deploy --from-kubeadm moves them; then the same command again",
+            hint=(
+                "to move them: `inv deploy --from-kubeadm`; then run the same command"
+                " again"
+            ),
             kind="partly-left-kubeadm",
         )
     errors = [*old.facts.errors.values()]
@@ -192,17 +195,17 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
     for split in refusals.split.separate_clusters(old.facts):
         return f"{split}; {split.hint}"
     if old.with_quorum:
-        removals = (f"inv remove-member {name}" for name in old.facts.errors)
+        removals = (f"`inv remove-member {name}`" for name in old.facts.errors)
         return (
-            f"if they are lost for good: {', then '.join(removals)}, then the same"
+            f"if they are lost for good: {'; then '.join(removals)}; then the same"
             " command again"
         )
     needed = quorum(refusals.member_list.members_at_start(config, old.facts))
     if len(old.facts.errors) >= needed and old.survivors:
         return (
-            "switch them on: when they are back, they serve the old data by themselves;"
-            " if they are lost for good: inv recover uses the data of the others, which"
-            " is newer than any backup"
+            "switch them on: when they are back, they serve the old data by"
+            " themselves; if they are lost for good, use the data of the others, which"
+            " is newer than any backup: `inv recover`"
         )
     return (
         f"if they are lost for good, take them out of {config.path.name}, then the same"
@@ -214,7 +217,7 @@ def only_on_hosts(names: str) -> Reason:
     """What is left to do if the data of these members has not been saved."""
     return Reason(
         f"no rescue backup has the old data of {names}, which is only set aside there",
-        "inv snapshot.list --set-aside",
+        "`inv snapshot.list --set-aside`",
     )
 
 
@@ -223,9 +226,9 @@ def warn_of_given_up(run: Run, old: OldCluster) -> None:
     if given_up := old.given_up(run.config):
         run.ui.warn(
             f"not in the new cluster: {', '.join(given_up)}; their old etcd must never"
-            " start again, because clients could write there; inv remove-member NAME"
-            " for each revokes its keys, then inv add-member NAME --address=IP for each"
-            " new host"
+            " start again, because clients could write there; to revoke the keys of"
+            " each: `inv remove-member NAME`; then, for each new host:"
+            " `inv add-member NAME --address=IP`"
         )
 
 

@@ -46,7 +46,7 @@ class Commands:
         return self._restore_keys(f"{key_argument(one.key, self.in_hex)} --exact")
 
     def replace(self, one: Object) -> str:
-        return f"{self.restore(one)} --overwrite"
+        return f"{self.restore(one).removesuffix('`')} --overwrite`"
 
     def way_out(self, one: Object, old: Relations, present: Objects) -> str:
         """How to get an old object that must not replace the present one. It can only
@@ -68,7 +68,7 @@ class Commands:
         delete = shlex.join(["kubectl", "delete", *where, f"{resource}/{name}"])
         return (
             f"to give up the present {top.kind} with all that it owns and"
-            f" stores{caution}: {delete}; then {self.with_family(top)}"
+            f" stores{caution}: `{delete}`; then {self.with_family(top)}"
         )
 
     def _restore_keys(self, selection: str) -> str:
@@ -80,7 +80,8 @@ class Commands:
                 flags.append(f"--revision={revision}")
             case AtTime(time):
                 flags.append(f"--at={time.isoformat(timespec='seconds')}")
-        return f"inv restore-keys {selection} {shlex.join(flags)}".rstrip()
+        arguments = f"{selection} {shlex.join(flags)}".rstrip()
+        return f"`inv restore-keys {arguments}`"
 
 
 def _about_old_volumes(top: Object, old: Relations, present: Objects) -> str:

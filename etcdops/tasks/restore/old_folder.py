@@ -93,7 +93,7 @@ class OldFolder:
                 self.run.ui.warn(
                     f"{name} may be locked out: it has had several passwords, and this"
                     " folder cannot tell whether the snapshot has the last one; if it"
-                    f" cannot log in: inv etcdctl user passwd {name}"
+                    f" cannot log in: `inv etcdctl user passwd {name}`"
                 )
         if reasons := [*self._lock_outs(handover)]:
             raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
@@ -105,7 +105,7 @@ class OldFolder:
             yield Reason(
                 f"{name} is locked out, because it has got a password that neither the"
                 " snapshot nor this folder has",
-                f"inv client.renew {name} --password makes a new one",
+                f"to make a new one: `inv client.renew {name} --password`",
             )
         for name in self._added_elsewhere:
             if not handover.lets_in(name):
@@ -113,7 +113,7 @@ class OldFolder:
                 yield Reason(
                     f"{name} is locked out, because it was added after both the"
                     " snapshot and this folder",
-                    f"inv client.add {name}{prefix}",
+                    f"`inv client.add {name}{prefix}`",
                 )
 
     @property

@@ -169,7 +169,7 @@ class Recovery:
             raise Refused(
                 "no host that can be reached has data, or a WAL that leads on from a"
                 " backup",
-                hint="inv restore latest",
+                hint="`inv restore latest`",
                 kind="no-data",
             )
         refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
@@ -289,7 +289,7 @@ def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
     if back:
         raise Refused(
             f"{', '.join(back)} can be reached again, and may have the old data",
-            hint="inv status",
+            hint="`inv status`",
             kind="lost-host-is-back",
         )
 
@@ -314,8 +314,8 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
             f"restore {id_} was interrupted, and {', '.join(hosts.with_quorum)} can"
             " commit",
             hint=(
-                "take hosts that are lost for good out of config.yaml, then inv"
-                " restore-undo"
+                "take hosts that are lost for good out of config.yaml, then"
+                " `inv restore-undo`"
             ),
             kind="restore-cut-short",
         )
@@ -367,10 +367,10 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
 
     def cancel() -> None:
         if failed := restart_survivors(part, hosts):
-            raise HostsFailed(failed, hint="inv recover again")
+            raise HostsFailed(failed, hint="continue with: `inv recover`")
         run.ui.result(
             "the recovery that was interrupted is cancelled, and etcd starts on"
-            f" {names}: inv status"
+            f" {names}: `inv status`"
         )
 
     change = "cancel the recovery that was interrupted; systemctl start etcd"
@@ -441,7 +441,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     if hosts.with_quorum:
         has = Refused(
             f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
-            hint="inv status",
+            hint="`inv status`",
             kind="has-quorum",
         )
         split = list(refusals.data.members_in_different_clusters(hosts.facts))
@@ -464,8 +464,8 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
             f"etcd does not start on {', '.join(failures)}, and the data there may be"
             " good",
             hint=(
-                "correct the cause, then inv start; or, to give up that data: take"
-                " these members out of config.yaml, then inv recover again"
+                "correct the cause, then `inv start`; or, to give up that data, take"
+                " these members out of config.yaml, then repeat: `inv recover`"
             ),
             kind="data-may-be-good",
         )
@@ -475,10 +475,10 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         " is lost",
         hint=refusals.member_list.way_to_new_addresses(run.config, hosts.facts)
         or (
-            "inv start, or on those hosts: systemctl start etcd; if they run and still"
-            " do not serve, the cluster has members that config.yaml lacks, such as one"
-            " that inv add-member was adding: write them into config.yaml, then inv"
-            " recover again"
+            "`inv start`; or on those hosts: `systemctl start etcd`; if they run and"
+            " still do not serve, the cluster has members that config.yaml lacks, such"
+            " as one that add-member was adding: write them into config.yaml, then"
+            " repeat: `inv recover`"
         ),
         kind="nothing-lost",
     )
@@ -490,7 +490,7 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     if not tokens and not hosts.damaged:
         yield Refused(
             "no host that can be reached has data",
-            hint="inv restore latest",
+            hint="`inv restore latest`",
             kind="no-data",
         )
     elif len(set(tokens.values())) > 1:
@@ -501,9 +501,9 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
             "some survivors have data from before an earlier restore or recovery"
             f" (cluster tokens: {shown})",
             hint=(
-                "keep the data with the newest token; on the other hosts: systemctl"
-                " stop etcd; mv /var/lib/etcd/default.etcd"
-                " /var/lib/etcd/default.etcd.old"
+                "keep the data with the newest token; on the other hosts:"
+                " `systemctl stop etcd`; `mv /var/lib/etcd/default.etcd"
+                " /var/lib/etcd/default.etcd.old`"
             ),
             kind="mixed-tokens",
         )
@@ -565,8 +565,8 @@ def _save_stopped(
                     hint=(
                         f"{name} has the newest data of all survivors: correct the"
                         f" error; or, to go on without its data, take {name} out of"
-                        " config.yaml, then inv recover again; without any survivor:"
-                        " inv restore latest"
+                        " config.yaml, then repeat: `inv recover`; without any"
+                        " survivor: `inv restore latest`"
                     ),
                 )
             run.ui.warn(str(error))

@@ -71,8 +71,8 @@ from etcdops.tasks.restore.source import OfMember, Source, parse_source
 from etcdops.tasks.restore.swap_data import DataSwap
 
 PUTTING_BACK = (
-    "the old data was being put back and etcd started (if the data is back already: inv"
-    " start)"
+    "the old data was being put back and etcd started (if the data is back already,"
+    " start the members)"
 )
 
 SAVE_LAST = "save a last snapshot of the cluster as it is"
@@ -162,8 +162,8 @@ def _complete(
         restored = handover.snapshot
         _wait(
             backups.run,
-            "inv status; do not run this again: it would restore the snapshot once more"
-            " and lose newer writes",
+            "`inv status`; do not run this again: it would restore the snapshot once"
+            " more and lose newer writes",
         )
     finally:  # last, so that `latest` means what it meant to the first run
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
@@ -183,7 +183,7 @@ def _after_saving_member(
         raise Refused(
             f"restore {other} was interrupted here",
             host=name,
-            hint="inv restore-undo, then run the same command again",
+            hint="`inv restore-undo`; then run the same command again",
             kind="restore-cut-short",
         )
     replace_data = "then look again; stop etcd, replace its data, and start it"
@@ -215,7 +215,7 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
     if newer:
         name = max(newer, key=by_age).name
         backups.run.ui.warn(
-            f"a host has a newer backup than the store; inv restore {name}"
+            f"a host has a newer backup than the store; `inv restore {name}`"
         )
     return snapshot
 
@@ -383,13 +383,16 @@ def undo(run: Run) -> None:
             with closing(Repository(run, is_optional=True)) as repository:
                 begin_timeline(repository, "restore")
                 afterwards.catch_up(repository, old.facts)
-            way = _way_back(run, old) or "inv snapshot.list shows the -rescue backups"
+            way = (
+                _way_back(run, old)
+                or "to list the -rescue backups: `inv snapshot.list`"
+            )
             run.ui.result(f"it cannot be undone any more; {way}")
         return
     if not old.unfinished:
-        hint = _way_back(run, old) or "inv status"
+        hint = _way_back(run, old) or "`inv status`"
         if old.stopped:
-            hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
+            hint = f"etcd does not run on {', '.join(old.stopped)}: `inv start`"
         raise Refused(
             "no restore was interrupted on any of these hosts",
             hint=hint,
@@ -494,7 +497,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     if undone:
         done = f"{', '.join(undone)}: the old data is back, and etcd was started"
     undone.raise_errors(
-        f"{done}; correct the error, then run inv restore-undo for the rest"
+        f"{done}; correct the error, then finish with `inv restore-undo`"
     )
     return names, trouble
 
@@ -545,8 +548,8 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
         return False
     _wait(
         run,
-        "inv status; when every member serves, run this again to complete restore"
-        f" {id_}; or inv restore-undo",
+        "`inv status`; when every member serves, run this again to complete restore"
+        f" {id_}; or `inv restore-undo`",
     )
     return True
 
@@ -608,15 +611,15 @@ def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
     elif old.statuses and auth_state.seems_on(run):
         run.ui.warn(
             "authentication is on now, but off in this snapshot: after the restore"
-            " every client may do everything, until you run inv auth-enable"
+            " every client may do everything, until you run `inv auth-enable`"
         )
     if not old.statuses:
         run.ui.line("no member answers now")
         if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
-            way = "inv restore --at=TIME" if old.is_kubeadm else "inv recover"
+            way = "`inv restore --at=TIME`" if old.is_kubeadm else "`inv recover`"
             run.ui.warn(
                 f"the WALs on {', '.join(old.damaged)} may have later writes than this"
-                f" snapshot; to get them, use {way} instead of this restore"
+                f" snapshot; to keep them, use this instead: {way}"
             )
         return
     if old.split:
@@ -664,8 +667,8 @@ def _undo_changes(old: OldCluster) -> Iterator[str]:
 def _what_undo_does(id_: str) -> str:
     if id_ == paths.RECOVERY:  # it was interrupted before it replaced anything
         return (
-            "cancel the inv recover that was interrupted, and start etcd with its"
-            " present data"
+            "cancel the recovery that was interrupted, and start etcd with its present"
+            " data"
         )
     return f"put back the data that restore {id_} replaced"
 

@@ -144,8 +144,8 @@ def restore_keys(
             differences,
             plan,
             f"{count(len(differences.changed), 'key')} with another value: kept",
-            f"--overwrite writes that of {source}; inv snapshot.changes KEY names"
-            " later ones",
+            f"--overwrite writes that of {source}; to list later ones:"
+            " `inv snapshot.changes KEY`",
         )
     _restore(undo, plan, in_hex)
 

@@ -32,8 +32,8 @@ LOOK_BACK = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
 END_SECONDS = 120  # for a deletion that is under way; pods usually get 30
 POLL_SECONDS = 2
 NAME_THE_TIME = (
-    "inv snapshot.changes shows what was deleted, and in which namespace; or name a"
-    " time at which it was there: --at=TIME, or --snapshot=NAME"
+    "to see what was deleted, and in which namespace: `inv snapshot.changes`; or name"
+    " a time at which it was there: --at=TIME, or --snapshot=NAME"
 )
 ONLY_OBJECTS = (
     "etcd has only the objects: pods start anew, and what was deleted elsewhere stays"

@@ -159,7 +159,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
             f"{name} ({urls[name]}) runs, is not in config.yaml, and would go on with"
             " the old data",
             hint=(
-                f"on its host: systemctl disable --now etcd; or add {name} to"
+                f"on its host: `systemctl disable --now etcd`; or add {name} to"
                 " config.yaml"
             ),
             kind="not-in-config",

@@ -56,7 +56,7 @@ def drop(run: Run, name: str) -> None:
         answers.raise_errors()
         raise UsageError(
             f"no host has old data with the name {name}",
-            hint="inv snapshot.list --set-aside",
+            hint="`inv snapshot.list --set-aside`",
         )
     where = ", ".join(hosts)
 

@@ -44,7 +44,7 @@ def parse_source(
         if not timeline or stored not in (None, Latest()):
             raise UsageError(
                 "--timeline takes an id, and goes with latest, --at or --revision",
-                hint="a backup belongs to one timeline already: inv snapshot.list",
+                hint="a backup belongs to one timeline already: `inv snapshot.list`",
             )
         return replace(wanted or Latest(), timeline=timeline)
     if wanted:

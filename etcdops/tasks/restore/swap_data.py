@@ -133,7 +133,7 @@ class DataSwap:
     def result(self) -> str:
         """What the user has after it."""
         old_data = (
-            f"; the old data is set aside as {self.id}: inv snapshot.list --set-aside"
+            f"; the old data is set aside as {self.id}: `inv snapshot.list --set-aside`"
         )
         had_data = any(fact.data for fact in self.old.facts.values())
         return (
@@ -254,8 +254,8 @@ class DataSwap:
                 raise HostsFailed(error.reasons, hint=outcome) from None
             if isinstance(error, Denied):
                 outcome += (
-                    "; if the snapshot has another password: inv stop, then the same"
-                    " command with that one"
+                    "; if the snapshot has another password: `inv stop`; then run the"
+                    " same command with that one"
                 )
             if isinstance(error, OpsError):
                 raise OpsError(f"nothing was restored: {error}", hint=outcome) from None
@@ -315,7 +315,7 @@ class DataSwap:
         if alarms:
             run.ui.warn(
                 f"the alarm {', '.join(sorted(alarms))} came with the snapshot, and"
-                " nobody can write until it is ended: inv alarms"
+                " nobody can write until it is ended: `inv alarms`"
             )
         size = self.snapshot.info.size
         by_member = run.fleet.all(
@@ -328,7 +328,7 @@ class DataSwap:
             if data.hash is None:
                 run.ui.warn(
                     f"{name} gave no hash of its data in time; compare the members"
-                    " later: inv check-data"
+                    " later: `inv check-data`"
                 )
 
     def _roll_back(self) -> str:
@@ -351,12 +351,12 @@ class DataSwap:
             run.ui.warn(str(failure))
         if undone.errors:
             outcome = (
-                "the old data is not back everywhere: inv restore-undo does it once the"
-                " hosts answer; if this was inv recover: inv recover again"
+                "the old data is not back everywhere; once the hosts answer:"
+                " `inv restore-undo`; if this was a recovery, repeat: `inv recover`"
             )
         elif slow:
             outcome = (
-                "the old data is back, but not every member serves again: inv status"
+                "the old data is back, but not every member serves again: `inv status`"
             )
         elif old.cluster_ids:
             ids = ", ".join(f"{cluster_id:x}" for cluster_id in old.cluster_ids)

@@ -218,7 +218,9 @@ class Undo:
             yield OpsError(
                 f"Kubernetes has deleted {summary(deleted)} again; the first,"
                 f" {deleted[0]}, because {why}",
-                hint="inv snapshot.changes names the command for the whole deletion",
+                hint=(
+                    "to find the command for the whole deletion: `inv snapshot.changes`"
+                ),
             )
 
 
@@ -233,7 +235,7 @@ def refuse_without(root: Object, plan: WritePlan) -> None:
     if why := plan.left_out.get(root):
         raise Refused(
             f"Kubernetes would delete {root} again, because {why}",
-            hint="restore that instead; inv snapshot.changes names the command",
+            hint="restore that instead; to find the command: `inv snapshot.changes`",
             kind="owner-is-deleted",
         )
 
@@ -246,7 +248,7 @@ def refuse_without_namespace(old: Relations, plan: WritePlan) -> None:
         if namespace and not one.deletion:
             raise Refused(
                 f"{one} cannot be restored, because {namespace} is deleted",
-                hint=f"restore that first: inv restore-keys {namespace.flags}",
+                hint=f"restore that first: `inv restore-keys {namespace.flags}`",
                 kind="owner-is-deleted",
             )
 
@@ -275,7 +277,10 @@ def require_none_was_dying(left_out: Iterable[Object], source: str) -> None:
         if one.deletion and not one.is_routine:
             raise OpsError(
                 f"{one} is not restored: in {source}, it is being deleted already",
-                hint=f"inv restore-keys {target_of(one).flags} finds the time before",
+                hint=(
+                    "to find the time before:"
+                    f" `inv restore-keys {target_of(one).flags}`"
+                ),
             )
 
 

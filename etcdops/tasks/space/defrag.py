@@ -60,14 +60,14 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     health = check_health(run.config.names, views)
     if not health:
         lost = without_quorum(views)
-        hint = "inv status"
+        hint = "`inv status`"
         if 0 < len(lost) < quorum(len(views.names)):
             ways = [
-                f"if {name} is lost: inv replace-member {name}, or inv remove-member"
-                f" {name}, first"
+                f"if {name} is lost, first `inv replace-member {name}`; or"
+                f" `inv remove-member {name}`"
                 for name in lost
             ]
-            hint = health.hint("inv start", *ways)
+            hint = health.hint("`inv start`", *ways)
         raise Refused(
             f"the cluster is not healthy: {health}", hint=hint, kind="unhealthy"
         )

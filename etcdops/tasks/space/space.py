@@ -90,8 +90,8 @@ def _end_alarm(run: Run) -> None:
         raise Unhealthy(
             f"{STILL_FULL}{stays}: {sizes}",
             hint=(
-                "inv snapshot.sizes latest shows which keys take it; delete some, then"
-                " inv space again: docs/upkeep.md#space"
+                "to see which keys take it: `inv snapshot.sizes latest`; delete some,"
+                " then repeat: `inv space`; see docs/upkeep.md#space"
             ),
         )
     if raised:
@@ -113,7 +113,7 @@ def _look(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
     if any(alarm.kind == CORRUPT for alarm in raised):
         raise Refused(
             "the alarm CORRUPT is raised: the members have different data",
-            hint="inv check-data",
+            hint="`inv check-data`",
             kind="corrupt-alarm",
         )
     databases = read_databases(run)

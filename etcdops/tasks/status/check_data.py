@@ -52,5 +52,5 @@ def check_data(run: Run) -> None:
         raise Unhealthy(result.reason, hint=compare_data.DIFFERS_HINT)
     answers.raise_errors()
     if result.reason:
-        raise Unhealthy(result.reason, hint="inv status")
+        raise Unhealthy(result.reason, hint="`inv status`")
     run.ui.line("all members have the same data")

@@ -12,6 +12,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
+from etcdops.output.markup import plain_document
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts import task_table
@@ -51,7 +52,7 @@ def health(run: Run) -> None:
         took = f"{view.took:.1f} ms" if healthy else ""
         cells.append((member.name, member.address, YES_NO[healthy], took, error))
     columns = ("member", "endpoint", "healthy", "took", "why not")
-    run.emit(rows, lambda: run.ui.table(columns, cells))
+    run.emit(plain_document(rows), lambda: run.ui.table(columns, cells))
     raise_errors(views, reasons)
 
 

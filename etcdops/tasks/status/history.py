@@ -113,9 +113,9 @@ def _find(runs: list[PastRun], which: str) -> PastRun:
         return runs[0]
     matches = [past for past in runs if which in past.run]
     if not matches:
-        hint = "inv history lists them"
+        hint = "to list them: `inv history`"
         if which.startswith("/"):
-            hint = f"inv snapshot.changes {which} shows what happened to a key"
+            hint = f"to see what happened to a key: `inv snapshot.changes {which}`"
         raise UsageError(f"there is no record of a run {which}", hint=hint)
     if len(matches) > 1:
         ids = ", ".join(past.run for past in matches[:5])
@@ -137,7 +137,7 @@ def _show_table(run: Run, folder: Path, runs: list[PastRun]) -> None:
         end = {"ended": str(past.exit), "running": "runs"}.get(past.state, past.state)
         rows.append((past.run, _time(past), past.who, took, end, past.command))
     run.ui.table(columns, rows)
-    run.ui.line("inv snapshot.changes shows who has written or deleted keys")
+    run.ui.line("to see who has written or deleted keys: `inv snapshot.changes`")
 
 
 def _time(past: PastRun) -> str:

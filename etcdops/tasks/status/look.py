@@ -130,7 +130,9 @@ def _wait_for(listing: Future[Any]) -> OpsError | None:
     try:
         listing.result(PATIENCE)
     except TimeoutError:
-        return OpsError(f"no answer within {PATIENCE:.0f} s", hint="inv snapshot.list")
+        return OpsError(
+            f"no answer within {PATIENCE:.0f} s", hint="`inv snapshot.list`"
+        )
     except OpsError as error:
         return error
     return None
@@ -160,7 +162,7 @@ def _mark_given_up(views: Views) -> None:
     for name, error in views.errors.items():
         if is_no_member(name, serving):
             error.message += ", and it is no member any more"
-            error.hint = f"keep its etcd off; inv remove-member {name}"
+            error.hint = f"keep its etcd off; `inv remove-member {name}`"
 
 
 def _why_not_one_cluster(run: Run, facts: Facts) -> list[Reason]:
@@ -201,7 +203,7 @@ def _with_moved_hosts(run: Run, views: Views) -> Views:
     for name in suspects:
         if name not in facts or not facts[name].has_moved:
             continue
-        way = f"inv move-member {name} --address=ADDRESS"
+        way = f"`inv move-member {name} --address=ADDRESS`"
         if facts[name].has_address(run.config.member(name).address):
             way = refusals.member_list.way_to_new_addresses(run.config, facts)
         error = f"its host has a new address; {way}"

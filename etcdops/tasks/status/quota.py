@@ -14,7 +14,7 @@ from etcdops.output import format_size
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.next_start import NEXT_START
 
-FREE_UP_SPACE = "inv space frees space, or says that the keys themselves fill it"
+FREE_UP_SPACE = "to free space, unless the keys themselves fill it: `inv space`"
 
 
 def too_full(views: Views) -> Iterator[Reason]:
@@ -27,7 +27,7 @@ def too_full(views: Views) -> Iterator[Reason]:
             yield Reason(
                 "after a restart it would refuse all writes: the quota on its host is"
                 f" below the {size} of its database",
-                "raise quota-backend-bytes in cluster.settings, then inv deploy",
+                "raise quota-backend-bytes in cluster.settings, then `inv deploy`",
                 name,
             )
 

@@ -26,7 +26,7 @@ def log_in(run: Run) -> int:
     Returns the exit code of the command.
     """
     if not run.words:
-        raise UsageError("no member", hint=f"such as inv ssh {run.names[0]}")
+        raise UsageError("no member", hint=f"such as `inv ssh {run.names[0]}`")
     name, *command = run.words
     if command[:1] == ["--"]:
         del command[0]
@@ -54,7 +54,7 @@ def _run_everywhere(run: Run, command: str) -> int:
     Returns the first exit code that is not 0.
     """
     if not command:
-        raise UsageError("no command for all hosts", hint="inv ssh all COMMAND")
+        raise UsageError("no command for all hosts", hint="`inv ssh all COMMAND`")
     answers = run.fleet.try_all(
         lambda host: host.run('exec sh -c "$1" etcdops', Hidden(command), check=False)
     )

@@ -23,6 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
 )
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.output import Style, format_duration, format_size
+from etcdops.output.markup import plain_document
 from etcdops.recovery.plan.recovery_window import (
     describe_begin,
     describe_window,
@@ -66,7 +67,7 @@ def status(run: Run) -> None:
 
 def _report(run: Run, situation: Situation, verdict: Verdict) -> None:
     document = _document(situation, verdict)
-    run.emit(document, lambda: _show(run, situation, verdict, document))
+    run.emit(plain_document(document), lambda: _show(run, situation, verdict, document))
     if situation.split:
         raise Unhealthy(join_reasons(situation.split))
     for warning in verdict.warnings:

@@ -148,7 +148,9 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
         if not id_ or view.service:
             continue
         if id_ == paths.RECOVERY:
-            yield Reason("inv recover was interrupted", "inv recover again", name)
+            yield Reason(
+                "recover was interrupted", "continue with: `inv recover`", name
+            )
         else:
             yield Reason(
                 f"restore {id_} was interrupted", restore_state.WAY_TO_END, name
@@ -161,11 +163,13 @@ def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reas
     With an expired CA, no certificate helps, however long it is valid.
     """
     if expired_ca:
-        yield Reason(f"{expired_ca} has expired", "inv rotate-ca")
+        yield Reason(f"{expired_ca} has expired", "`inv rotate-ca`")
         return
     for row in rows:
         if row.get("certificate_days_left", 0) < 0:
-            yield Reason("its certificate has expired", "inv distribute", row["member"])
+            yield Reason(
+                "its certificate has expired", "`inv distribute`", row["member"]
+            )
 
 
 def _rows(situation: Situation) -> list[Row]:
@@ -212,7 +216,7 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
         try:
             row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
         except read_certificate.PemError:
-            errors.append("its certificate is damaged; inv distribute")
+            errors.append("its certificate is damaged; `inv distribute`")
     return row
 
 
@@ -230,5 +234,5 @@ def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Rea
     """For empty hosts, instead of the advice to deploy."""
     for row in rows:
         if row["member"] in views:
-            row["errors"] = ["nothing is deployed here; inv restore latest"]
+            row["errors"] = ["nothing is deployed here; `inv restore latest`"]
     return [lost]

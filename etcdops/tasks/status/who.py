@@ -110,7 +110,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
 
     run.emit(document, show)
     if not run.json:
-        run.ui.line("if etcd is slow, inv doctor looks at its disks and its network")
+        run.ui.line("if etcd is slow, check its disks and its network: `inv doctor`")
 
 
 def wal_program() -> programs.ShellProgram:
@@ -222,8 +222,9 @@ def waiting(requests: Mapping[str, slow_requests.SlowRequests]) -> Iterable[Clie
 def _how_far(reader: str, reached: str, wanted: datetime) -> str:
     if not reached:
         return (
-            f"all that the WAL of {reader} has; its host has not recorded yet when that"
-            " was; inv deploy lets it do so, for a container inv snapshot.schedule"
+            f"all that the WAL of {reader} has; its host has not recorded yet when"
+            " that was; to let it do so: `inv deploy`; for a container:"
+            " `inv snapshot.schedule`"
         )
     begin = datetime.fromisoformat(reached)
     shown = f"since {typed_times.show(begin)}"

@@ -120,9 +120,9 @@ def new_snapshots(
     except BaseException:
         if changed:
             run.ui.warn(
-                f"{', '.join(changed)} may be slow until the next restart, because etcd"
-                " writes a raft snapshot after each entry: run the same command again"
-                " soon, or inv restart"
+                f"{', '.join(changed)} may be slow until the next restart, because"
+                " etcd writes a raft snapshot after each entry: run the same command"
+                " again soon, or `inv restart`"
             )
         raise
 
@@ -144,8 +144,8 @@ def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
             " 3.6 would stop them for good",
             host=name,
             hint=(
-                "stop all writers; inv backup, then inv restore latest, which writes"
-                " the data anew"
+                "stop all writers; `inv backup`; then, to write the data anew:"
+                " `inv restore latest`"
             ),
             kind="noted-as-removed",
         )

@@ -224,7 +224,7 @@ class RollingUpgrade:
                 f"cannot return to etcd {old}, because the cluster version is already"
                 f" {minor(new)}; {new} is installed again, and the data is unchanged",
                 host=name,
-                hint=f"to find out why {new} does not run: inv logs {name}",
+                hint=f"to find out why {new} does not run: `inv logs {name}`",
             ) from None
 
     def _require_ready(self) -> None:
@@ -239,7 +239,7 @@ class RollingUpgrade:
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
-                hint=health.hint("inv start", "inv status"),
+                hint=health.hint("`inv start`", "`inv status`"),
                 kind="unhealthy",
             )
         has_no_space = partial(refusals.host.not_enough_space, self.new.config)
@@ -276,7 +276,7 @@ class RollingUpgrade:
                 yield Refused(
                     message,
                     host=name,
-                    hint="run inv deploy first",
+                    hint="first run `inv deploy`",
                     kind="other-changes",
                 )
 
@@ -291,8 +291,8 @@ class RollingUpgrade:
             )
         ):
             hint = (
-                "with two members: add a third one first (inv add-member), and remove"
-                " it afterwards"
+                "with two members, add a third one first, and remove it afterwards:"
+                " `inv add-member NAME ADDRESS`"
             )
             raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
         if not step.raises_minor:
@@ -302,8 +302,8 @@ class RollingUpgrade:
                 "authentication is on, and 3.4 and 3.5 cannot read each other's WAL"
                 " entries about it, so the members cannot be upgraded one by one",
                 hint=(
-                    "stop all writers; inv backup; set cluster.version in config.yaml;"
-                    " inv restore latest"
+                    "stop all writers; `inv backup`; set cluster.version in"
+                    " config.yaml; `inv restore latest`"
                 ),
                 kind="auth-blocks-upgrade",
             )
@@ -339,7 +339,7 @@ class RollingUpgrade:
             verify=lambda: self._verify(name),
             keep_new=lambda: self._why_not_back(name) if is_last else "",
             cancel_hint=(
-                f"or cancel the downgrade: inv upgrade --to={start}"
+                f"or cancel the downgrade: `inv upgrade --to={start}`"
                 if step.is_downgrade
                 else ""
             ),

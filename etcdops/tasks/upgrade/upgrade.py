@@ -45,7 +45,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     show how."""
     if to in ("latest", "newest"):
         raise UsageError(
-            f"'{to}' is no version: inv upgrade alone takes the newest patch release",
+            f"'{to}' is no version; for the newest patch release: `inv upgrade`",
             hint=_newer(run) or HOW_TO_WRITE,
         )
     target = _version(to or _next_release(run), HOW_TO_WRITE)
@@ -57,7 +57,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     if oldest != newest and parse_version(target) < parse_version(newest):
         raise Refused(
             f"some members run {newest} already",
-            hint=f"inv upgrade --to={newest}, or inv downgrade",
+            hint=f"`inv upgrade --to={newest}`; or `inv downgrade`",
             kind="newer-release-runs",
         )
     _change(run, facts, target, upgrade_path(oldest, target), plan=plan)
@@ -107,7 +107,8 @@ def _next_release(run: Run) -> str:
     raise UsageError(
         f"--to is missing, and this etcdops knows no release of {minor(oldest)} after"
         f" {oldest}",
-        hint=_newer(run, than=oldest) or "if etcd has a newer one: inv upgrade VERSION",
+        hint=_newer(run, than=oldest)
+        or "if etcd has a newer one: `inv upgrade VERSION`",
     )
 
 
@@ -119,8 +120,8 @@ def _newer(run: Run, than: str = "") -> str:
     except OpsError:
         return ""
     flag = " --dry-run" if run.dry_run else ""
-    ways = " or ".join(
-        f"inv upgrade {release}{flag}"
+    ways = "; or ".join(
+        f"`inv upgrade {release}{flag}`"
         for release in NEWEST.values()
         if parse_version(release) > version
     )
@@ -140,7 +141,7 @@ def _release_before(run: Run) -> str:
         ]
         if older:
             before = max(older, key=parse_version)
-            return f"the hosts had {before} before: inv downgrade {before}"
+            return f"the hosts had {before} before: `inv downgrade {before}`"
     return HOW_TO_WRITE
 
 
@@ -166,7 +167,7 @@ def _look(run: Run) -> Facts:
     refusals.refuse(refusals.for_upgrade(run.config, facts))
     refusals.refuse(
         fact.refused(
-            f"{paths.CURRENT} is missing", "run inv deploy first", kind="not-deployed"
+            f"{paths.CURRENT} is missing", "first run `inv deploy`", kind="not-deployed"
         )
         for fact in facts.values()
         if not fact.installed_version
@@ -174,7 +175,7 @@ def _look(run: Run) -> Facts:
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             "there is no cluster here yet",
-            hint="inv deploy creates one",
+            hint="to create one: `inv deploy`",
             kind="no-cluster",
         )
     host_changes.warn_of_hand_edits(run, facts)

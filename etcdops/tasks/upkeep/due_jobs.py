@@ -62,7 +62,7 @@ from etcdops.tasks.upkeep.schedule import needs_archiver
 DAY = timedelta(days=1)
 # Why a job is due that every run does. It is reported only if it fails.
 ROUTINE = "read and check the stored files"
-RENEW_YOURSELF = "for a CA: inv rotate-ca; else docs/upkeep.md#jobs"
+RENEW_YOURSELF = "for a CA: `inv rotate-ca`; else docs/upkeep.md#jobs"
 
 
 @dataclass(frozen=True)
@@ -475,8 +475,8 @@ JOBS = (
         "drill-key",
         partial(drill_due, job="drill-key"),
         lambda run, state: None,
-        "the secret key of age is not here; on the machine that has it, run inv"
-        " snapshot.verify latest --drill",
+        "the secret key of age is not here; on the machine that has it, run"
+        " `inv snapshot.verify latest --drill`",
     ),
     Job("old-data", lambda state: first_and_count(old_names(state)), _delete_old_data),
 )

@@ -51,7 +51,7 @@ def schedule(run: Run) -> None:
         )
         run.ui.data(cron_line(config, command), keep_line_breaks=True)
         if needs_archiver(config):
-            run.ui.warn(f"this has to run all the time, too: {shlex.join(follow)}")
+            run.ui.warn(f"this has to run all the time, too: `{shlex.join(follow)}`")
         return
     units = Units.of(config)
     steps = units.starting(units.timer, unit_files(config, command, units))

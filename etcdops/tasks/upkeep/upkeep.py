@@ -22,6 +22,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.output import error_lines
+from etcdops.output.markup import plain_document
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import describe_begin, how_far_back
@@ -98,8 +99,10 @@ def _plan(run: Run, state: UpkeepState) -> None:
     if state.is_new:
         raise Unhealthy(
             "there is no cluster on these hosts",
-            hint="inv restore latest brings back a lost one; inv deploy makes a new"
-            " one",
+            hint=(
+                "to bring back a lost one: `inv restore latest`; to make a new, empty"
+                " one: `inv deploy`"
+            ),
         )
     for split in refusals.split.separate_clusters(state.hosts):
         raise Unhealthy(split.message, hint=split.hint)
@@ -185,7 +188,7 @@ def _end_record(
     try:
         ended.write(run.config)
     except OpsError as unwritten:
-        run.ui.warn(f"{unwritten}; so inv status does not know of this run")
+        run.ui.warn(f"{unwritten}; so status does not know of this run")
     lines = [
         f"{result.job} {result.result}: {result.left or result.why}"
         for result in results
@@ -261,9 +264,9 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
         elif health:
             run.ui.result("nothing to do")
 
-    run.emit(document, show)
+    run.emit(plain_document(document), show)
     if not health:
-        raise Unhealthy(f"the cluster is not healthy: {health}", hint="inv status")
+        raise Unhealthy(f"the cluster is not healthy: {health}", hint="`inv status`")
     with open_repository(run) as repository:
         missing = rollback.find(repository, views, stored)
     if missing:

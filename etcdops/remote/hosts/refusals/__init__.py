@@ -82,15 +82,15 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
         if not fact.has_data:
             yield fact.refused(
                 "no member has ever run here",
-                "inv deploy creates a cluster, with TLS or without, as cluster.tls in"
-                " config.yaml says",
+                "to create a cluster, with or without TLS according to cluster.tls:"
+                " `inv deploy`",
                 kind="no-cluster",
             )
         # it holds the member's id, which a change of its peer URL needs
         elif not fact.identity:
             yield fact.refused(
                 f"{paths.IDENTITY} is missing",
-                "inv deploy writes it",
+                "to write it: `inv deploy`",
                 kind="identity-missing",
             )
     yield from settings.would_not_work(config, facts)

@@ -55,7 +55,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
     if len(set(tokens.values())) > 1:
         shown = ", ".join(f"{name}: {token}" for name, token in tokens.items())
         hint = (
-            "on the hosts with the wrong data: systemctl stop etcd, then"
+            "on the hosts with the wrong data: `systemctl stop etcd`; then"
             f" {MOVE_DATA_AWAY}"
         )
         times = {name: token_time(token) for name, token in tokens.items()}
@@ -63,7 +63,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         serving = [times[name] for name in times if facts[name].view.has_quorum]
         # those that serve are the ones that were given up
         if serving and times[newest] > max(serving) and not facts[newest].is_running:
-            hint = f"{newest} has the newer data; on it: systemctl start etcd"
+            hint = f"{newest} has the newer data; on it: `systemctl start etcd`"
         yield Refused(
             f"the hosts hold data of different clusters ({shown})",
             hint=hint,
@@ -79,7 +79,7 @@ def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
     etcd may still run. ``facts``: of all hosts, because only a majority that has its
     data can give it to a new member.
     """
-    way = way_without_majority(views_of(facts)) or f"inv replace-member {fact.name}"
+    way = way_without_majority(views_of(facts)) or f"`inv replace-member {fact.name}`"
     if fact.log_folder and (
         fact.data == "files" or (fact.identity and fact.data == "unfinished")
     ):
@@ -92,7 +92,7 @@ def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
         yield fact.refused(LOST_WAL, way, kind="wal-missing")
     elif fact.view.needs_new_data:
         what = "a part of its data is lost, and it must not start with the rest"
-        yield fact.refused(what, f"inv replace-member {fact.name}", kind="data-gone")
+        yield fact.refused(what, f"`inv replace-member {fact.name}`", kind="data-gone")
     elif fact.identity and fact.data in {"", "unfinished"}:
         is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
         first = way_to_other_folder("data-dir") if is_moved else "mount the disk"
@@ -115,8 +115,8 @@ def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
     for name in hosts_of_older_cluster(facts):
         yield facts[name].refused(
             OLDER,
-            f"inv add-member {name} stops that, sets its data aside, and lets it join"
-            " the new cluster; to keep the older one instead:"
+            "to stop it, set its data aside and join it to the new cluster:"
+            f" `inv add-member {name}`; to keep the older one instead:"
             " docs/restore.md#when-old-hosts-come-back",
             kind="older-cluster",
         )
@@ -129,8 +129,9 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
         yield from known
     elif shown := different_clusters(views_of(facts)):
         hint = (
-            "decide which one to keep; on the other hosts: systemctl disable --now"
-            " etcd; then see docs/restore.md#when-old-hosts-come-back"
+            "decide which one to keep; on the other hosts:"
+            " `systemctl disable --now etcd`; then see"
+            " docs/restore.md#when-old-hosts-come-back"
         )
         yield Refused(
             f"the members run in different clusters ({shown})",
@@ -149,9 +150,9 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_of_cluster(config, facts) if fact.identity]
     with_data = sum(fact.has_data for fact in facts.values())
-    way = "if most are lost: inv recover"
+    way = "if most are lost: `inv recover`"
     if with_data >= quorum(len(config.members)):
-        way = "otherwise start the others first: systemctl start etcd"
+        way = "otherwise start the others first: `systemctl start etcd`"
     for name, fact in facts.items():
         if fact.has_data or fact.identity or fact.is_running:
             continue
@@ -163,7 +164,7 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 "is a member of the running cluster, but has no data here: it was lost"
                 " with the disk or the host",
-                f"do not start it without its data: inv replace-member {name}",
+                f"do not start it without its data: `inv replace-member {name}`",
                 kind="data-lost",
             )
         elif live is None and joined:
@@ -224,8 +225,8 @@ def stays_without_quorum(
         return
     hint = (
         "start the others first; if most of them are lost for good, or have new"
-        f" addresses, too: write the new addresses into {config.path.name}, then inv"
-        " recover"
+        f" addresses, too: write the new addresses into {config.path.name}, then"
+        " `inv recover`"
     )
     if too_many_have_moved(config, facts):
         hint = way_to_new_addresses(config, facts)

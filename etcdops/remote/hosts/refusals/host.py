@@ -17,7 +17,9 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.packages import way_to_install
 from etcdops.remote.hosts.refusals import tls
 
-MOVE_DATA_AWAY = f"mv {paths.DATA_DIR} {paths.DATA_DIR}.old, if its data is not needed"
+MOVE_DATA_AWAY = (
+    f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
+)
 # the first that knows @system-service; an older one would leave etcd no system call
 OLDEST_SYSTEMD = 239
 # what a run changes on a host that has a member
@@ -73,8 +75,8 @@ def unsuitable_host(
         yield facts.refused(
             f"an etcd that etcdops did not set up runs here ({facts.executable},"
             f" {facts.unit.fragment})",
-            "if it belongs to this cluster: inv adopt; otherwise stop it, and move its"
-            " unit and data directory away",
+            "if it belongs to this cluster: `inv adopt`; otherwise stop it, and move"
+            " its unit and data directory away",
             kind="foreign-etcd",
         )
 
@@ -86,7 +88,7 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
         if fact and fact.kind != "link" and not facts.was_adopted:
             yield facts.refused(
                 f"{path} was not put there by etcdops",
-                f"move it away: mv {path} {path}.old",
+                f"move it away: `mv {path} {path}.old`",
                 kind="foreign-program",
             )
 
@@ -176,7 +178,7 @@ def is_other_member(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if cluster != config.cluster.name:
         hint = "use another host, or correct cluster.name"
         if not facts.is_running:
-            hint += f"; to give it up: rm {paths.IDENTITY}, {MOVE_DATA_AWAY}"
+            hint += f"; to give it up: `rm {paths.IDENTITY}`; {MOVE_DATA_AWAY}"
         yield facts.refused(
             f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
         )
@@ -224,7 +226,7 @@ def cannot_join(
     elif unknown := [*data_of_unknown_origin(facts)]:
         yield from unknown
     elif facts.has_data and facts.token not in tokens:
-        hint = f"systemctl stop etcd; {MOVE_DATA_AWAY}"
+        hint = f"`systemctl stop etcd`; {MOVE_DATA_AWAY}"
         yield facts.refused(
             f"{paths.DATA_DIR} holds data of another cluster",
             hint,
@@ -244,7 +246,7 @@ def has_not_moved(
     if not (facts.has_data and facts.identity):
         yield facts.refused(
             "this host has no member's data",
-            f"if it is lost: inv replace-member {member.name}",
+            f"if it is lost: `inv replace-member {member.name}`",
             kind="no-data",
         )
     moved = is_ip_address(member.address) and old.address != member.address
@@ -266,16 +268,16 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
     id_ = facts.view.restore.unfinished
     if id_ == paths.RECOVERY:
         yield facts.refused(
-            "inv recover was interrupted here",
-            "inv recover again",
+            "recover was interrupted here",
+            "continue with: `inv recover`",
             kind="recover-cut-short",
         )
     elif id_:
         yield facts.refused(
             f"restore {id_} was interrupted here",
-            "inv restore with the same snapshot goes on from there; inv restore-undo"
-            " puts the old data back; if it was inv recover, or a host is lost for"
-            " good: inv recover again",
+            "run the same restore again to continue; to put the old data back:"
+            " `inv restore-undo`; if it was a recovery, or a host is lost for good,"
+            " repeat: `inv recover`",
             kind="restore-cut-short",
         )
 
@@ -295,7 +297,7 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
         if path not in facts.paths:
             yield facts.refused(
                 f"{path} is missing",
-                f"run inv {task}, or inv deploy for all steps",
+                f"run `inv {task}`; for all steps: `inv deploy`",
                 kind="file-missing",
             )
 
@@ -309,7 +311,7 @@ def or_start_anew(facts: HostFacts) -> str:
     """
     if facts.identity or facts.runtime.is_adopted or facts.view.has_quorum:
         return ""
-    stop = f"systemctl stop etcd; mv {paths.DATA_DIR} {paths.DATA_DIR}.old"
+    stop = f"`systemctl stop etcd`; `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
     return (
         "; or, if its first start has failed and no cluster has ever run: on each host"
         f" {stop}"
@@ -343,8 +345,8 @@ def symlink_in_place_of_folder(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"{paths.STATE_DIR} is a symlink to {folder.target}, and systemd needs a"
             " folder there",
-            f"on that host: rm {paths.STATE_DIR}; and name that folder as data_dir in"
-            " config.yaml",
+            f"on that host: `rm {paths.STATE_DIR}`; and name that folder as data_dir"
+            " in config.yaml",
             kind="data-is-symlink",
         )
 
@@ -367,8 +369,8 @@ def data_in_other_folder(config: Config, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"its {what} is in {old or beside}, but belongs in {new or beside} by"
             f" {config.path.name}",
-            f"inv replace-member {facts.name}, one member after the other; or put the"
-            f" old {key} back",
+            f"one member after the other: `inv replace-member {facts.name}`; or put"
+            f" the old {key} back",
             kind="data-in-other-folder",
         )
 
@@ -401,8 +403,8 @@ def runs_other_minor(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if version and minor(version) != config.cluster.minor:
         yield facts.refused(
             f"runs etcd {version}, but config.yaml asks for {config.cluster.version}",
-            "to change the release, or to finish that: inv upgrade or inv downgrade;"
-            f" else set cluster.version to a {minor(version)} release",
+            "if the release should change, run `inv upgrade`; or `inv downgrade`; else"
+            f" set cluster.version to a {minor(version)} release",
             kind="other-minor",
         )
 
@@ -430,8 +432,8 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"serves both http and https, and with etcd {version} http does not work"
             " after some starts",
-            "first inv enable-tls --close-http, or inv disable-tls --close-https; or"
-            " use a newer patch release",
+            "first run `inv enable-tls --close-http`; or"
+            " `inv disable-tls --close-https`; or use a newer patch release",
             kind="http-unreliable",
         )
 
@@ -454,7 +456,7 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"etcd {version} can misread the WAL of etcd {before} or older, and treat"
             " current members as removed",
-            f"set cluster.version back to {before}, then inv upgrade --to={version},"
-            " which begins new WALs first",
+            f"set cluster.version back to {before}, then upgrade, which begins new"
+            f" WALs first: `inv upgrade --to={version}`",
             kind="old-wal",
         )

@@ -95,7 +95,9 @@ def members_differ_from_config(config: Config, facts: Facts) -> Iterator[Refused
             yield Refused(
                 "is in config.yaml, but not a member of the running cluster",
                 host=name,
-                hint=f"inv add-member {name} adds it; or remove it from config.yaml",
+                hint=(
+                    f"to add it: `inv add-member {name}`; or remove it from config.yaml"
+                ),
                 kind="not-a-member",
             )
 
@@ -119,10 +121,12 @@ def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Re
     member = config.member(name)
     hint = (
         "put the old one back into config.yaml; or, to change it in the cluster:"
-        f" inv move-member {name} --address={member.address}"
+        f" `inv move-member {name} --address={member.address}`"
     )
     if listed.has_default_peer_url:
-        hint = f"it was probably restored by hand: inv restore {name} corrects that"
+        hint = (
+            f"it was probably restored by hand; to correct that: `inv restore {name}`"
+        )
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"
         f" {member.for_peers} in config.yaml",
@@ -135,13 +139,17 @@ def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Re
 def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
     add = "add it to config.yaml"
     if not listed.is_voter:
-        way = way_to_finish(config.names, listed) if listed.name else "inv add-member"
-        add = f"{way} finishes adding it"
+        way = (
+            way_to_finish(config.names, listed)
+            if listed.name
+            else "`inv add-member NAME ADDRESS`"
+        )
+        add = f"to finish adding it: {way}"
     return Refused(
         f"member {listed.name or 'without a name'} ({', '.join(listed.peer_urls)}) is"
         " in the running cluster, but not in config.yaml",
         hint=(
-            f"{add}; or, to remove it for good: inv remove-member {listed.name_or_id}"
+            f"{add}; or, to remove it for good: `inv remove-member {listed.name_or_id}`"
         ),
         kind="not-in-config",
     )
@@ -184,11 +192,11 @@ def way_to_new_addresses(config: Config, facts: Facts) -> str:
     none has."""
     if too_many_have_moved(config, facts):
         return (
-            "the hosts have new addresses: inv recover creates the cluster again from"
-            " its data"
+            "the hosts have new addresses; to recreate the cluster from its data:"
+            " `inv recover`"
         )
     steps = [
-        f"inv move-member {name} --address={config.member(name).address}"
+        f"`inv move-member {name} --address={config.member(name).address}`"
         for name, fact in facts.items()
         if fact.has_moved
     ]
@@ -198,7 +206,7 @@ def way_to_new_addresses(config: Config, facts: Facts) -> str:
         if fact.has_data and not (fact.has_moved or fact.is_running)
     ]
     if steps and stopped:
-        steps.insert(0, f"on {', '.join(stopped)}: systemctl start --no-block etcd")
+        steps.insert(0, f"on {', '.join(stopped)}: `systemctl start --no-block etcd`")
     return "; then ".join(steps)
 
 

@@ -16,11 +16,12 @@ from etcdops.formats.etcd.flags import variable_of
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.why_down import DEPLOY, LOG_FILE, START, on_host
 from etcdops.output import format_size
+from etcdops.output.markup import first_remedy
 from etcdops.remote.hosts import next_start
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.next_start import HARM, DangerousSetting, NextStart
 
-LOOK_AGAIN = "inv status"
+LOOK_AGAIN = "`inv status`"
 PORTS = ("client", "peer", "metrics")
 PARTS = {
     "log": "write-ahead log",
@@ -60,7 +61,7 @@ def risks(starts: Mapping[str, NextStart], total: int) -> Iterator[Risk]:
         for what, hint in _obstacles(name, start):
             message = f"would not come back from a restart: {what}"
             refusal = Refused(message, host=name, hint=hint, kind="would-not-start")
-            yield Risk(refusal, deploy_mends=hint.startswith(DEPLOY))
+            yield Risk(refusal, deploy_mends=first_remedy(hint) == DEPLOY)
 
 
 def of_hosts(facts: Facts, total: int = 0) -> list[Risk]:
@@ -174,8 +175,8 @@ def _other_folders(name: str, start: NextStart) -> Iterator[Risk]:
 def way_to_other_folder(setting: str) -> str:
     return (
         f"if its files were moved there, write {setting.replace('-', '_')} into"
-        f" config.yaml, as docs/config.md#a-disk-for-the-data says; then {DEPLOY} puts"
-        " the setting back"
+        " config.yaml, as docs/config.md#a-disk-for-the-data says; then put the"
+        f" setting back: {DEPLOY}"
     )
 
 
@@ -186,21 +187,24 @@ def _lost_files(name: str, start: NextStart, way: str) -> Iterator[Risk]:
             f"do not stop or restart it, or reboot its host: a start would not find its"
             f" {parts} in {start.data_dir}, and only the running etcd has all its data"
         )
-        hint = way if start.kind == "own" else "inv backup; then see docs/adopt.md"
+        hint = way if start.kind == "own" else "`inv backup`; then see docs/adopt.md"
         yield Risk(Refused(message, host=name, hint=hint, kind="files-lost"))
 
 
 def _way_to_new_files(name: str, intact: int, total: int) -> str:
     if total == 1:
-        return "stop all writers; inv backup, then inv restore latest"
+        return "stop all writers; `inv backup`; then `inv restore latest`"
     if intact < quorum(total):
-        return f"inv backup, then inv replace-member {name}, one member after the other"
-    return f"inv replace-member {name}"
+        return (
+            "`inv backup`; then, one member after the other:"
+            f" `inv replace-member {name}`"
+        )
+    return f"`inv replace-member {name}`"
 
 
 def _obstacles(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
     """What would keep etcd from starting, and what helps."""
-    put_back = f"{DEPLOY} puts it back" if start.kind == "own" else "put it back"
+    put_back = f"to put it back: {DEPLOY}" if start.kind == "own" else "put it back"
     for path in start.missing:
         yield f"{path} is missing", put_back
     if start.is_masked:
@@ -216,14 +220,17 @@ def _obstacles(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
     if start.read_only:
         yield (
             f"{start.read_only} is read-only, as after errors of its disk",
-            f"repair the disk, or use another host: inv replace-member {name} ADDRESS",
+            (
+                "repair the disk, or use another host:"
+                f" `inv replace-member {name} ADDRESS`"
+            ),
         )
     full = [item for item in start.free_bytes.items() if item[1] < LOG_FILE]
     for folder, free in full[:1]:
         yield (
             f"{folder} has only {format_size(free)} left, or no inodes, and the next"
             " writes may stop it, too",
-            "free some space there; inv snapshot.list --set-aside shows old data",
+            "free some space there; to list old data: `inv snapshot.list --set-aside`",
         )
     if start.kind == "own" and start.running.values:
         yield from _wrong_settings(name, start)
@@ -239,18 +246,18 @@ def _foreign_addresses(start: NextStart) -> Iterator[tuple[str, str]]:
         if at in urls and at not in start.running.get("listen-peer-urls"):
             yield (
                 f"it is to listen at {address}, which its host does not have",
-                f"{DEPLOY} writes etcd.conf again; if config.yaml has that address,"
+                f"to write etcd.conf again: {DEPLOY}; if config.yaml has that address,"
                 " correct it there first",
             )
 
 
 def _wrong_settings(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
     """Settings that were changed on the host since it has started."""
-    way = f"{DEPLOY} writes etcd.conf again"
+    way = f"to write etcd.conf again: {DEPLOY}"
     for setting in start.twice:
         yield (
             f"{setting} is both a flag and a variable, which etcd refuses",
-            "take the flag out of its unit; inv doctor names the drop-ins",
+            "take the flag out of its unit; to list the drop-ins: `inv doctor`",
         )
     for setting, value in start.settings.values.items():
         if value == start.running.get(setting):

@@ -37,8 +37,8 @@ def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
     if facts.runtime.is_adopted and version not in {"", facts.running_version}:
         who = facts.runtime.manager or "somebody"
         yield facts.refused(
-            f"{who} has changed its release to {version} since inv adopt",
-            "inv adopt, then the same command again",
+            f"{who} has changed its release to {version} since it was adopted",
+            "`inv adopt`; then run the same command again",
             kind="release-changed",
         )
 

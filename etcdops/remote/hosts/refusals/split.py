@@ -44,5 +44,8 @@ def _way_to_one(split: Split, facts: Facts) -> str:
         return f"see {PAGE}"
     does = f"saves the data of each, and makes one cluster with that of {name}"
     if is_any_silent:
-        return f"bring the other hosts back; if they are lost, inv recover {does}"
-    return f"inv restore {name} {does}; to keep other data: {PAGE}"
+        return (
+            f"bring the other hosts back; if they are lost, recover {does}:"
+            " `inv recover`"
+        )
+    return f"restore {does}: `inv restore {name}`; to keep other data: {PAGE}"

@@ -33,8 +33,9 @@ def speaks_other_scheme(config: Config, facts: HostFacts) -> Iterator[Refused]:
         was, will = ("plain http", "TLS") if tls else ("TLS", "plain http")
         yield facts.refused(
             f"runs with {was}, but config.yaml asks for {will}",
-            f"inv {'enable' if tls else 'disable'}-tls changes that, one member at a"
-            f" time; or set cluster.tls: {str(not tls).lower()}, as it was",
+            "to change that, one member at a time:"
+            f" `inv {'enable' if tls else 'disable'}-tls`; or set cluster.tls:"
+            f" {str(not tls).lower()}, as it was",
             kind="other-tls-mode",
         )
 
@@ -58,9 +59,9 @@ def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             "a change between http and TLS was interrupted: the member list has the"
             " wrong scheme in its peer URL",
-            "for TLS: inv enable-tls; for plain http: inv disable-tls; if another host"
-            f" is lost, both refuse: inv etcdctl member update {id_:x}"
-            f" --peer-urls={','.join(urls)}",
+            "for TLS: `inv enable-tls`; for plain http: `inv disable-tls`; if another"
+            f" host is lost, both refuse: `inv etcdctl member update {id_:x}"
+            f" --peer-urls={','.join(urls)}`",
             kind="tls-change-cut-short",
         )
 
@@ -71,9 +72,9 @@ def between_http_and_tls(facts: HostFacts) -> Iterator[Refused]:
     if tls_stage.of_host(facts) is tls_stage.TlsStage.BOTH:
         yield facts.refused(
             "its change between plain http and TLS is not finished",
-            "inv enable-tls or inv disable-tls --close-https finishes it; if both"
-            " refuse, because a host has a new address already: inv replace-member with"
-            " its --address",
+            "finish with `inv enable-tls`; or `inv disable-tls --close-https`; if both"
+            " refuse, because a host has a new address already:"
+            " `inv replace-member NAME --address=ADDRESS`",
             kind="tls-change-unfinished",
         )
 
@@ -109,8 +110,8 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             "the other members still reach it by plain http, so its peer port"
             " has no certificate to test",
-            "finish the change to TLS first: inv enable-tls; or return to plain http:"
-            " inv disable-tls",
+            "finish the change to TLS first: `inv enable-tls`; or return to plain"
+            " http: `inv disable-tls`",
             kind="peer-port-without-tls",
         )
 

@@ -23,8 +23,8 @@ ONE_CA = (
     " peer-ca-key.pem out of the pki folder"
 )
 UNDONE = (
-    "if the old CAs have expired: inv rotate-ca; if somebody has used an older copy of"
-    " the pki folder: docs/certificates.md#undo"
+    "if the old CAs have expired: `inv rotate-ca`; if somebody has used an older copy"
+    " of the pki folder: docs/certificates.md#undo"
 )
 
 
@@ -114,8 +114,8 @@ def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             trust.on_host - known and _new_cas(facts.ca_files[trust.path], pki) - known
         ):
             yield facts.refused(
-                f"inv rotate-ca has changed {trust.path} with a newer copy of pki.dir"
-                " than the one on the control machine",
+                f"rotate-ca has changed {trust.path} with a newer copy of pki.dir than"
+                " the one on the control machine",
                 NEWEST_COPY,
                 kind="older-pki",
             )
@@ -140,7 +140,7 @@ def cut_off(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
         yield facts.refused(
             "is down, and has the CAs of an older copy of the pki folder: the other"
             " members refuse it",
-            "inv deploy gives it the newer ones, and starts it",
+            "to give it the newer ones, and start it: `inv deploy`",
             kind="member-has-older-cas",
         )
 
@@ -177,7 +177,7 @@ def new_ca_not_loaded(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             yield facts.refused(
                 f"etcd was started with an older {trust.path}, without the CA in"
                 " pki.dir on the control machine",
-                "inv restart makes it read the new file; then run the same command"
-                " again",
+                "to make it read the new file: `inv restart`; then run the same"
+                " command again",
                 kind="new-ca-not-loaded",
             )

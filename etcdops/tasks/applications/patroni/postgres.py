@@ -212,8 +212,8 @@ def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
     if silent or not now.nodes:
         start = Reason(
             f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
-            " newest commits; then, or if a node is lost for good, inv doctor says what"
-            " follows"
+            " newest commits; then, or if a node is lost for good, see what follows:"
+            " `inv doctor`"
         )
         words = f"nothing was heard of {silent or 'any node'}"
         return words, [start] if silent or now.is_paused else []
@@ -242,7 +242,7 @@ def _promote(now: Postgres) -> list[Reason]:
             " there"
         )
         command = now.patronictl("restart", *stopped, "--force")
-        return [Reason(start, command), Reason("then inv doctor says what follows")]
+        return [Reason(start, command), Reason("then see what follows: `inv doctor`")]
     name = furthest(now)
     promote = (
         f"{now}: {printable(name)} has the newest commits; promote it, unless there are"

@@ -192,5 +192,5 @@ def require_resumed(run: Run, kept: Sequence[Kept]) -> None:
         state = "is still paused" if reading else "may still be paused"
         raise Unhealthy(
             f"the data is restored, but {cluster} {state}, and cannot fail over",
-            hint="do not restore again; inv doctor says what to do",
+            hint="do not restore again; to see what to do: `inv doctor`",
         )

@@ -153,7 +153,7 @@ class Archiver:
             gaps = [error for error in errors if isinstance(error, MissingEntry)]
             if not self.look or not gaps:
                 refusals = (one for one in errors if isinstance(one, NotChosen))
-                raise next(refusals, HostsFailed(errors, hint="inv status"))
+                raise next(refusals, HostsFailed(errors, hint="`inv status`"))
             if gaps == errors or time.monotonic() >= until:
                 self._go_on_after_gap(self.look, errors)
             else:
@@ -277,7 +277,9 @@ class Archiver:
             if backup.cluster_id == id_ and entry_of(backup) > end.entry
         ]
         if not later and time.monotonic() < self._next_backup:
-            raise HostsFailed(errors, hint="inv backup lets the WAL begin again")
+            raise HostsFailed(
+                errors, hint="to begin the WAL archive again: `inv backup`"
+            )
         if not later:
             self._next_backup = time.monotonic() + BACKUP_PAUSE
         self._begins[id_] = begin = (

@@ -44,7 +44,7 @@ def follow(run: Run) -> None:
     if not run.config.backup.continuous:
         raise UsageError(
             "continuous backups are not turned on",
-            hint="inv config backup.continuous.keep DURATION",
+            hint="`inv config backup.continuous.keep DURATION`",
         )
     start = Start.now()
     with suppress(KeyboardInterrupt), sign_of_life.paused():

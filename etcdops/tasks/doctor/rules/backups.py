@@ -25,7 +25,9 @@ from etcdops.tasks.status.status import backup_line
 
 # without a schedule: one backup a day, and an hour to make it
 MAX_AGE = timedelta(hours=25)
-MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
+MAKE_ONE = (
+    "to make one now: `inv backup`; to make them regularly: `inv snapshot.schedule`"
+)
 
 
 def backup_key(cluster: Checkup) -> FindingsAndSummary:
@@ -53,8 +55,8 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
         summary.append(backup_line(schedule).removeprefix("backup: "))
         yield from findings(
             schedule.reasons,
-            "inv backup makes one now; journalctl -u etcdops-backup on the host says"
-            " what is wrong",
+            "to make one now: `inv backup`; for the cause, on the host:"
+            " `journalctl -u etcdops-backup`",
             "warning",
         )
     has_url = True
@@ -79,7 +81,7 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
                 "the script for its scheduled backups is from another version of"
                 " etcdops",
                 name,
-                "inv snapshot.schedule installs the current one",
+                "to install the current one: `inv snapshot.schedule`",
             )
         elif (
             paths.BACKUP in fact.paths
@@ -93,7 +95,7 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
                 "warning",
                 "its scheduled backups do not follow 'notify' in config.yaml yet",
                 name,
-                "inv snapshot.schedule",
+                "`inv snapshot.schedule`",
             )
     age = timedelta()
     if newest := cluster.newest_backup:
@@ -125,7 +127,7 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             yield Finding(
                 "note",
                 f"cold storage has {count(len(cold), 'backup')}, up to {cold[0].name}",
-                hint="inv snapshot.list says how to read them",
+                hint="to see how to read them: `inv snapshot.list`",
             )
         summary += [describe_window(health.window)] if health.window else []
     yield "; ".join(summary)
@@ -158,8 +160,8 @@ def upkeep(cluster: Checkup) -> FindingsAndSummary:
         shown += [*of_applications(cluster), *of_prometheus(cluster)]
         if health := cluster.store_health:
             shown += health.reasons(cluster.config.backup.continuous)
-        yield from findings(last.reasons(cluster.now, shown), "inv upkeep", "warning")
+        yield from findings(last.reasons(cluster.now, shown), "`inv upkeep`", "warning")
         yield str(last).removeprefix("upkeep: ")
     if cluster.has_upkeep_timer:
         yield "its timer is installed, and has not run it yet"
-    yield "has not run from here yet; inv upkeep.schedule makes a timer for it"
+    yield "has not run from here yet; to install a timer for it: `inv upkeep.schedule`"

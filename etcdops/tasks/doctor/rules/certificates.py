@@ -22,7 +22,7 @@ from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, finding
 if TYPE_CHECKING:
     from etcdops.pki.read_certificate import CertInfo
 
-RENEW = "inv distribute issues a new one; no restart is needed"
+RENEW = "to issue a new one: `inv distribute`; no restart is needed"
 TRUST = (
     refusals.trusted_cas.other_cluster,
     refusals.trusted_cas.older_copy,
@@ -72,7 +72,10 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
                     path,
                     name,
                     cluster.now,
-                    "inv rotate-ca replaces it while the cluster serves",
+                    (
+                        "to replace it while the cluster serves, after which every"
+                        " client needs new files: `inv rotate-ca`"
+                    ),
                 )
     yield f"{min(days)} days left or more" if days else _no_tls(cluster)
 
@@ -99,7 +102,7 @@ def served(cluster: Checkup) -> FindingsAndSummary:
                     "warning",
                     f"port {port} shows no certificate: {shown.trouble}",
                     name,
-                    "inv status",
+                    "`inv status`",
                 )
             elif info and disk and info.serial != disk.serial:
                 yield Finding(
@@ -109,8 +112,8 @@ def served(cluster: Checkup) -> FindingsAndSummary:
                     f" {info.not_after:%Y-%m-%d}, days left:"
                     f" {info.days_left(cluster.now)}",
                     name,
-                    "inv restart, so that etcd reads the file; if etcd uses other"
-                    " files: inv deploy",
+                    "to make etcd read the file: `inv restart`; if etcd uses other"
+                    " files: `inv deploy`",
                 )
     if ports:
         yield f"{ports} ports show the certificates that are on the disk"
@@ -131,7 +134,10 @@ def trust(cluster: Checkup) -> FindingsAndSummary:
             "note",
             "one CA signs for clients and members, so a client's certificate is also"
             " accepted between members",
-            hint="inv rotate-ca makes a CA for each; every client needs new files then",
+            hint=(
+                "to create a CA for each, after which every client needs new files:"
+                " `inv rotate-ca`"
+            ),
         )
     yield "every member trusts the CAs in pki.dir" if is_known else _no_tls(cluster)
 
@@ -150,7 +156,7 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
             "warning",
             f"a rotation of all certificates, begun on {began:%Y-%m-%d %H:%M} UTC, is"
             " not finished",
-            hint="inv rotate-certs finishes it",
+            hint="to finish it: `inv rotate-certs`",
         )
     missing = [item for item in cluster.pki_items if item.action == "make"]
     wrong = [item for item in cluster.pki_items if item.action not in {"make", "keep"}]
@@ -158,8 +164,10 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "note",
             f"files that are missing in {where}: {len(missing)}",
-            hint="if the cluster is new, inv deploy makes them; else"
-            f" {refusals.trusted_cas.NEWEST_COPY}",
+            hint=(
+                "if the cluster is new, create them: `inv deploy`; else"
+                f" {refusals.trusted_cas.NEWEST_COPY}"
+            ),
         )
     elif not cluster.is_new:
         wrong += missing
@@ -176,10 +184,10 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "warning",
             f"{where}/{item.path}: {item.why}",
-            hint="inv distribute corrects it",
+            hint="to correct it: `inv distribute`",
         )
     if missing:
-        yield f"inv deploy will make {len(missing)} files"
+        yield f"deploy will make {len(missing)} files"
     if cluster.pki_items:
         yield f"{len(cluster.pki_items)} files in {where} are good"
     yield _no_tls(cluster)
@@ -193,7 +201,7 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
             "warning",
             f"{name} is no member, and its certificates in {cluster.config.pki.dir}"
             " still give access",
-            hint=f"inv remove-member {name} revokes them",
+            hint=f"to revoke them: `inv remove-member {name}`",
         )
     using = [
         name
@@ -213,7 +221,7 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
                 f"{paths.REVOKED} is missing or is not that in pki.dir; without it"
                 " etcd refuses everybody",
                 name,
-                "inv distribute puts it back, and no restart is needed",
+                "to put it back without a restart: `inv distribute`",
             )
     if using:
         yield f"members with the revocation list: {len(using)}"
@@ -236,7 +244,7 @@ def of_applications(cluster: Checkup) -> Iterator[Reason]:
         for item in items:
             yield Reason(
                 f"{cluster.config.pki.dir}/{item.path}: {item.why}",
-                f"inv client.renew {name}, then copy its files to its host",
+                f"`inv client.renew {name}`; then copy its files to its host",
             )
 
 
@@ -244,7 +252,7 @@ def of_prometheus(cluster: Checkup) -> Iterator[Reason]:
     if cluster.prometheus_expiry:
         yield Reason(
             f"{cluster.config.pki.dir}/{cluster.prometheus_expiry}",
-            "inv monitoring, then copy all its files to Prometheus, and reload it",
+            "`inv monitoring`; then copy all its files to Prometheus, and reload it",
         )
 
 

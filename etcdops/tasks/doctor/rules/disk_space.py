@@ -64,11 +64,11 @@ def database(cluster: Checkup) -> FindingsAndSummary:
             "error",
             text,
             name,
-            "inv space frees space, or says that the keys themselves fill it",
+            "to free space, unless the keys themselves fill it: `inv space`",
         )
     for name, sizes in by_member.items():
         if sizes.is_worth_defragmenting:
-            yield Finding("warning", str(sizes), name, "inv defrag gives it back")
+            yield Finding("warning", str(sizes), name, "to reclaim it: `inv defrag`")
         may_grow = sizes.quota - sizes.size
         if sizes.quota and sizes.free < may_grow:
             yield Finding(
@@ -78,7 +78,7 @@ def database(cluster: Checkup) -> FindingsAndSummary:
                 " full quota only its writes",
                 name,
                 "free some space, or set quota-backend-bytes in cluster.settings, then"
-                " inv deploy",
+                " `inv deploy`",
             )
     if by_member:
         largest = format_size(max(sizes.size for sizes in by_member.values()))

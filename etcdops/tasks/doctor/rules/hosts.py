@@ -44,7 +44,7 @@ def machine(cluster: Checkup) -> FindingsAndSummary:
                 "note",
                 f"waits for a reboot because of {fact.wants_reboot}",
                 name,
-                "inv reboot --if-needed",
+                "`inv reboot --if-needed`",
             )
     yield from findings(refusals.between_hosts.same_machine(facts))
     yield from findings(refusals.between_hosts.wrong_dns_names(cluster.config, facts))
@@ -80,10 +80,10 @@ def account(cluster: Checkup) -> FindingsAndSummary:
                 "note",
                 f"its user {paths.USER} can log in ({shell})",
                 name,
-                f"on the host: usermod --shell /usr/sbin/nologin {paths.USER}",
+                f"on the host: `usermod --shell /usr/sbin/nologin {paths.USER}`",
             )
     if missing := sum(not host.has_user for host in cluster.hosts.values()):
-        yield f"inv deploy will make the user {paths.USER} on {count(missing, 'host')}"
+        yield f"deploy will make the user {paths.USER} on {count(missing, 'host')}"
     elif cluster.hosts:
         yield f"user {paths.USER} exists on {count(len(cluster.hosts), 'host')}"
 
@@ -99,8 +99,10 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
             "warning",
             f"the clock of the control machine is {difference} {direction} those of the"
             " hosts",
-            hint="set it, because inv client.renew and inv gen-ca date certificates by"
-            " it; in WSL: sudo hwclock --hctosys",
+            hint=(
+                "set it, because client.renew and gen-ca date certificates by it; in"
+                " WSL: `sudo hwclock --hctosys`"
+            ),
         )
     if len(offsets) > 1:
         # A slow answer makes a clock uncertain, so only this limit is known.

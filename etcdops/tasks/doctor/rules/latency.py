@@ -95,7 +95,7 @@ def peers(cluster: Checkup) -> FindingsAndSummary:
             cluster,
             "round trip to its peers",
             "raise heartbeat-interval and election-timeout in cluster.settings, then"
-            " inv deploy",
+            " `inv deploy`",
         )
     for name, metrics in cluster.metrics.items():
         if metrics.open_files > MAX_OPEN_FILES * metrics.most_files > 0:
@@ -104,7 +104,7 @@ def peers(cluster: Checkup) -> FindingsAndSummary:
                 f"has {metrics.open_files} of {metrics.most_files} files open",
                 name,
                 "check which clients open so many connections; or raise LimitNOFILE in"
-                " cluster.unit, then inv deploy",
+                " cluster.unit, then `inv deploy`",
             )
     if cluster.running:
         yield _slowest(cluster, "round trip to its peers")
@@ -131,8 +131,8 @@ def _slow(cluster: Checkup, what: str, hint: str) -> Iterator[Finding]:
                 f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
                 f" {1000 * good:.0f} ms or less is good",
                 name,
-                f"{about_processors(cluster.hosts[name]) or hint}; afterwards, inv"
-                f" restart {name} resets this figure",
+                f"{about_processors(cluster.hosts[name]) or hint}; afterwards, to"
+                f" reset this figure: `inv restart {name}`",
             )
 
 
@@ -163,7 +163,7 @@ def requests(cluster: Checkup) -> FindingsAndSummary:
             yield Finding(
                 "note",
                 f"{slow}, {number:,} of them from {address}",
-                hint="inv who shows for which keys",
+                hint="to see for which keys: `inv who`",
             )
     # 3.4 does not log them
     if {minor(number) for number in cluster.versions.values()} - {"3.4"}:

@@ -30,7 +30,9 @@ def service(cluster: Checkup) -> FindingsAndSummary:
     denied = [name for name, host in cluster.hosts.items() if host.denied]
     views = cluster.views.without([*denied, *cluster.hosts.errors])
     reasons = why_unhealthy.unhealthy_members(views)
-    yield from findings(reasons, "journalctl -u etcd on the host says why; inv start")
+    yield from findings(
+        reasons, "for the cause, on the host: `journalctl -u etcd`; then `inv start`"
+    )
     for name, host in cluster.hosts.items():
         if host.denied:
             yield Finding("error", host.denied.message, name, host.denied.hint)
@@ -40,8 +42,8 @@ def service(cluster: Checkup) -> FindingsAndSummary:
                 "etcd has stopped unexpectedly, and systemd has restarted it"
                 f" {host.restarts} times",
                 name,
-                "journalctl -u etcd on the host says why; inv restart resets this"
-                " number",
+                "for the cause, on the host: `journalctl -u etcd`; to reset this"
+                " number: `inv restart`",
             )
     if cluster.running:
         yield f"{count(len(cluster.running), 'member')} healthy"
@@ -68,7 +70,7 @@ def boot(cluster: Checkup) -> FindingsAndSummary:
                 "warning",
                 f"etcd does not start at boot: its unit is {state}",
                 name,
-                "inv deploy" if fact.runtime.is_adopted else "inv start",
+                "`inv deploy`" if fact.runtime.is_adopted else "`inv start`",
             )
     if any(fact.has_data for fact in cluster.hosts.values()):
         yield "etcd starts at boot"
@@ -81,7 +83,7 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
     views = cluster.views
     yield from findings(
         cluster_health.member_list_differences(views),
-        "inv members; on the host whose list is wrong: systemctl stop etcd",
+        "`inv members`; on the host whose list is wrong: `systemctl stop etcd`",
     )
     yield from findings(
         refusals.member_list.members_differ_from_config(config, cluster.hosts)
@@ -89,7 +91,7 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
     yield from findings(cluster_health.unfinished_members(config.names, views))
     if lists := [view.members for view in views.values() if view.members]:
         if even := quorum_and_leader.even_number(len(lists[0])):
-            yield Finding("note", even, hint="inv add-member")
+            yield Finding("note", even, hint="`inv add-member`")
         yield (
             f"{count(len(lists[0]), 'voter')}, according to"
             f" {count(len(lists), 'member')}"
@@ -114,9 +116,9 @@ def transport(cluster: Checkup) -> FindingsAndSummary:
 
 def leader(cluster: Checkup) -> FindingsAndSummary:
     """No leader, several leaders, or too many elections."""
-    way = "inv status"
+    way = "`inv status`"
     if not quorum_and_leader.has_quorum(cluster.views):
-        way += "; if most members are lost for good: inv recover"
+        way += "; if most members are lost for good: `inv recover`"
     yield from findings(cluster_health.without_one_leader(cluster.views), way)
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes
@@ -140,7 +142,7 @@ def leader(cluster: Checkup) -> FindingsAndSummary:
 def lag(cluster: Checkup) -> FindingsAndSummary:
     yield from findings(
         cluster_health.lagging_members(cluster.views),
-        "its disk is slow, or it has just started; look again with inv status",
+        "its disk is slow, or it has just started; look again with `inv status`",
     )
     if statuses := cluster.statuses.values():
         newest = max(status.index for status in statuses)
@@ -153,7 +155,7 @@ def alarms(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "error",
             f"alarm {alarm.kind}, raised{by}",
-            hint=health_gate.ALARM_HINTS.get(alarm.kind, "inv alarms"),
+            hint=health_gate.ALARM_HINTS.get(alarm.kind, "`inv alarms`"),
         )
     if cluster.statuses:
         yield "none"
@@ -184,7 +186,7 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 "warning",
                 f"differs from config.yaml: {first_and_count(changes)}",
                 name,
-                "inv deploy; inv deploy --dry-run shows all changes",
+                "`inv deploy`; to see all changes first: `inv deploy --dry-run`",
             )
         elif (
             want.facts.is_running
@@ -195,7 +197,7 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 "warning",
                 f"etcd has not been restarted since a change: {reason}",
                 name,
-                "inv restart",
+                "`inv restart`",
             )
         yield from findings(hand_edits.find(cluster.config, want.facts), level="note")
     if cluster.desired:

@@ -77,7 +77,7 @@ def until_then(cluster: Checkup, trouble: Iterable[Iterable[str]]) -> str:
     leader = quorum_and_leader.find_leader(views)
     best = min(quorum_and_leader.voters(views), key=count.__getitem__, default=leader)
     return (
-        f"; until then: inv move-leader {best}" if count[leader] > count[best] else ""
+        f"; until then: `inv move-leader {best}`" if count[leader] > count[best] else ""
     )
 
 
@@ -142,7 +142,7 @@ def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
     config = cluster.config
     name = host.name
     if host.is_firewall_unread:
-        hint = "on that host: firewall-cmd --list-all-zones"
+        hint = "on that host: `firewall-cmd --list-all-zones`"
         yield Finding("warning", "firewalld does not list its rules", name, hint)
     if host.firewall is None:
         return
@@ -152,7 +152,7 @@ def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
             "note" if cluster.is_new else "warning",
             f"the rules of {host.firewall.name} are not yet as config.yaml says",
             name,
-            "inv deploy changes them",
+            "to change them: `inv deploy`",
         )
         if cluster.is_new:
             return
@@ -182,6 +182,6 @@ def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
     }
     yield from findings(
         refusals.tls.connects_from_unnamed_address(
-            host.name, sources, known, "inv deploy"
+            host.name, sources, known, "`inv deploy`"
         )
     )

@@ -20,29 +20,34 @@ REPEATED = 3  # connections; fewer may be somebody's try by hand
 SHOWN = 10  # findings
 EXPIRED = "x509: certificate has expired"
 UNLISTED_ADDRESS = "does not match any of"
-COPY = "copy the files of inv client.add NAME to that client, and restart it"
+COPY = (
+    "create files for that client: `inv client.add NAME`; copy them to it, and restart"
+    " it"
+)
 # What helps, by etcd's words. "remote error" means that the other side has refused.
 CURES = {
     EXPIRED: (
         "that client has old files, or a clock is wrong: copy the present ones from"
-        " clients/ in pki.dir, and restart it; if inv client.list shows that these end"
-        " soon, first inv client.renew"
+        " clients/ in pki.dir, and restart it; to see when these expire:"
+        " `inv client.list`; if that is soon, first `inv client.renew`"
     ),
     "remote error: .*certificate|bad record MAC": (
         "that client does not accept the member's certificate: give it the present"
-        " ca.pem, or add the name that it connects to to pki.names, then inv deploy"
+        " ca.pem, or add the name that it connects to to pki.names, then `inv deploy`"
     ),
     "does not look like a TLS handshake": "write https:// in that client's endpoints",
     "didn't provide a certificate": f"it has none, or one of another CA: {COPY}",
     "unknown authority|incompatible key usage": COPY,
     "revoked": f"it was shut out on purpose: stop that client, or {COPY}",
-    UNLISTED_ADDRESS: "add that address to 'names' of its member; inv deploy",
+    UNLISTED_ADDRESS: "add that address to 'names' of its member; `inv deploy`",
 }
 NOT_A_MEMBER = (
     "only members use the peer port; if that host was replaced or removed, run there:"
-    " systemctl disable --now etcd"
+    " `systemctl disable --now etcd`"
 )
-OF_MEMBER = "that is a member; to compare its files with pki.dir: inv deploy --dry-run"
+OF_MEMBER = (
+    "that is a member; to compare its files with pki.dir: `inv deploy --dry-run`"
+)
 OWN_FILE = "open "  # etcd cannot read its own key or CA, which `service` reports
 OTHERWISE = "check that client's TLS settings: docs/etcd-errors.md#tls-fails"
 
@@ -53,7 +58,7 @@ def rejected(cluster: Checkup) -> FindingsAndSummary:
     yield from all_findings[:SHOWN]
     if others := all_findings[SHOWN:]:
         more = f"and {len(others)} more such lines"
-        yield Finding("note", more, hint="inv logs --errors shows all")
+        yield Finding("note", more, hint="to see all: `inv logs --errors`")
     for name, host in cluster.running.items():
         if isinstance(why := REJECTIONS.of(host.view), str):
             yield NotKnownYet(f"not known of {name}: {why}")

@@ -27,10 +27,14 @@ def version(cluster: Checkup) -> FindingsAndSummary:
     for name, number in running.items():
         fact = cluster.hosts[name]
         for changed in refusals.release.changed_since_adopt(fact):
-            yield Finding("warning", changed.message, name, "inv adopt")
+            yield Finding("warning", changed.message, name, "`inv adopt`")
         current = fact.paths.get(paths.CURRENT)
         if current and current.target != number:
-            way = "inv deploy" if current.target in fact.overwritten else "inv restart"
+            way = (
+                "`inv deploy`"
+                if current.target in fact.overwritten
+                else "`inv restart`"
+            )
             yield Finding(
                 "warning",
                 f"runs etcd {number}, but {current.target} is installed",
@@ -49,11 +53,13 @@ def version(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "warning",
             f"the members run different releases ({shown})",
-            hint="to finish an upgrade that was interrupted:"
-            f" inv upgrade --to={newest}; otherwise: inv deploy",
+            hint=(
+                "to finish an upgrade that was interrupted:"
+                f" `inv upgrade --to={newest}`; otherwise: `inv deploy`"
+            ),
         )
     if cluster.is_new:
-        yield f"inv deploy will install {cluster.config.cluster.version}"
+        yield f"deploy will install {cluster.config.cluster.version}"
     elif running:
         yield f"{min(running.values())} is installed and runs"
 
@@ -77,25 +83,28 @@ def release(cluster: Checkup) -> FindingsAndSummary:
                 yield Finding(
                     "error",
                     f"etcd {number} {data_loss}",
-                    hint=f"inv upgrade --to=RELEASE, {way}",
+                    hint=f"{way}: `inv upgrade --to=RELEASE`",
                 )
-        way = "inv upgrade" if running else "inv config cluster.version"
-        if manager := cluster.runtime.manager:
-            way = f"let {manager} run"
         # one release that has none of them
         fixes = [bug.fixed_in for bug in (*bugs, *lesser)]
         fixed_in = max(fixes, key=parse_version, default="")
+        task = "upgrade" if running else "config cluster.version"
+        hint = (
+            f"to get the fix, which newer releases also have: `inv {task} {fixed_in}`"
+        )
+        if manager := cluster.runtime.manager:
+            hint = f"let {manager} run {fixed_in}, or newer"
         for bug in (*bugs, *lesser):
             yield Finding(
                 "note" if bug in lesser else "warning",
                 f"etcd {number} {bug.what}",
-                hint=f"{way} {fixed_in}, or newer",
+                hint=hint,
             )
         if ended := ENDED.get(minor(number)):
             yield Finding(
                 "note",
                 ended,
-                hint="inv upgrade --to=RELEASE --plan shows the way to a newer one",
+                hint="to see the way to a newer one: `inv upgrade --to=RELEASE --plan`",
             )
     yield from findings(cluster.release_errors)
     yield from _download_before_restore(cluster)
@@ -114,6 +123,6 @@ def _download_before_restore(cluster: Checkup) -> Iterator[Finding]:
                 "note",
                 f"a restore would first download etcd {number}",
                 name,
-                "inv adopt copies it out of the container; if that has no etcdutl, save"
-                " the archive here, and name it in release.archive",
+                "to copy it out of the container: `inv adopt`; if that has no etcdutl,"
+                " save the archive here, and name it in release.archive",
             )

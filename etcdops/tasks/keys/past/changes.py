@@ -151,7 +151,7 @@ def changes(
         if mistake and mistake.is_single and mistake.kind == "changed":
             key = as_argument(mistake.prefix)
             run.ui.result(
-                f"its value before: inv get {key} --revision={mistake.first - 1}"
+                f"its value before: `inv get {key} --revision={mistake.first - 1}`"
             )
         if mistake:
             before = _revision_before(mistake)
@@ -247,7 +247,7 @@ def _refuse_unreached(wanted: Wanted | None, seen: Seen) -> None:
         case AtTime(time) if end and end < time:
             raise UsageError(
                 f"{seen.name} ends at {typed_times.show(end)}, before that time",
-                hint="choose an earlier time, or a later backup: inv snapshot.list",
+                hint="choose an earlier time, or a later backup: `inv snapshot.list`",
             )
 
 
@@ -279,7 +279,7 @@ def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
     ]
     if not older:
         return ""
-    return f"older changes: inv snapshot.changes {max(older, key=by_age).name}"
+    return f"older changes: `inv snapshot.changes {max(older, key=by_age).name}`"
 
 
 def _rows(

@@ -42,8 +42,8 @@ from etcdops.tasks.keys.past.seen_changes import KeyFilter, sort_out
 
 MAX_SIZE = 256 * MIB  # bytes of keys and values, which are all held in memory
 ELSEWHERE = (
-    "to take them from elsewhere: --snapshot=NAME or --revision=N; inv snapshot.list"
-    " shows both, and inv snapshot.changes what happened to the keys"
+    "to take them from elsewhere, add --snapshot=NAME or --revision=N; to list both:"
+    " `inv snapshot.list`; to see what happened to the keys: `inv snapshot.changes`"
 )
 
 
@@ -62,7 +62,7 @@ def get_at(
     if name not in keys:
         raise OpsError(
             f"{source} has no key {on_one_line(name, in_hex)}",
-            hint=f"inv snapshot.changes {as_argument(name)}",
+            hint=f"`inv snapshot.changes {as_argument(name)}`",
         )
     run.ui.line(f"from {source}")
     entry = keys[name]
@@ -79,7 +79,7 @@ def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
         unclear = [pair for pair in pairs if may_be_binary(pair)]
     except (ValueError, LookupError, TypeError):
         raise UsageError(
-            f"{path}: is not what inv get PREFIX --prefix --json writes"
+            f"{path}: is not the output of get PREFIX --prefix --json"
         ) from None
     if not in_hex and unclear:
         raise UsageError(
@@ -113,7 +113,7 @@ def read_history(
         if messages.IS_FUTURE_REVISION in error.message:
             raise UsageError(
                 f"the cluster has not reached revision {revision} yet",
-                hint="inv status --json",
+                hint="`inv status --json`",
             ) from None
         raise
 
@@ -157,8 +157,8 @@ def read_from(
         raise OpsError(
             f"{backups.store.where}: there is no backup",
             hint=(
-                f"inv snapshot.changes {as_argument(prefix)} names the command that"
-                " takes the keys from the cluster's own history"
+                "to find the command that takes the keys from the cluster's own"
+                f" history: `inv snapshot.changes {as_argument(prefix)}`"
             ),
         )
     if source and not isinstance(source, Latest):
@@ -226,7 +226,7 @@ def _before_backup(snapshot: Snapshot, name: str, prefix: bytes) -> str:
     mistake = find_mistake(largest_changes(groups, deletions, prefix, after))
     if not mistake or mistake.kind != "deleted":
         return ELSEWHERE
-    commands = "; ".join(ways_back_of_keys(mistake, name))
+    commands = "; ".join(f"`{way}`" for way in ways_back_of_keys(mistake, name))
     return f"to take them from before they were deleted: {commands}"
 
 
@@ -244,7 +244,7 @@ def newest(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
         if size > MAX_SIZE:
             hint = (
                 "use a longer prefix, one after the other, or restore the whole"
-                " cluster: inv restore"
+                " cluster: `inv restore`"
             )
             raise UsageError(
                 f"these keys and their values have more than {MAX_SIZE // MIB} MiB",

@@ -1,0 +1,95 @@
+"""Commands in messages, marked with backticks.
+
+A message is a statement followed by clauses, separated by semicolons. A clause may end
+with a command for the user to type, and the text before the command is its label::
+
+    20 MiB unused; to reclaim it: `inv defrag`
+
+The backticks never reach the user: pasted into a shell, they would run the command's
+output. A terminal shows each command on its own line (message.py), and everything else
+gets ``plain()`` text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from etcdops.program_name import users_text, with_typed_name
+
+SEPARATOR = "; "
+# Within a command, quotes may contain the user's own backticks.
+MARKED = r"""(?<![^\s(])`(?P<command>(?:'[^']*'|"[^"]*"|[^`'"\n])+)`(?![^\s;,.:)])"""
+
+
+class Clause(NamedTuple):
+    """A part of a message between semicolons.
+
+    Attributes:
+        text: The prose, which is the label if there is a command.
+        command: The command that ends the clause, without backticks, or ''.
+    """
+
+    text: str
+    command: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.text}`{self.command}`" if self.command else self.text
+
+
+def plain(message: str) -> str:
+    """Return ``message`` without markup."""
+    return re.sub(
+        rf"{users_text()}|{MARKED}", lambda match: match["command"] or match[0], message
+    )
+
+
+def plain_document(document: Any) -> Any:
+    """Remove the markup from every string in a JSON document of our own messages."""
+    match document:
+        case str():
+            return plain(document)
+        case dict():
+            return {key: plain_document(value) for key, value in document.items()}
+        case list() | tuple():
+            return [plain_document(item) for item in document]
+    return document
+
+
+def as_shown(message: str) -> str:
+    """Return ``message`` without markup, and with the program name as it was typed."""
+    return with_typed_name(plain(message))
+
+
+def clauses(message: str) -> Iterator[Clause]:
+    """Split ``message`` at the semicolons outside of commands and the user's text.
+
+    A command in the middle of a clause stays in its text.
+    """
+    start = 0
+    last: re.Match[str] | None = None
+    terminated = message + SEPARATOR
+    for match in re.finditer(rf"{users_text()}|{MARKED}|{SEPARATOR}", terminated):
+        if match[0] == SEPARATOR:
+            if last and last["command"] and last.end() == match.start():
+                yield Clause(message[start : last.start()], last["command"])
+            else:
+                yield Clause(message[start : match.start()])
+            start = match.end()
+        last = match
+
+
+def remedy(clause: Clause) -> str:
+    """Return the clause's command if it is an unconditional fix, and otherwise ''.
+
+    That is a command without a label, or with a label that states a purpose ("to ...").
+    Any other label has a condition or an earlier step, as in "free some space, then",
+    or asks for a retry, as in "continue with".
+    """
+    return clause.command if not clause.text or clause.text.startswith("to ") else ""
+
+
+def first_remedy(hint: str) -> str:
+    """Return the unconditional fix that ``hint`` begins with, as marked text."""
+    return str(Clause("", remedy(next(clauses(hint)))))

@@ -1,0 +1,134 @@
+"""Commands in messages are marked, and the program accepts every one of them."""
+
+from __future__ import annotations
+
+import ast
+import re
+import shlex
+import sys
+from contextlib import suppress
+from itertools import product, takewhile
+
+import pytest
+
+from etcdops import program_name
+from etcdops.output import markup
+from etcdops.output.markup import Clause
+from etcdops.paths import ROOT
+from tests.unit.only_parses import OnlyParses
+
+VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"  # stands for an interpolated value
+# These modules recognize commands instead of recommending them.
+NO_MESSAGES = {"completion.py", "markup.py", "message.py", "program_name.py"}
+INV = re.compile(rf"(?<![\w/.-])inv [a-z{VALUE}-]")
+
+
+@pytest.mark.parametrize(
+    ("message", "clauses"),
+    [
+        ("down; `inv start`", [("down", ""), ("", "inv start")]),
+        ("to see it: `inv get 'a; `b`'`", [("to see it: ", "inv get 'a; `b`'")]),
+        ("""`inv get 'a'"'"'b'`; wait""", [("", """inv get 'a'"'"'b'"""), ("wait", "")]),
+        ("no key 'a; `inv stop`'", [("no key 'a; `inv stop`'", "")]),
+        ("until `inv start` runs", [("until `inv start` runs", "")]),
+    ],
+)
+def test_clauses(message, clauses):
+    assert list(markup.clauses(message)) == [Clause(*clause) for clause in clauses]
+
+
+@pytest.mark.parametrize(
+    ("message", "plain"),
+    [
+        ("down; `inv start`", "down; inv start"),
+        ("(`inv start`), then `a b`.", "(inv start), then a b."),
+        ("no key '`id`'", "no key '`id`'"),
+        ("/srv/a`id`b is missing", "/srv/a`id`b is missing"),
+        ("sh: `x': not found; `inv start`", "sh: `x': not found; inv start"),
+    ],
+)
+def test_plain_removes_only_our_backticks(message, plain):
+    assert markup.plain(message) == plain
+
+
+def string_literals(node):
+    """Yield each string below ``node``, except for docstrings and help texts."""
+    match node:
+        case ast.Expr(value=ast.Constant()) | ast.keyword(arg="help"):
+            pass
+        case ast.Constant(value=str(text)):
+            yield re.sub(r"\{\w+\}", VALUE, text)  # a template for str.format()
+        case ast.JoinedStr(values=parts):
+            yield "".join(getattr(part, "value", "") if isinstance(part, ast.Constant) else VALUE for part in parts)
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from string_literals(child)
+
+
+@pytest.fixture(scope="module")
+def messages():
+    paths = (ROOT / "etcdops").rglob("*.py")
+    return {
+        text
+        for path in paths
+        if path.name not in NO_MESSAGES
+        for text in string_literals(ast.parse(path.read_text()))
+        if "\n" not in text
+    }
+
+
+@pytest.fixture
+def parses(monkeypatch, capsys):
+    monkeypatch.setattr(program_name, "_options", [])
+
+    def is_accepted(command):
+        shell = shlex.shlex(command, posix=True, punctuation_chars="|<>&")
+        shell.whitespace_split = True
+        words = list(takewhile(lambda word: word.strip("|<>&") or not word, shell))
+        monkeypatch.setattr(sys, "argv", words)
+        with suppress(SystemExit):
+            OnlyParses(name="inv", binary="inv").run()
+        return capsys.readouterr().err == ""
+
+    def with_any_values(command):
+        """An interpolated value may be an argument or optional flags."""
+        command = re.sub(r"\bN\b|(?<=--lines=)VALUE", "1", command).replace("TASK", "deploy")
+        parts = command.split(VALUE)
+        for values in product(("1", "", "deploy"), repeat=len(parts) - 1):
+            filled = zip(parts, (*values, ""), strict=True)
+            if is_accepted("".join(part + value for part, value in filled)):
+                return True
+        return False
+
+    return with_any_values
+
+
+def test_real_parser_accepts_every_marked_command(messages, parses):
+    commands = {
+        match["command"].removeprefix("sudo ").replace("etcdops ", "inv ", 1)
+        for text in messages
+        for match in re.finditer(markup.MARKED, text)
+    }
+    ours = {command for command in commands if command.startswith("inv ")}
+    assert len(ours) > 200
+    assert not parses("inv deploy repairs it")
+    assert sorted(command for command in ours if not parses(command)) == []
+
+
+def test_marked_command_ends_its_clause(messages):
+    """Otherwise a terminal could not show it on a line of its own."""
+    inline = [
+        text
+        for text in messages
+        for match in re.finditer(markup.MARKED, text)
+        if text[match.end() :][:1] not in ("", ";", VALUE)
+    ]
+    assert inline == []
+
+
+def test_no_sentence_has_an_unmarked_command(messages):
+    """A string that begins with a command may be a part of a marked one."""
+    unmarked = [
+        text for text in messages if INV.search(re.sub(markup.MARKED, "", text), 1)
+    ]
+    assert unmarked == []
