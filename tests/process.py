@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import select
 import signal
 import socket
@@ -16,6 +17,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
+
+MARKUP = re.compile(r"`(?:sudo )?(?:\./)?inv .*")
 
 
 @dataclass(frozen=True)
@@ -73,6 +76,7 @@ class Process:
     ) -> None:
         """With a ``launcher``, ``argv`` is what comes after ./inv."""
         self._began = time.monotonic()
+        self._words = [str(word) for word in argv]
         self._stdout = tempfile.TemporaryFile()  # noqa: SIM115
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115
         with tempfile.TemporaryFile() as given:
@@ -80,7 +84,7 @@ class Process:
             given.seek(0)
             files = (given.fileno(), self._stdout.fileno(), self._stderr.fileno())
             self._started: Started = (
-                launcher.start([str(word) for word in argv], env, files, folder)
+                launcher.start(self._words, env, files, folder)
                 if launcher
                 else subprocess.Popen(
                     argv,
@@ -127,11 +131,21 @@ class Process:
             raise AssertionError(
                 (f"did not end within {seconds} s", self._output, self.complaints)
             ) from None
+        assert_no_markup(self._words, self._output + self.complaints)
         return Done(code, self._output, self.complaints, time.monotonic() - self._began)
 
     @property
     def _output(self) -> str:
         return _content(self._stdout.fileno()).decode(errors="surrogateescape")
+
+
+def assert_no_markup(words: Sequence[str], output: str) -> None:
+    """Fail if a command in ``output`` still has its backticks (see output/markup.py).
+
+    Help texts and the pages of the manual are exempt.
+    """
+    if {"help", "--help", "-h"}.isdisjoint(words):
+        assert MARKUP.findall(output) == [], words
 
 
 def _content(file: int) -> bytes:
