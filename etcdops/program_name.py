@@ -65,8 +65,9 @@ def users_text() -> str:
     each typed word that could be taken for a command or a page of the manual."""
     # messages show a flag's value alone, and control characters escaped
     words = re.split(r"\0--[a-z-]+=|[\0-\x1f]", "\0".join(sys.argv))[1:]
-    typed = [re.escape(word) for word in words if re.search(r"inv \S|docs/.|`", word)]
-    # a hint begins after a semicolon, and is ours even if the user has typed the same
+    looks_like_ours = re.compile(r"inv \S|docs/.|`.+`")
+    typed = [re.escape(word) for word in words if looks_like_ours.search(word)]
+    # A hint or a marked command is ours even if the user has typed the same text.
     patterns = [rf"(?<!; )(?<!`){word}" for word in typed]
     return "|".join([*patterns, r"(?<![\w'])'[^']*'(?!\w)"])
 

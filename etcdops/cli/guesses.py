@@ -42,7 +42,9 @@ OTHER_WORDS = {
     ),
     "to export keys: `inv get PREFIX --prefix --json >FILE.json`; to import them,"
     " overwriting current values:"
-    " `inv restore-keys PREFIX --snapshot=FILE.json --overwrite`": "import, load, upload, seed",
+    " `inv restore-keys PREFIX --snapshot=FILE.json --overwrite`": (
+        "import, load, upload, seed"
+    ),
     "for all members: `inv config log-level LEVEL`; then `inv deploy`": (
         "log-level, loglevel, debug-log"
     ),
@@ -82,7 +84,7 @@ OTHER_WORDS = {
         "top-keys"
     ),
     (
-        "to replace all data with a backup (latest, or its name or file):"
+        "to replace all data with the latest backup, or one that you name:"
         " `inv restore latest`"
     ): (
         "restore-backup, backup-restore, snapshot-restore, restore-snapshot, "
@@ -146,7 +148,7 @@ OTHER_WORDS = {
     "`inv get PREFIX --prefix --json | grep -B1 TEXT`": "search, grep",
     "`inv gen-server-cert --requests`": "gen-csr, csr, certificate-request",
     "to write variables for etcdctl: `inv client.add NAME PREFIX --for=env`": "env",
-    "see the members in config.yaml, or `inv members --json`": "inventory, ansible",
+    "see the members in config.yaml; or `inv members --json`": "inventory, ansible",
     "`inv snapshot.verify FILE`": "etcdutl",
     "clients reach the members at port 2379, the members each other at 2380, and this "
     "machine all of them at 22": "port",
@@ -172,7 +174,9 @@ OTHER_WORDS = {
     "`inv rotate-ca`": "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
     "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
     "for an application: `inv client.add NAME PREFIX`; a colleague who runs the"
-    " cluster needs config.yaml and pki/": "user, users, user-add, add-user, invite, admin",
+    " cluster needs config.yaml and pki/": (
+        "user, users, user-add, add-user, invite, admin"
+    ),
     "`inv client.add NAME`": (
         "app, application, app-add, add-app, access, "
         "grant, role, roles, role-add, client, clients, add-client, connect, "
@@ -275,7 +279,7 @@ BEFORE_A_KEY = {
         "unlock release release-lock force-unlock"
     ),
     "`inv get KEY --prefix --json >FILE.json`;"
-    " `inv restore-keys KEY --snapshot=FILE.json --to=NEW`": "`mv move rename cp copy`",
+    " `inv restore-keys KEY --snapshot=FILE.json --to=NEW`": "mv move rename cp copy",
     "`inv restore-keys KEY`": "undelete",
     "`inv snapshot.changes KEY`": "undo rollback revert log audit blame diff",
 }
@@ -375,7 +379,9 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     },
     "backup": {
         NO_AGE_LIMIT: "retention",
-        "to also write a copy into this directory: `inv backup ./`": "download local copy",
+        "to also write a copy into this directory: `inv backup ./`": (
+            "download local copy"
+        ),
         "every backup is verified; for a test restore: `inv snapshot.verify --drill`": (
             "verify check test"
         ),
@@ -396,7 +402,9 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     "doctor": {"to see the fix for each problem: `inv doctor`": "fix repair auto"},
     "upgrade": {
         "write it without a flag: `inv upgrade VALUE`": "release",
-        "to take the newest patch release, omit the version: `inv upgrade`": "latest newest",
+        "to take the newest patch release, omit the version: `inv upgrade`": (
+            "latest newest"
+        ),
     },
     "downgrade": {"write it without a flag: `inv downgrade VALUE`": "release"},
     "rotate-ca": {OWN_CA: "ca ca-file cacert cert key from import"},
@@ -429,7 +437,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     "stop": ONE_MEMBER,
     "status": {
         (
-            "one cluster at a time, in its folder, or:"
+            "one cluster at a time, in its folder; or:"
             " `inv -f FOLDER/config.yaml status`"
         ): ("all clusters"),
         "`watch -n 5 inv status`": "watch follow live refresh",
@@ -444,7 +452,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     "": {
         "to see what would change: `inv TASK --dry-run`": "what-if simulate noop",
         "no flag overrides a refusal; --yes answers questions": "force",
-        "type it in the folder of that cluster, or: `inv -f FOLDER/config.yaml TASK`": (
+        "type it in the folder of that cluster; or: `inv -f FOLDER/config.yaml TASK`": (
             "cluster-name"
         ),
         "leave it out: etcdops knows all members and their certificates": (

@@ -13,6 +13,7 @@ gets ``plain()`` text.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -55,6 +56,11 @@ def plain_document(document: Any) -> Any:
         case list() | tuple():
             return [plain_document(item) for item in document]
     return document
+
+
+def quoted(value: str) -> str:
+    """Quote the user's ``value`` if its backticks would otherwise count as markup."""
+    return shlex.quote(value) if re.search(MARKED, value) else value
 
 
 def as_shown(message: str) -> str:

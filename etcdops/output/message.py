@@ -30,6 +30,9 @@ def lay_out(text: str, screen: Screen, first: str = "", indent: int = 2) -> list
 
     The first line begins with ``first``, and the others are indented.
     """
+    if not first.strip() and (alone := re.fullmatch(markup.MARKED, text)):
+        # The line above is its label.
+        return [_command_line(alone["command"], screen, len(first))]
     lines: list[str] = []
     start = first
     for prose, command in _blocks(text):

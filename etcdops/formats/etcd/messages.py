@@ -119,7 +119,8 @@ HINTS = {
     ),
     DATA_IS_NEWER: "its data is from a newer etcd: set cluster.version back to that",
     OTHER_MEMBERS: (
-        "config.yaml does not have the same members as the cluster: `inv members`"
+        "config.yaml does not have the same members as the cluster; to list those:"
+        " `inv members`"
     ),
     WRONG_SETTING: (
         "correct it under cluster.settings in config.yaml, unless somebody has changed"

@@ -224,7 +224,7 @@ def _denied(line: str) -> tuple[str, str]:
     if program == "systemd" and target in {"wal", "log"}:
         return message, f"to write a unit in which systemd follows no link: {DEPLOY}"
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
-    return message, f"{on_host(relabel, START)}; ausearch -m avc shows all denials"
+    return message, f"{on_host(relabel, START)}; to list all denials: `ausearch -m avc`"
 
 
 def disk_trouble(service: ServiceFacts, name: str) -> tuple[str, str] | None:

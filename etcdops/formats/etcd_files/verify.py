@@ -23,7 +23,7 @@ AGE = b"age-encryption.org/v1\n"
 OTHER_FILES = {
     re.escape(AGE) + rb"|-----BEGIN AGE": (
         "is encrypted with age",
-        "decrypt it: age -d -i KEY FILE; or, for a backup of etcdops, put its"
+        "decrypt it: `age -d -i KEY FILE`; or, for a backup of etcdops, put its"
         " manifest NAME.json into the same folder, and set backup.age.identity in"
         " config.yaml",
     ),

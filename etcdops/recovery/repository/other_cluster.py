@@ -10,6 +10,7 @@ from contextlib import closing, contextmanager
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import Reporter
+from etcdops.output.markup import clauses
 from etcdops.recovery.plan.catalog import Catalog, catalog_of
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
@@ -56,7 +57,7 @@ def advice_for_copy(text: str, cluster: str) -> str:
     """Hints are written for the folder of ``cluster``. In that of a copy, a restore
     needs its flag, and every other task would work on the copy."""
     parts = []
-    for part in text.split("; "):
+    for part in map(str, clauses(text)):
         if OTHER_TASK.search(part):
             parts.append(f"in the folder of {cluster}: {part}")
         else:

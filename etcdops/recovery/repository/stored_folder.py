@@ -29,7 +29,10 @@ from etcdops.recovery.store.store import Store
 
 NO_FACTS = PublicFacts()
 USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
-REPLACE_COPY = "only if nobody needs those CAs: inv rotate-ca, which stores this folder"
+REPLACE_COPY = (
+    "only if nobody needs those CAs, replace them and store this folder:"
+    " `inv rotate-ca`"
+)
 
 
 @dataclass(frozen=True)
@@ -93,8 +96,8 @@ class StoredFolder:
         return Reason(
             f"{clients} lacks {', '.join(names)}, so this may be an old copy",
             f"if you have moved the files, copy them back; else {self.way_to_newest};"
-            " if they are lost, inv client.add NAME --prefix=PREFIX makes new ones,"
-            " with another password",
+            " if they are lost, make new ones, with another password:"
+            " `inv client.add NAME --prefix=PREFIX`",
         )
 
     def _why_older_than(self, known: PublicFacts) -> Reason | None:
@@ -125,7 +128,7 @@ class StoredFolder:
         message = f"the store has no copy of {what} yet"
         if self.copy:
             message = f"the store's copy of {what} is older than this folder"
-        return Reason(message, "inv backup stores them")
+        return Reason(message, "to store them: `inv backup`")
 
     @property
     def warning(self) -> Reason | None:
@@ -134,7 +137,7 @@ class StoredFolder:
     @property
     def way_back(self) -> str:
         """For `status`: the command that leads from an empty folder to the store."""
-        command = f"etcdops {init_command(self.config)}"
+        command = f"`etcdops {init_command(self.config)}`"
         if self.copy:
             return f"if this folder is lost, too: {command}"
         return f"the store has no copy of this folder; to use it elsewhere: {command}"

@@ -16,6 +16,7 @@ from etcdops.formats.etcd.runtime import (
     OwnUnit,
     Runtime,
 )
+from etcdops.output.markup import clauses
 
 TABLE = {
     # They only talk to etcd, read its files, or need no host.
@@ -63,7 +64,7 @@ def fitting_advice(hint: str, runtime: Runtime) -> str:
         tasks = re.findall(r"\binv ([a-z][\w.-]*\w(?: --from-kubeadm)?)", part)
         return any(task in ROWS and not works(task, runtime) for task in tasks)
 
-    parts = hint.split("; ")
+    parts = [str(clause) for clause in clauses(hint)]
     left = [part for part in parts if not is_refused(part)]
     return hint if left == parts else "; ".join([*left, runtime.advice])
 

@@ -237,8 +237,10 @@ class Run:
                 kind="no-terminal",
             )
         asked = "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
+        # Nothing may follow a marked command on its line.
+        separator = "\n" if what.endswith("`") else ". "
         with self.interrupts.asking():
-            given = self.ui.ask(f"{what}. {asked}") or ""
+            given = self.ui.ask(f"{what}{separator}{asked}") or ""
         accepted = {"y", "yes"} if answer == "yes" else {answer.lower()}
         if given.strip().lower() not in accepted:
             raise Refused(f"not confirmed; {otherwise}", kind="not-confirmed")

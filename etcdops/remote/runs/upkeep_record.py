@@ -12,6 +12,7 @@ from pydantic import AwareDatetime
 from etcdops.config.settings import Config
 from etcdops.errors import Reason
 from etcdops.output import format_duration
+from etcdops.output.markup import plain
 from etcdops.remote.runs.local_record import LocalRecord
 
 AGAIN = "then `inv upkeep`"
@@ -48,11 +49,12 @@ class LastRun(LocalRecord):
         What is wrong with the cluster itself is not repeated. Nor is a job that has
         failed for a reason that is ``shown`` anyway.
         """
-        messages = [AGE.sub("ago", reason.message) for reason in shown]
+        messages = [_comparable(reason.message) for reason in shown]
         for job, left in self.failed.items():
-            if any(message in AGE.sub("ago", left) for message in messages):
+            if any(message in _comparable(left) for message in messages):
                 continue
             what = left.removeprefix("error: ").removesuffix(f"; {AGAIN}")
+            what = what.removesuffix(f"; {plain(AGAIN)}")
             yield Reason(f"the last upkeep left {job} to you: {what}", AGAIN)
         if self.next_by and now > self.next_by:
             age = format_duration(now - self.ended)
@@ -60,6 +62,11 @@ class LastRun(LocalRecord):
                 f"upkeep has not run by itself for {age}",
                 "to repair its timer: `inv upkeep.schedule`",
             )
+
+
+def _comparable(message: str) -> str:
+    """Drop ages, which change, and markup, which records of 0.2.0 do not have."""
+    return AGE.sub("ago", plain(message))
 
 
 def forget_followed_advice(config: Config, task: str) -> None:

@@ -17,6 +17,7 @@ import hashlib
 import hmac
 import os
 import re
+import shlex
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -140,10 +141,11 @@ class KnownHosts:
             raise HostError(
                 f"the host key {key.fingerprint} of {name} is not in {self._path}",
                 hint=(
-                    "correct ssh.known_hosts in config.yaml; or run 'cat"
-                    " /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -' on the host's"
-                    " console, and if it shows the same key, add it:"
-                    f" ssh-keyscan {server} >> {self._path}"
+                    "correct ssh.known_hosts in config.yaml; or compare the key on the"
+                    " host's console:"
+                    " `cat /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -`; if it is"
+                    " the same, add it:"
+                    f" `ssh-keyscan {server} >> {shlex.quote(str(self._path))}`"
                 ),
             )
         try:
@@ -204,7 +206,7 @@ class KnownHosts:
             hint=(
                 "another machine may pretend to be this host. If the host was"
                 " installed again, compare the key on its console, then remove the old"
-                f" one: `ssh-keygen -f {others[0].path} -R '{name}'`"
+                f" one: `ssh-keygen -f {shlex.quote(str(others[0].path))} -R '{name}'`"
             ),
         )
 

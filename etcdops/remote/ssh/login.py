@@ -8,6 +8,7 @@ import contextlib
 import io
 import os
 import re
+import shlex
 import socket
 import threading
 import time
@@ -175,11 +176,11 @@ class KeyLogin:
         if agent.reason:
             offers += f"; {agent.reason}"
         hint = (
-            "check ssh.user and ssh.key in config.yaml; ssh-copy-id puts a key on a"
-            " host"
+            "check ssh.user and ssh.key in config.yaml; to put a key on a host:"
+            " `ssh-copy-id USER@HOST`"
         )
         if locked:
-            names = " ".join(map(str, locked))
+            names = shlex.join(map(str, locked))
             hint = f"unlock the key for this session: `ssh-add {names}`"
         return HostError(f"login as {self._user} refused, tried {offers}", hint=hint)
 

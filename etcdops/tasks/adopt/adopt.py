@@ -22,6 +22,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.credentials import Denied
+from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import ANSWER_SECONDS, QUERIES
@@ -73,9 +74,8 @@ def adopt(run: Run, hosts: str, name: str) -> None:
     if plan.manager == "kubeadm":
         keep_binaries(run, plan.config.cluster.version)
     changes, trouble = _preview_deploy(run, plan)
-    run.emit(
-        plan.document(changes, dry_run=run.dry_run), lambda: _show(run, plan, changes)
-    )
+    document = plan.document(changes, dry_run=run.dry_run)
+    run.emit(plain_document(document), lambda: _show(run, plan, changes))
     if trouble:
         run.ui.warn(f"deploy would refuse to run now: {trouble}")
 
@@ -297,8 +297,8 @@ def _ask(run: Run, members: Sequence[Member]) -> list[RunningMember]:
         if isinstance(reason, Refused)
     )
     answers.raise_errors(
-        "adopt needs all members; remove a member that is lost for good first: etcdctl"
-        " member remove"
+        "adopt needs all members; remove a member that is lost for good first:"
+        " `etcdctl member remove ID`"
     )
     return list(answers.values())
 

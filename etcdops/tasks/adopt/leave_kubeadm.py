@@ -142,7 +142,7 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
     if members == 2:
         yield facts.refused(
             "in a cluster of two members, writes stop while one of them moves",
-            "add a third one first: kubeadm join --control-plane",
+            "add a third one first: `kubeadm join --control-plane`",
             kind="two-members",
         )
     folder = facts.runtime.data_dir
@@ -152,8 +152,8 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
     if folder != paths.STATE_DIR:
         yield facts.refused(
             f"its data is in {folder}, and {paths.STATE_DIR} must be a folder with it",
-            f"stop its pod; mount --bind {folder} {paths.STATE_DIR}, the same in"
-            " /etc/fstab; start the pod with that folder",
+            f"stop its pod; `mount --bind {folder} {paths.STATE_DIR}`; add that mount"
+            " to /etc/fstab; start the pod with that folder",
             kind="data-in-other-folder",
         )
     yield from refusals.release.changed_since_adopt(facts)

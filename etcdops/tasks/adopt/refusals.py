@@ -33,9 +33,9 @@ SYMLINK_HINT = (
 )
 # Tools that run an etcd of their own, by a part of their paths, and what to type there
 OTHER_TOOLS = {
-    "/k3s/": "k3s etcd-snapshot save; to restore: k3s server --cluster-reset",
-    "/rke2/": "rke2 etcd-snapshot save; to restore: rke2 server --cluster-reset",
-    "/k0s/": "k0s backup; to restore: k0s restore",
+    "/k3s/": "`k3s etcd-snapshot save`; to restore: `k3s server --cluster-reset`",
+    "/rke2/": "`rke2 etcd-snapshot save`; to restore: `rke2 server --cluster-reset`",
+    "/k0s/": "`k0s backup`; to restore: `k0s restore`",
 }
 
 
@@ -250,8 +250,9 @@ def _urls(member: RunningMember) -> Iterator[Refused]:
                 f" {scheme}"
             ),
             hint=(
-                "both must use TLS, or neither: change the peer URLs with `etcdctl"
-                " member update`, one member at a time; then run inv adopt again"
+                "both must use TLS, or neither: change the peer URLs, one member at a"
+                " time: `etcdctl member update ID --peer-urls=URL`; then run adopt"
+                " again"
             ),
             kind="mixed-schemes",
         )

@@ -13,7 +13,7 @@ from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 
-RENEW_IN_POD = "on that host: kubeadm certs renew apiserver-etcd-client"
+RENEW_IN_POD = "on that host: `kubeadm certs renew apiserver-etcd-client`"
 RENEW = (
     "to make a new one: `inv client.add kubernetes`; its kubeadm.yaml says where to"
     " copy it"

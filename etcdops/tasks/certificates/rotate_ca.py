@@ -3,6 +3,7 @@ with a test of every port."""
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext
@@ -259,7 +260,7 @@ class Rotation:
 
     def _begin(self, stage: RolloverStage) -> None:
         """Ask first, because clients that are not ready for it are locked out."""
-        pki = self.run.keystore.folder
+        pki = shlex.quote(str(self.run.keystore.folder))
         need = CLIENTS_NEED[stage].format(pki=pki, renew=RENEW)
         self._confirm_stage(
             stage, f"{connected_clients.describe(self.run.fleet)}; {need}"

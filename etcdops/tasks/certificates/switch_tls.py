@@ -198,9 +198,7 @@ def _change(change: TlsChange) -> None:
             urls = ",".join(member.for_clients.url(HTTPS) for member in config.members)
             ui.result(f"a client needs  endpoints    {urls}")
             ui.result(f"                CA           {config.pki.dir}/ca.pem")
-            ui.result(
-                "                certificate  of its own, from inv client.add NAME"
-            )
+            ui.result("                certificate  of its own, from client.add")
         ui.result(rest.hint)
 
     change.run.emit(document, show)

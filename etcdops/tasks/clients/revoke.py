@@ -90,7 +90,7 @@ def revoke(run: Run, name: str) -> None:
     if not restarts:
         run.ui.result(
             f"connections that {name} has open now stay open until the members"
-            " restart: `inv restart`"
+            " restart; to restart them: `inv restart`"
         )
 
 

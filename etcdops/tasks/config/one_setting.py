@@ -11,6 +11,7 @@ from etcdops.config.draft import Draft
 from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
+from etcdops.output.markup import quoted
 from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.runs.run import Run
@@ -176,13 +177,14 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
         for section, task in TASKS_AFTER.items()
         if any(is_within(name, section) for name in (key, *changed))
     )
-    result += f" (before: {keys.shown(key, _value(old, key))})"
+    result += f" (before: {quoted(keys.shown(key, _value(old, key)))})"
     commands = [f"`inv {task}`" for names in tasks for task in names.split()]
     result += f"; next: {'; and '.join(commands)}" if tasks else ""
     run.emit(listing.document(listing.in_force(new, key)), result)
     for name in changed:
         if not is_within(name, key):
-            run.ui.line(f"this removes {name}: {keys.shown(name, before[name])}")
+            removed = quoted(keys.shown(name, before[name]))
+            run.ui.line(f"this removes {name}: {removed}")
     for mistake in new.mistakes:
         run.ui.warn(f"{run.path.name} has another mistake: {mistake}")
     _warn(run, key, old.valid_part, new.valid_part)
@@ -196,7 +198,7 @@ def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
     if old_store.stays_behind(old, new):
         run.ui.warn(old_store.warning(old, new))
         for command in old_store.copy_commands(old, new):
-            run.ui.line(command)
+            run.ui.line(f"`{command}`")
 
 
 def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:

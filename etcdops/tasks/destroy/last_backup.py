@@ -36,9 +36,9 @@ class FinalBackup:
             with suppress(OpsError), open_repository(self.run) as repository:
                 manifest = last_stored(repository.catalog())
         if not manifest:
-            return "no backup is known, see inv snapshot.list"
+            return "no backup is known, see `inv snapshot.list`"
         is_rescue = manifest.purpose == "rescue"
-        return f"inv restore {manifest.name if is_rescue else 'latest'}"
+        return f"`inv restore {manifest.name if is_rescue else 'latest'}`"
 
     def store(self) -> None:
         """While the cluster serves. It deletes no old backup."""
@@ -46,7 +46,10 @@ class FinalBackup:
             with open_backups(self.run) as backups:
                 self.manifest = _store_snapshot(backups)
         except OpsError as error:
-            without = "to go on without a last backup: inv stop, then the same command"
+            without = (
+                "to go on without a last backup: `inv stop`; then run the same command"
+                " again"
+            )
             error.hint = "; ".join(filter(None, [error.hint, without]))
             raise
 

@@ -50,7 +50,7 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
         text = first_text(path, logins or EXAMPLE, _ask_name(path), "the name")
         refuse_existing(path)
     first = "" if logins else "write the addresses of your hosts into it, then "
-    return f"{write_folder(path, text)}; next: {first}inv check"
+    return f"{write_folder(path, text)}; next: {first}`inv check`"
 
 
 def logins_in(hosts: str) -> list[str]:

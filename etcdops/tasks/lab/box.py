@@ -133,7 +133,9 @@ def box(run: Run) -> None:
     path = Path.cwd() / FILE_NAME
     # for everybody to read, because Vagrant does not run as root
     atomic_file.write([NewFile(path, built.read_bytes(), 0o644)])
-    run.ui.result(f"wrote {path}; to start the machines: vagrant up --provider=libvirt")
+    run.ui.result(
+        f"wrote {path}; to start the machines: `vagrant up --provider=libvirt`"
+    )
 
 
 def _check_machine_and_folder() -> None:

@@ -38,7 +38,7 @@ def require_root_on_debian() -> None:
     if os.geteuid() != 0:
         raise Refused(
             "the lab needs root",
-            hint="run the same command as root (sudo ./inv ...)",
+            hint="run the same command as root, with sudo",
             kind="needs-root",
         )
 

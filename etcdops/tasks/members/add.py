@@ -175,7 +175,8 @@ def _new_member(
             f"{name} is in {run.config.path} already, at {known.address}",
             hint=(
                 "choose another name; or, if its host has a new address:"
-                " `inv move-member`; if it is lost: `inv replace-member`"
+                f" `inv move-member {name} ADDRESS`; if it is lost:"
+                f" `inv replace-member {name} ADDRESS`"
             ),
         )
     return known, None

@@ -109,7 +109,7 @@ def write(
                 _write(client, batch, needs, missed)
             except OpsError as error:
                 way = "" if isinstance(error, HostsFailed) else error.hint
-                hint = f"{way or 'inv status'}; then run the same command again"
+                hint = f"{way or '`inv status`'}; then run the same command again"
                 raise extended(error, run.interrupts.progress, hint=hint) from None
             tried += len(batch)
             run.interrupts.progress = f"{tried - len(missed)} of {total} restored"

@@ -77,8 +77,8 @@ class Undo:
         if plan.has_hidden_addresses:
             yield (
                 "Services are encrypted or cannot be decoded, so it is unchecked"
-                " whether two get the same address or port; look at kubectl get"
-                " services --all-namespaces"
+                " whether two get the same address or port; to check:"
+                " `kubectl get services --all-namespaces`"
             )
         for claim, volume in self.old.volumes(self.old.in_keys(plan.entries)):
             if not is_there(volume, plan.present):

@@ -105,7 +105,7 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
         raise Refused(
             "nothing was defragmented",
             reasons=reasons,
-            hint="free some space there: df /var/lib/etcd",
+            hint="free some space there; to see how much is left: `df /var/lib/etcd`",
             kind="summary",
         )
     lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -115,7 +116,10 @@ def _find(runs: list[PastRun], which: str) -> PastRun:
     if not matches:
         hint = "to list them: `inv history`"
         if which.startswith("/"):
-            hint = f"to see what happened to a key: `inv snapshot.changes {which}`"
+            hint = (
+                "to see what happened to a key:"
+                f" `inv snapshot.changes {shlex.quote(which)}`"
+            )
         raise UsageError(f"there is no record of a run {which}", hint=hint)
     if len(matches) > 1:
         ids = ", ".join(past.run for past in matches[:5])

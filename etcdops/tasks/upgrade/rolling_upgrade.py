@@ -291,8 +291,8 @@ class RollingUpgrade:
             )
         ):
             hint = (
-                "with two members, add a third one first, and remove it afterwards:"
-                " `inv add-member NAME ADDRESS`"
+                "with two members, add a third one first:"
+                " `inv add-member NAME ADDRESS`; remove it afterwards"
             )
             raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
         if not step.raises_minor:

@@ -28,7 +28,10 @@ INV = re.compile(rf"(?<![\w/.-])inv [a-z{VALUE}-]")
     [
         ("down; `inv start`", [("down", ""), ("", "inv start")]),
         ("to see it: `inv get 'a; `b`'`", [("to see it: ", "inv get 'a; `b`'")]),
-        ("""`inv get 'a'"'"'b'`; wait""", [("", """inv get 'a'"'"'b'"""), ("wait", "")]),
+        (
+            """`inv get 'a'"'"'b'`; wait""",
+            [("", """inv get 'a'"'"'b'"""), ("wait", "")],
+        ),
         ("no key 'a; `inv stop`'", [("no key 'a; `inv stop`'", "")]),
         ("until `inv start` runs", [("until `inv start` runs", "")]),
     ],
@@ -59,7 +62,10 @@ def string_literals(node):
         case ast.Constant(value=str(text)):
             yield re.sub(r"\{\w+\}", VALUE, text)  # a template for str.format()
         case ast.JoinedStr(values=parts):
-            yield "".join(getattr(part, "value", "") if isinstance(part, ast.Constant) else VALUE for part in parts)
+            yield "".join(
+                getattr(part, "value", "") if isinstance(part, ast.Constant) else VALUE
+                for part in parts
+            )
         case _:
             for child in ast.iter_child_nodes(node):
                 yield from string_literals(child)
@@ -92,7 +98,9 @@ def parses(monkeypatch, capsys):
 
     def with_any_values(command):
         """An interpolated value may be an argument or optional flags."""
-        command = re.sub(r"\bN\b|(?<=--lines=)VALUE", "1", command).replace("TASK", "deploy")
+        command = re.sub(r"\bN\b|(?<=--lines=)VALUE", "1", command).replace(
+            "TASK", "deploy"
+        )
         parts = command.split(VALUE)
         for values in product(("1", "", "deploy"), repeat=len(parts) - 1):
             filled = zip(parts, (*values, ""), strict=True)

@@ -45,7 +45,7 @@ def _way_to_one(split: Split, facts: Facts) -> str:
     does = f"saves the data of each, and makes one cluster with that of {name}"
     if is_any_silent:
         return (
-            f"bring the other hosts back; if they are lost, recover {does}:"
+            f"bring the other hosts back; if they are lost, a recovery {does}:"
             " `inv recover`"
         )
-    return f"restore {does}: `inv restore {name}`; to keep other data: {PAGE}"
+    return f"a restore {does}: `inv restore {name}`; to keep other data: {PAGE}"

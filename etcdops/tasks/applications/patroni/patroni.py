@@ -71,7 +71,7 @@ def _harm_to_primary(
     run: Run, cluster: Postgres, effect: Effect
 ) -> Iterator[Reason | Refused]:
     pause = (
-        f"{cluster.patronictl('pause')} prevents that; afterwards:"
+        f"to prevent that: {cluster.patronictl('pause')}; afterwards:"
         f" {cluster.patronictl('resume')}"
     )
     match effect:

@@ -93,10 +93,11 @@ class Postgres:
         return str(self.nodes.get(self.leader, {}).get("version", ""))
 
     def patronictl(self, verb: str, *flags: str) -> str:
+        """Return the marked command for this cluster."""
         *above, last = self.folder.strip("/").split("/")
         is_group = last.isdigit() and len(above) > 1  # of Citus: /service/demo/1/
         scope = [above[-1], f"--group={last}"] if is_group else [last]
-        return printable(shlex.join([*PATRONICTL, verb, *scope, *flags]))
+        return printable(f"`{shlex.join([*PATRONICTL, verb, *scope, *flags])}`")
 
 
 def clusters_in(keys: KeysByName) -> dict[str, Postgres]:

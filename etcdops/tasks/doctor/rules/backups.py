@@ -147,8 +147,10 @@ def folder(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "note",
             f"no backup has this folder: if it is lost with the hosts, {cost}",
-            hint=f"{needs}inv config backup.include_folder true; or set that to false,"
-            " and copy the folder after each change",
+            hint=(
+                f"{needs}`inv config backup.include_folder true`; or set that to"
+                " false, and copy the folder after each change"
+            ),
         )
     yield "it is in the store" if config.backup.include_folder else "you keep its copy"
 

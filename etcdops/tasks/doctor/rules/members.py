@@ -91,7 +91,7 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
     yield from findings(cluster_health.unfinished_members(config.names, views))
     if lists := [view.members for view in views.values() if view.members]:
         if even := quorum_and_leader.even_number(len(lists[0])):
-            yield Finding("note", even, hint="`inv add-member`")
+            yield Finding("note", even, hint="`inv add-member NAME ADDRESS`")
         yield (
             f"{count(len(lists[0]), 'voter')}, according to"
             f" {count(len(lists), 'member')}"

@@ -244,7 +244,7 @@ def newest(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
         if size > MAX_SIZE:
             hint = (
                 "use a longer prefix, one after the other, or restore the whole"
-                " cluster: `inv restore`"
+                " cluster, which loses all later writes: `inv restore BACKUP`"
             )
             raise UsageError(
                 f"these keys and their values have more than {MAX_SIZE // MIB} MiB",
