@@ -19,6 +19,8 @@ MANUAL = _PACKAGE / "docs"  # in a wheel
 if not MANUAL.exists():
     MANUAL = _PACKAGE.parent / "docs"
 SHORT_PATH = 24  # characters that a message spends on the folder of the manual
+# Text in single quotes, including the apostrophes that shlex.quote() has escaped.
+_QUOTED = r"""(?<![\w'])'[^']*'(?:"'"'[^']*')*(?!\w)"""
 # the script in the folder of a cluster, as it was typed; '' if it has not started us
 FOLDER_SCRIPT = os.environ.pop("ETCDOPS_CALLED_AS", "")
 # the ./inv of a clone, as it was typed; '' if it has not started us
@@ -69,7 +71,7 @@ def users_text() -> str:
     typed = [re.escape(word) for word in words if looks_like_ours.search(word)]
     # A hint or a marked command is ours even if the user has typed the same text.
     patterns = [rf"(?<!; )(?<!`){word}" for word in typed]
-    return "|".join([*patterns, r"(?<![\w'])'[^']*'(?!\w)"])
+    return "|".join([*patterns, _QUOTED])
 
 
 def with_typed_name(text: str) -> str:

@@ -37,7 +37,7 @@ def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) 
         if finding["check"] == "certificates" and finding["level"] == "error"
     ]
     assert all(
-        "inv distribute issues a new one; no restart is needed" in row["do"]
+        "to issue a new one: inv distribute; no restart is needed" in row["do"]
         for row in ended
     )
     for name, role in itertools.product(NAMES, ("server", "peer")):

@@ -38,7 +38,7 @@ def test_second_one_is_refused_and_reading_goes_on(
             assert "refused: another run has locked " in done.stderr or task == [
                 "backup"
             ], done
-            assert ": inv deploy by " in done.stderr or task == ["backup"], done
+            assert ": deploy by " in done.stderr or task == ["backup"], done
         second.inv("status").ok()
         second.inv("put", "/second", "operator").ok()
         assert hosts.sh(led, PROCESS) == before

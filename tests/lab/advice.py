@@ -19,16 +19,13 @@ LOOK = "status"  # shows what to do; it may be typed again after each of the oth
 
 
 def advice(text: str, done: Collection[str] = ()) -> list[str]:
-    """The first command that ``text`` names, other than to look: `inv restore latest
-    puts ...` is restore latest. ``done``: tasks that were only a first step.
+    """The first command that ``text`` names, other than status.
 
-    A task's own signature says how many words belong to it.
+    ``done``: tasks that were only a first step. Optional arguments are omitted.
     """
     for match in re.finditer(r"\binv ([a-z][a-z.-]*[a-z])((?: [\w.=-]+)*)", text):
         name, words = match[1], match[2].split()
         if name in {LOOK, *done} or name not in tasks.ns.task_names:
-            continue
-        if text[: match.start()].endswith("the same "):  # not a whole command
             continue
         count = len(tasks.ns[name].positional)
         return [
@@ -71,7 +68,7 @@ def follow(project: Project, *first: str) -> list[str]:
 
 def require_no_own_advice(said: Done, command: Sequence[str]) -> None:
     own = re.escape(" ".join(command))
-    circle = re.search(rf"(?m); inv {own}(;|,|$| (restarts|puts) )", said.stderr)
+    circle = re.search(rf"(?m); (to [^;]*: )?inv {own}(;|$)", said.stderr)
     assert not circle, ("it advises itself", said)
 
 

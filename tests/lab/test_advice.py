@@ -204,7 +204,7 @@ def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
 @pytest.mark.slow
 def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
     hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
-    done = cluster.inv("start").failed(5, "inv stop, then inv start")
+    done = cluster.inv("start").failed(5, "inv stop; then inv start")
     assert "waiting" not in done.stderr
     cluster.inv("stop", "--yes").ok()
     cluster.inv("start").ok()

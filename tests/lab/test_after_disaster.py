@@ -39,7 +39,7 @@ def test_old_files_of_the_log_keep_no_member_down(
 
         hosts.sh(name, FILL)
         (hint,) = cluster.inv("status", "--json").failed(5).json()["reasons"]
-        assert "; inv start " in hint
+        assert "does not need: inv start" in hint
         cluster.inv("start").ok()
         assert "ff-0.wal" not in hosts.sh(name, f"ls {OLD_WAL}")
     finally:

@@ -150,7 +150,7 @@ def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> N
     assert hosts.each(process, others) == before
     assert (
         "the certificates of etcd03 still give access to etcd01, etcd02" in done.stderr
-        and "inv deploy restarts them now" in done.stderr
+        and "one at a time: inv deploy" in done.stderr
     )
     # with two members, none could restart
     old_cluster.inv("add-member", "etcd03", "--address=198.18.40.103").ok()

@@ -141,7 +141,9 @@ def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
 @pytest.mark.slow
 def test_verify_of_plain_http(project: NewProject, hosts: Hosts) -> None:
     new = project(version="3.4.23", tls=False, ssh={"user": "ops"})
-    new.inv("verify").failed(3, "there is no cluster here yet; inv deploy creates one")
+    new.inv("verify").failed(
+        3, "there is no cluster here yet; to create one: inv deploy"
+    )
     new.inv("deploy").ok()
     before = hosts.listing()
     done = new.inv("verify").ok()

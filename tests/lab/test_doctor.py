@@ -320,7 +320,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "etcd02",
         (
             "differs from config.yaml: /etc/etcd/etcd.conf  (removes max-txn-ops 99);"
-            " inv deploy; inv deploy --dry-run shows all changes"
+            " inv deploy; to see all changes first: inv deploy --dry-run"
         ),
     ),
     "another release installed": (
@@ -343,10 +343,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "data",
         "error",
         "etcd02",
-        (
-            "restore 20260101T000000Z-1 was interrupted here; inv restore with the same"
-            " snapshot"
-        ),
+        "restore 20260101T000000Z-1 was interrupted here; run the same restore again",
     ),
     "certificate ends soon": (
         lambda project: pair(project, "etcd02", "peer", timedelta(days=10)),
@@ -501,7 +498,7 @@ def test_database_that_is_mostly_empty_then_full(
     lines = [line for line in shown if line.split()[1:2] == ["database"]]
     assert lines
     assert all(
-        "MiB of it unused; inv defrag gives it back" in line for line in lines
+        "MiB of it unused; to reclaim it: inv defrag" in line for line in lines
     ), lines
     patient.inv("defrag").ok()
     patient.inv("backup").ok()
@@ -511,9 +508,9 @@ def test_database_that_is_mostly_empty_then_full(
     done = patient.inv("doctor", "--json").failed(5)
     _, alarm = findings(done, "alarms")[0]
     assert alarm.startswith("alarm NOSPACE, raised by etcd0")
-    assert alarm.endswith("inv space frees space and clears the alarm")
+    assert alarm.endswith("to free space and clear the alarm: inv space")
     assert any(
-        "MiB of its quota of 192.0 MiB; inv space frees space" in text
+        "MiB of its quota of 192.0 MiB; " in text and text.endswith(": inv space")
         for _, text in findings(done, "database")
     )
     assert states(done)["service"] == "ok"  # the alarm is told once

@@ -194,10 +194,9 @@ def test_one_member_begins_with_another_token(
         assert "data-of-different-clusters" in new.refusal_kinds()
         new.inv("replace-member", "etcd02", "--yes").failed(3)
         assert new.refusal_kinds()["data-of-other-cluster"] == ["etcd02"]
-        way_out = refusal.stderr.partition("on the hosts with the wrong data: ")[
-            2
-        ].partition(", if its data")[0]
-        hosts.sh("etcd02", way_out.replace(", then", ";"))
+        hint = refusal.stderr.partition("on the hosts with the wrong data: ")[2]
+        stop, move = hint.splitlines()[0].split("; then, if its data is not needed: ")
+        hosts.sh("etcd02", f"{stop}; {move}")
         new.inv("deploy").ok()
         assert hosts.each(PROCESS, OTHERS) == before
     assert writer.lost() == {}

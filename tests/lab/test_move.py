@@ -117,7 +117,11 @@ def test_all_hosts_have_new_addresses(
         ["move-member", "etcd01", f"--address={new_address('etcd01')}"],
     ):
         ours.inv(*task).failed(
-            3, "the hosts have new addresses: inv recover creates the cluster again"
+            3,
+            (
+                "the hosts have new addresses; to recreate the cluster from its"
+                " data: inv recover"
+            ),
         )
     done = ours.inv("recover", "--yes").ok()
     assert "only writes that no survivor has are lost" in done.stderr

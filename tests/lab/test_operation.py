@@ -14,7 +14,7 @@ import pytest
 from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Held, Hosts, Process, Project
 
-REFUSED = ": inv install by root@"
+REFUSED = ": install by root@"
 JOURNAL = "journalctl --quiet --output=cat --identifier=etcdops --since=-10min"
 
 
@@ -121,7 +121,7 @@ def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
         assert newest["run"] in first and first.endswith(
             "the machine that ran it no longer answers"
         )
-        assert "inv install by root@" in second and ": ended with 0 after " in second
+        assert "install by root@" in second and ": ended with 0 after " in second
 
 
 @pytest.mark.slow
@@ -145,11 +145,11 @@ def test_a_lock_that_is_broken(cluster: Project, hosts: Hosts, tidy: None) -> No
     run = cluster.start("restart")
     held.reached()
     other = cluster.start("compact", "--break-lock")
-    hosts.eventually(lambda: "was broken by inv compact" in hosts.sh("etcd01", JOURNAL))
+    hosts.eventually(lambda: "was broken by compact" in hosts.sh("etcd01", JOURNAL))
     assert not other.ends_within(1)
     held.release()
     other.end().ok()
-    run.end().failed(4, "inv compact by root@")
+    run.end().failed(4, "compact by root@")
 
 
 @pytest.mark.slow
@@ -231,10 +231,9 @@ def test_ctrl_c_stops_between_two_members(
     done = run.end().failed(
         130, "stopping at the next safe point; press Ctrl-C again to stop immediately"
     )
-    assert (
-        done.stderr.splitlines()[-1]
-        == f"error: interrupted: {first} restarted, {second}, {leader} not yet; to"
-        " continue: inv restart"
+    assert done.stderr.splitlines()[-1] == (
+        f"error: interrupted: {first} restarted, {second}, {leader} not yet;"
+        " continue with: inv restart"
     )
     cluster.inv("health").ok()
     after = hosts.each(uptime)
@@ -267,7 +266,7 @@ def test_a_second_ctrl_c_stops_at_once(
         130,
         "error: interrupted in the middle of a step: ",
         f"{first}, ",
-        "to continue: inv restart",
+        "continue with: inv restart",
     )
     again = cluster.start("deploy")
     told(cluster, f"waiting: a command of an earlier run is still running on {first}")
@@ -324,4 +323,4 @@ def test_a_controller_that_sleeps(
         cluster.inv("compact").ok()
     run.signal(signal.SIGCONT)
     done = run.end()
-    done.failed(4, "inv compact by root@") if taken else done.ok()
+    done.failed(4, "compact by root@") if taken else done.ok()

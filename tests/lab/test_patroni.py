@@ -308,7 +308,7 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
     hosts.sh("etcd02", CHANGE.format(old=old, new=moved))
     try:
         done = is_awaited(postgres, f"move-member etcd02 {moved}", since)
-        assert "inv client.add patroni writes the new ones" in done.stderr
+        assert "to the application's host: inv client.add patroni" in done.stderr
         new.inv("client.add", "patroni").ok()
         postgres.reconnect()
         is_awaited(postgres, "auth-disable --yes", since)
@@ -435,5 +435,5 @@ def test_a_node_has_stopped_during_an_outage(postgres: Postgres, hosts: Hosts) -
     hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)
     hosts.sh(postgres.primary, stop)
     left = after_outage(postgres, "recover")
-    assert "lost for good, inv doctor" in left.replace("./", "")
+    assert "lost for good, see what follows: inv doctor" in left.replace("./", "")
     has_primary_again(postgres, postgres.advice())

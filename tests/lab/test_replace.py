@@ -175,8 +175,8 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     five.sh("etcd03", "systemctl stop etcd")
     done = ours.inv("replace-member", "etcd03", "--dry-run").ok()
     assert (
-        "etcd03 still has its data, and only its etcd does not run: inv start may be"
-        " enough" in done.stderr
+        "etcd03 still has its data, and only its etcd does not run; this may be"
+        " enough: inv start" in done.stderr
     )
     five.lab.off("etcd02")
     text = (ours.folder / "config.yaml").read_text()

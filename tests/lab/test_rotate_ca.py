@@ -21,7 +21,7 @@ from tests.lab.restarts import THIEF, leader
 from tests.lab.writer import Writer
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
-GO_ON = "to continue: inv rotate-ca"
+GO_ON = "continue with: inv rotate-ca"
 LONG = 400  # seconds for two restarts of every member, on a machine that is busy
 
 
@@ -280,7 +280,7 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
             "inv deploy",
             task=[task],
         )
-    assert "inv deploy gives it the newer ones" in new.inv("doctor").stdout
+    assert "and start it: inv deploy" in new.inv("doctor").stdout
     new.inv("deploy").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
     ended(new)
@@ -340,9 +340,7 @@ def test_cas_that_have_ended_are_followed_by_new_ones(
             )
     expire(cluster, then)
     hosts.eventually(lambda: cluster.inv("health").code == 5)
-    cluster.inv("distribute").failed(
-        2, "the CA expired on", "run inv rotate-ca to replace it"
-    )
+    cluster.inv("distribute").failed(2, "the CA expired on", "inv rotate-ca")
     assert "etcd01  " in cluster.inv("rotate-ca", "--dry-run").ok().stdout
     killed(cluster, hosts.hold("etcd02", "timeout", when=RESTART), "timeout")
     cluster.start("rotate-ca", "--yes").end(LONG).ok()

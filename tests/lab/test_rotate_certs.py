@@ -71,7 +71,7 @@ def test_a_killed_rotation_goes_on_and_issues_none_twice(
         assert shown(cluster) != made
         findings = cluster.inv("doctor", "--json").failed(5).json()["findings"]
         assert [finding["do"] for finding in findings if finding["check"] == "pki"] == [
-            "inv rotate-certs finishes it"
+            "to finish it: inv rotate-certs"
         ]
         cluster.inv("rotate-certs").ok()
         assert issued(cluster) == made
@@ -83,7 +83,9 @@ def test_what_is_not_shown_is_not_done(cluster: Project, hosts: Hosts) -> None:
     hosts.sh("etcd03", "systemctl stop etcd")
     before = issued(cluster)
     cluster.inv("rotate-certs").failed(
-        5, "not tested: etcd does not run on etcd03", "inv start; then inv rotate-certs"
+        5,
+        "not tested: etcd does not run on etcd03",
+        "inv start; then, to test them without issuing others: inv rotate-certs",
     )
     made = issued(cluster)
     assert set(made.values()).isdisjoint(before.values())

@@ -329,8 +329,8 @@ def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     assert f"backup failed: no room in {DIR}: 8." in said(hosts, name)
     assert hosts.sh(name, f"ls -A {DIR}") == ""
     reason = (
-        f"{name}: its last scheduled backup failed; journalctl -u etcdops-backup on the"
-        " host says why"
+        f"{name}: its last scheduled backup failed; for the cause, on the host:"
+        " journalctl -u etcdops-backup"
     )
     status = scheduled.inv("status", "--json").failed(5, reason).json()
     assert (

@@ -84,7 +84,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
     for _ in range(2):
         ours.inv("upkeep").failed(5, "left to you: clients, prometheus")
     advice = ours.inv("status").failed(5).stderr
-    for command in re.findall(r"inv (client.renew shop|monitoring),", advice):
+    for command in re.findall(r"inv (client.renew shop|monitoring);", advice):
         ours.inv(*shlex.split(command)).ok()
     ours.inv("upkeep").ok()
 

@@ -81,9 +81,11 @@ def test_way_out_of_a_full_quota(
     assert small.inv("alarms").ok().lines == ["no alarm"]
     with Writer(small) as writer:
         assert fill(hosts, "/same", size=1_000_000) < 500
-        small.inv("status").failed(5, "; inv space frees space and clears the alarm")
+        small.inv("status").failed(5, "; to free space and clear the alarm: inv space")
         raised = (
-            small.inv("alarms", "--json").failed(5, "NOSPACE raised; inv space").json()
+            small.inv("alarms", "--json")
+            .failed(5, "NOSPACE raised; ", "inv space")
+            .json()
         )
         assert raised
         assert {alarm["kind"] for alarm in raised} == {"NOSPACE"}
@@ -149,10 +151,10 @@ def test_stops_where_live_data_alone_fills_the_quota(
         new.config["cluster"]["settings"] = {"quota-backend-bytes": 4 * QUOTA}
         new.write()
         new.inv("deploy").failed(
-            5, "NOSPACE", "inv space frees space and clears the alarm"
+            5, "NOSPACE", "to free space and clear the alarm: inv space"
         )
         new.inv("restart").failed(
-            5, "NOSPACE", "inv space frees space and clears the alarm"
+            5, "NOSPACE", "to free space and clear the alarm: inv space"
         )
         assert alarms(new) == {"NOSPACE"}
     assert (
@@ -178,8 +180,8 @@ def test_members_come_and_go_under_a_full_quota(
     )
     new.inv("space").failed(
         3,
-        "if etcd02 is lost: inv replace-member etcd02, or inv remove-member etcd02,"
-        " first",
+        "if etcd02 is lost, first inv replace-member etcd02; or inv remove-member"
+        " etcd02",
     )
     new.inv("replace-member", "etcd02", "--yes").ok()
     assert (
@@ -475,7 +477,7 @@ def test_way_out_of_corrupt(
     hosts.sh("etcd02", "systemctl stop etcd")
     done = new.inv("replace-member", "etcd02", "--yes").ok()
     assert (
-        "when inv check-data finds no difference: inv etcdctl alarm disarm"
+        "inv check-data; if there is no difference: inv etcdctl alarm disarm"
         in done.stderr
     )
     assert new.inv("check-data", "--json").ok().json()["same"]

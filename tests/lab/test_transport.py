@@ -162,8 +162,8 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     with plain.changed("cluster", tls=True):
         plain.refuses(
             3,
-            "runs with plain http, but config.yaml asks for TLS; inv enable-tls changes"
-            " that",
+            "runs with plain http, but config.yaml asks for TLS; to change that: inv"
+            " enable-tls",
         )
     plain.refuses(
         3,
@@ -207,7 +207,7 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     plain.inv("deploy").ok()
     hosts.sh("etcd01", "systemctl start etcdops-backup.service")
     with plain.changed("cluster", tls=False):
-        plain.refuses(3, "inv disable-tls changes that, one member at a time")
+        plain.refuses(3, "one member at a time: inv disable-tls")
     plain.inv("auth-enable", "--yes").ok()
     plain.refuses(
         3,

@@ -421,7 +421,7 @@ def test_run_that_is_cut_short(
         done.failed(
             130,
             "error: interrupted in the middle of a step; commands that still run on a"
-            " host finish there; to continue: inv ",
+            " host finish there; continue with: inv ",
         )
     else:
         assert done.code == -signal.SIGKILL

@@ -198,7 +198,10 @@ def _change(change: TlsChange) -> None:
             urls = ",".join(member.for_clients.url(HTTPS) for member in config.members)
             ui.result(f"a client needs  endpoints    {urls}")
             ui.result(f"                CA           {config.pki.dir}/ca.pem")
-            ui.result("                certificate  of its own, from client.add")
+            ui.result(
+                "                certificate  of its own; to issue one:"
+                " `inv client.add NAME`"
+            )
         ui.result(rest.hint)
 
     change.run.emit(document, show)

@@ -49,8 +49,8 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
     if ask and not name:  # after the hosts were checked
         text = first_text(path, logins or EXAMPLE, _ask_name(path), "the name")
         refuse_existing(path)
-    first = "" if logins else "write the addresses of your hosts into it, then "
-    return f"{write_folder(path, text)}; next: {first}`inv check`"
+    first = "" if logins else " write the addresses of your hosts into it, then"
+    return f"{write_folder(path, text)}; next:{first} `inv check`"
 
 
 def logins_in(hosts: str) -> list[str]:

@@ -20,6 +20,20 @@ from tests.unit.only_parses import OnlyParses
 VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"  # stands for an interpolated value
 # These modules recognize commands instead of recommending them.
 NO_MESSAGES = {"completion.py", "markup.py", "message.py", "program_name.py"}
+# Unmarked strings with a command, which are not messages.
+NOT_MESSAGES = {
+    "here  inv backup",  # a line of a plan
+    "only the backup from before: inv restore",  # the same, and a value in its JSON
+    f"{VALUE}inv -f {VALUE} {VALUE}",  # a command that its callers mark
+}
+# Strings whose backticks are not markup.
+OTHER_BACKTICKS = {
+    " until `inv deploy` has taken it over",  # a comment in a file on the hosts
+    r"^\| `([\w.]+)` \| (.*?) \| .*? \| (.*) \|$",  # a table row of the manual
+}
+# Candidates for an interpolated value: an argument, optional flags, a task, or the
+# first part of a task's name.
+VALUES = ("1", "", "deploy", "enable", "add")
 INV = re.compile(rf"(?<![\w/.-])inv [a-z{VALUE}-]")
 
 
@@ -54,6 +68,17 @@ def test_plain_removes_only_our_backticks(message, plain):
     assert markup.plain(message) == plain
 
 
+@pytest.mark.parametrize("value", ["echo `date`", "mail -s 'a b' `cat to` now", "7d"])
+def test_quoted_value_keeps_its_backticks(value):
+    message = f"before: {markup.quoted(value)}"
+    assert markup.plain(message) == message
+
+
+def test_typed_backtick_does_not_protect_our_markup(monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["inv", "get", "`"])
+    assert markup.plain("no key `; see `inv keys`") == "no key `; see inv keys"
+
+
 def string_literals(node):
     """Yield each string below ``node``, except for docstrings and help texts."""
     match node:
@@ -63,7 +88,7 @@ def string_literals(node):
             yield re.sub(r"\{\w+\}", VALUE, text)  # a template for str.format()
         case ast.JoinedStr(values=parts):
             yield "".join(
-                getattr(part, "value", "") if isinstance(part, ast.Constant) else VALUE
+                part.value if isinstance(part, ast.Constant) else VALUE
                 for part in parts
             )
         case _:
@@ -97,12 +122,11 @@ def parses(monkeypatch, capsys):
         return capsys.readouterr().err == ""
 
     def with_any_values(command):
-        """An interpolated value may be an argument or optional flags."""
-        command = re.sub(r"\bN\b|(?<=--lines=)VALUE", "1", command).replace(
-            "TASK", "deploy"
-        )
+        """Return whether the parser accepts it with some of the ``VALUES``."""
+        command = re.sub(r"\bN\b|(?<=--lines=)VALUE", "1", command)
+        command = command.replace("TASK", "restart")
         parts = command.split(VALUE)
-        for values in product(("1", "", "deploy"), repeat=len(parts) - 1):
+        for values in product(VALUES, repeat=len(parts) - 1):
             filled = zip(parts, (*values, ""), strict=True)
             if is_accepted("".join(part + value for part, value in filled)):
                 return True
@@ -127,7 +151,7 @@ def test_marked_command_ends_its_clause(messages):
     """Otherwise a terminal could not show it on a line of its own."""
     inline = [
         text
-        for text in messages
+        for text in messages - OTHER_BACKTICKS
         for match in re.finditer(markup.MARKED, text)
         if text[match.end() :][:1] not in ("", ";", VALUE)
     ]
@@ -136,7 +160,7 @@ def test_marked_command_ends_its_clause(messages):
 
 def test_no_sentence_has_an_unmarked_command(messages):
     """A string that begins with a command may be a part of a marked one."""
-    unmarked = [
+    unmarked = {
         text for text in messages if INV.search(re.sub(markup.MARKED, "", text), 1)
-    ]
-    assert unmarked == []
+    }
+    assert unmarked == NOT_MESSAGES

@@ -55,7 +55,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
     if len(set(tokens.values())) > 1:
         shown = ", ".join(f"{name}: {token}" for name, token in tokens.items())
         hint = (
-            "on the hosts with the wrong data: `systemctl stop etcd`; then"
+            "on the hosts with the wrong data: `systemctl stop etcd`; then,"
             f" {MOVE_DATA_AWAY}"
         )
         times = {name: token_time(token) for name, token in tokens.items()}

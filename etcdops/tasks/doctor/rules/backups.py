@@ -143,13 +143,15 @@ def folder(cluster: Checkup) -> FindingsAndSummary:
         cost = "all settings are lost"
         if config.cluster.tls:
             cost += ", and every client needs a new certificate"
-        needs = "" if config.backup.age else "set backup.age, then "
+        include = "`inv config backup.include_folder true`"
+        if not config.backup.age:
+            include = f"set backup.age, then {include}"
         yield Finding(
             "note",
             f"no backup has this folder: if it is lost with the hosts, {cost}",
             hint=(
-                f"{needs}`inv config backup.include_folder true`; or set that to"
-                " false, and copy the folder after each change"
+                f"{include}; or set that to false, and copy the folder after each"
+                " change"
             ),
         )
     yield "it is in the store" if config.backup.include_folder else "you keep its copy"

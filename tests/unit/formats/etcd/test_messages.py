@@ -152,8 +152,8 @@ WAYS: dict[str, tuple[str, str]] = {
     ),
     "other members in config.yaml": (
         "PeerURLs: no match found for existing member (8e9e05c52164694d, [x])",
-        "config.yaml does not have the same members as the cluster: inv members lists"
-        " those",
+        "config.yaml does not have the same members as the cluster; to list those: inv"
+        " members",
     ),
     "wiped": (
         "member 8e9e05c52164694d has already been bootstrapped",
@@ -188,7 +188,7 @@ WAYS: dict[str, tuple[str, str]] = {
     ),
     "a certificate is gone": (
         "open /etc/etcd/ssl/peer.pem: no such file or directory",
-        "inv deploy puts it back",
+        "to put it back: inv deploy",
     ),
     "a panic that we do not know": (
         "panic: no such thing",

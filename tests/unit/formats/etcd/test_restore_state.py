@@ -65,7 +65,7 @@ def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
 @pytest.mark.parametrize(
     ("fact", "said"),
     [
-        ("blocks recover", "inv recover was interrupted; inv recover again"),
+        ("blocks recover", "recover was interrupted; continue with: inv recover"),
         ("swapped A", "restore A was interrupted; run the same inv restore again"),
     ],
 )

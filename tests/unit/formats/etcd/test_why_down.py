@@ -40,8 +40,8 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
             " tcontext=system_u:object_r:default_t:s0 tclass=lnk_file permissive=0",
         },
         "etcd does not start: SELinux has denied systemd 'read' on wal, which has the"
-        " label system_u:object_r:default_t:s0; inv deploy writes a unit in which"
-        " systemd follows no link",
+        " label system_u:object_r:default_t:s0; to write a unit in which systemd"
+        " follows no link: inv deploy",
     ),
     "a file is gone": (
         {"missing": ("/etc/etcd/etcd.conf",)},
@@ -58,7 +58,7 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     "too many connections": (
         {"runs": True, "active": "active", "files": "905 of 1024"},
         "etcd runs, but does not answer: it has 905 of 1024 files open, and takes no"
-        " more connections; inv start restarts it; if clients need so many, raise"
+        " more connections; to restart it: inv start; if clients need so many, raise"
         " LimitNOFILE in cluster.unit",
     ),
     "waits for its peers": (
@@ -78,8 +78,8 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
-        "etcd does not run, and /var/lib/etcd has only 0 B left; inv start deletes old"
-        " files of its WAL, which etcd does not need",
+        "etcd does not run, and /var/lib/etcd has only 0 B left; to delete the old WAL"
+        " files that etcd does not need: inv start",
     ),
     "read-only disk": (
         {"read_only": True},
@@ -95,9 +95,9 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "disk has failed, so that the data seems to be gone": (
         {"disk_error": True, "lost_data": True},
-        "its disk has failed; on the host, journalctl -k shows the errors of the disk;"
-        " repair or change it, then inv start; or use another host: inv replace-member"
-        " etcd02 ADDRESS",
+        "its disk has failed; on the host, check the disk's errors: journalctl -k;"
+        " repair or replace the disk, then inv start; or use another host: inv"
+        " replace-member etcd02 ADDRESS",
     ),
     "log is gone": (
         {"lost_log": True},
@@ -114,13 +114,13 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
         {"failure": FORBIDDEN},
         f"etcd does not start: {FORBIDDEN}; security software on the host forbids it;"
         " for fapolicyd, after each upgrade: fapolicyd-cli --file add /opt/etcd/ &&"
-        " fapolicyd-cli --update; for SELinux: restorecon -R /opt/etcd; for AppArmor,"
-        " journalctl -k names the profile; then inv start",
+        " fapolicyd-cli --update; for SELinux: restorecon -R /opt/etcd; to find the"
+        " AppArmor profile: journalctl -k; then inv start",
     ),
     "files of root": (
         {"foreign_file": "/var/lib/etcd/default.etcd/member/snap/db"},
         "etcd does not run, and /var/lib/etcd/default.etcd/member/snap/db is not its"
-        " file; inv start gives it back to etcd",
+        " file; to give it back to etcd: inv start",
     ),
     "files of root, and another error": (
         {"foreign_file": "/var/lib/etcd/x", "failure": "unknown name"},

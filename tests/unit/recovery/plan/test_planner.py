@@ -50,7 +50,7 @@ from tests.unit.recovery.plan.situations import (
 from tests.unit.stored_log import ID, base, catalog, file, record
 
 IF_LOST = "if it is lost, and these hosts replace it: etcdops init --from=STORE"
-SAFE_AGAIN = "while the cluster runs, inv backup makes it safe again"
+SAFE_AGAIN = "while the cluster runs, protect it with a new backup: inv backup"
 
 
 def refusal(store, target, damage=NO_DAMAGE) -> Refusal:
@@ -159,7 +159,7 @@ class TestLatest:
     @pytest.mark.parametrize(
         ("backups", "more", "hint"),
         [
-            ([], "", "inv backup makes one; if it has had backups, mount its disk"),
+            ([], "", "to make one: inv backup; if it has had backups, mount its disk"),
             ([base(5, 1, purpose="rescue")], " on timeline c1", OTHERS),
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],

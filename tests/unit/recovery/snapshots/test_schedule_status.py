@@ -64,7 +64,7 @@ def view_of_host(
 IDLE = "service=inactive\n"
 FAILED = "service=failed\n"
 TIMER_STOPPED = TIMER_RUNS.replace("active", "inactive", 1)
-WHY = "; journalctl -u etcdops-backup on the hosts says why"
+WHY = "; for the cause, on the hosts: journalctl -u etcdops-backup"
 
 SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     "in time": ([view_of_host(age=2)], "backup: 2 h ago on etcd02, revision 123", []),
@@ -158,8 +158,8 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
         [view_of_host(units=TIMER_RUNS + FAILED)],
         "backup: 60 min ago on etcd02, revision 123",
         [
-            "etcd01: its last scheduled backup failed; journalctl -u etcdops-backup on"
-            " the host says why"
+            "etcd01: its last scheduled backup failed; for the cause, on the host:"
+            " journalctl -u etcdops-backup"
         ],
     ),
 }

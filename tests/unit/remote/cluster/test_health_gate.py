@@ -156,8 +156,8 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     "never started, one too many": (
         listing(*map(member, NAMES), unstarted("etcd04", id=0xABCD)),
         [
-            "member abcd at https://192.0.2.14:2380 has never started; inv"
-            " remove-member abcd, or add it again"
+            "member abcd at https://192.0.2.14:2380 has never started; add it again,"
+            " or remove it: inv remove-member abcd"
         ],
     ),
     "not in config.yaml": (
@@ -413,7 +413,7 @@ def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
         " refused"
     )
     assert (caught.value.exit_code, run.fleet.asked) == (5, 1)
-    assert caught.value.hint == "inv status shows every member; then inv restart"
+    assert caught.value.hint == "to see every member: inv status; then inv restart"
 
 
 def test_wait_until_accepts_enough_when_the_time_is_up(
@@ -533,7 +533,7 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
         ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "inv recover"),
         (
             {"etcd01": silent(), "etcd03": NO_QUORUM},
-            "inv start, for the other members",
+            "to start the other members: inv start",
         ),
     ],
     ids=[

@@ -75,8 +75,8 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     revoke_member.revoke(run, "etcd03")
     assert len(revocation.read(pki)) == 1
     words = (
-        "etcd03 had a certificate that others use, too, so it still gives access; inv"
-        " rotate-ca ends that"
+        "etcd03 had a certificate that others use, too, so it still gives access; only"
+        " new CAs end that, and every client then needs new files: inv rotate-ca"
     )
     assert run.said == [words]
 

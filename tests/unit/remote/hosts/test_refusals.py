@@ -46,8 +46,8 @@ from tests.unit.build import (
 BOTH = frozenset(address(name) for name in NAMES)  # of a host that is all of them
 NOT_RUNNING = UnitFact(fragment=layout.UNIT)
 ASIDE = (
-    "mv /var/lib/etcd/default.etcd /var/lib/etcd/default.etcd.old, if its data is not"
-    " needed"
+    "if its data is not needed: mv /var/lib/etcd/default.etcd"
+    " /var/lib/etcd/default.etcd.old"
 )
 DATA = "/var/lib/etcd/default.etcd"
 STARTING = UnitFact("activating", "start", pid=700)
@@ -379,7 +379,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             (
                 "etcd02: its data is in /var/lib/etcd, but belongs in /srv/etcd by"
-                " config.yaml; inv replace-member etcd02, one member after the other;"
+                " config.yaml; one member after the other: inv replace-member etcd02;"
                 " or put the old data_dir back"
             ),
         ],
@@ -397,8 +397,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             (
                 "etcd02: its write-ahead log is in the data directory, but belongs in"
-                " /wal by config.yaml; inv replace-member etcd02, one member after the"
-                " other; or put the old wal_dir back"
+                " /wal by config.yaml; one member after the other: inv replace-member"
+                " etcd02; or put the old wal_dir back"
             ),
         ],
     ),
@@ -524,17 +524,18 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, serving("etcd02", running=PLAIN)),
         [
-            "etcd02: runs with plain http, but config.yaml asks for TLS; inv enable-tls"
-            " changes that, one member at a time; or set cluster.tls: false, as it was"
+            "etcd02: runs with plain http, but config.yaml asks for TLS; to change"
+            " that, one member at a time: inv enable-tls; or set cluster.tls: false,"
+            " as it was"
         ],
     ),
     "plain http wanted, TLS runs: that says it all": (
         config(tls=False),
         three(serving),
         [
-            f"{name}: runs with TLS, but config.yaml asks for plain http; inv"
-            " disable-tls changes that, one member at a time; or set cluster.tls:"
-            " true, as it was"
+            f"{name}: runs with TLS, but config.yaml asks for plain http; to change"
+            " that, one member at a time: inv disable-tls; or set cluster.tls: true,"
+            " as it was"
             for name in NAMES
         ],
     ),
@@ -563,7 +564,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             f"{name}: etcd 3.5.30 can misread the WAL of etcd 3.5.16 or older, and"
             " treat current members as removed; set cluster.version back to 3.5.16,"
-            " then inv upgrade --to=3.5.30, which begins new WALs first"
+            " then upgrade, which begins new WALs first: inv upgrade --to=3.5.30"
             for name in NAMES
         ],
     ),
@@ -571,8 +572,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config("3.7.3"),
         three(lambda name: serving(name, releases={"3.7.3": "aa"})),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; to change the"
-            " release, or to finish that: inv upgrade or inv downgrade; else set"
+            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; if the release"
+            " should change, run inv upgrade; or inv downgrade; else set"
             " cluster.version to a 3.6 release"
             for name in NAMES
         ],
@@ -589,8 +590,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd02: runs etcd 3.6.16, but config.yaml asks for 3.5.30; to change the"
-            " release, or to finish that: inv upgrade or inv downgrade; else set"
+            "etcd02: runs etcd 3.6.16, but config.yaml asks for 3.5.30; if the release"
+            " should change, run inv upgrade; or inv downgrade; else set"
             " cluster.version to a 3.6 release"
         ],
     ),
@@ -638,8 +639,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; to change the"
-            " release, or to finish that: inv upgrade or inv downgrade; else set"
+            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; if the release"
+            " should change, run inv upgrade; or inv downgrade; else set"
             " cluster.version to a 3.6 release"
             for name in NAMES
         ],
@@ -650,9 +651,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             lambda name: down(name, conf={**PLAIN, "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN})
         ),
         [
-            f"{name}: runs with plain http, but config.yaml asks for TLS; inv"
-            " enable-tls changes that, one member at a time; or set cluster.tls:"
-            " false, as it was"
+            f"{name}: runs with plain http, but config.yaml asks for TLS; to change"
+            " that, one member at a time: inv enable-tls; or set cluster.tls: false,"
+            " as it was"
             for name in NAMES
         ],
     ),
@@ -757,7 +758,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "etcd02: is a member of another cluster, other; use another host, or"
-            f" correct cluster.name; to give it up: rm /etc/etcd/identity.json, {ASIDE}"
+            " correct cluster.name; to give it up: rm /etc/etcd/identity.json;"
+            f" {ASIDE}"
         ],
     ),
     "another member's host": (
@@ -850,8 +852,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
-            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop etcd,"
-            f" then {ASIDE}"
+            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
+            f" etcd; then {ASIDE}"
         ],
     ),
     "a host that was lost before the recovery is back": (
@@ -859,8 +861,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(serving, cut_short("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})),
         [
             f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
-            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop etcd,"
-            f" then {ASIDE}"
+            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
+            f" etcd; then {ASIDE}"
         ],
     ),
     "two running clusters": (
@@ -874,8 +876,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "the hosts are separate clusters, each with its own writes (etcd01 and"
             " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
-            " by hand; inv restore etcd01 saves the data of each, and makes one cluster"
-            " with that of etcd01; to keep other data:"
+            " by hand; restore saves the data of each, and makes one cluster with that"
+            " of etcd01: inv restore etcd01; to keep other data:"
             " docs/restore.md#separate-clusters"
         ],
     ),
@@ -897,17 +899,17 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            "member without a name (https://192.0.2.14:2380) is in the running cluster,"
-            " but not in config.yaml; inv add-member finishes adding it; or, to remove"
-            " it for good: inv remove-member abcd"
+            "member without a name (https://192.0.2.14:2380) is in the running"
+            " cluster, but not in config.yaml; to finish adding it: inv add-member;"
+            " or, to remove it for good: inv remove-member abcd"
         ],
     ),
     "one member too few": (
         config(members=(*NAMES, "etcd04")),
         three(serving) | {"etcd04": fresh("etcd04")},
         [
-            "etcd04: is in config.yaml, but not a member of the running cluster; "
-            "inv add-member etcd04 adds it; or remove it from config.yaml"
+            "etcd04: is in config.yaml, but not a member of the running cluster; to"
+            " add it: inv add-member etcd04; or remove it from config.yaml"
         ],
     ),
     "a member with another name": (
@@ -1193,11 +1195,11 @@ def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
 @pytest.mark.parametrize(
     ("id_", "said", "ways"),
     [
-        ("recover", "inv recover was interrupted here", ["inv recover again"]),
+        ("recover", "recover was interrupted here", ["continue with: inv recover"]),
         (
             "20261122T1-77ab",
             "restore 20261122T1-77ab was interrupted here",
-            ["restore-undo", "inv recover again"],
+            ["restore-undo", "continue with: inv recover"],
         ),
     ],
 )
@@ -1267,7 +1269,7 @@ def test_restore_changes_tls_only_where_nothing_else_can(
 
 
 RECOVER = (
-    "the hosts have new addresses: inv recover creates the cluster again from its data"
+    "the hosts have new addresses; to recreate the cluster from its data: inv recover"
 )
 
 

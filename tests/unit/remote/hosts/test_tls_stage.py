@@ -230,7 +230,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         True,
         (
             "transport: the change to TLS is not finished: the other members still use"
-            " plain http to reach etcd02, etcd03; to finish it: inv enable-tls; to"
+            " plain http to reach etcd02, etcd03; finish with: inv enable-tls; to"
             " return to plain http: inv disable-tls"
         ),
         False,
@@ -259,8 +259,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (PLAIN, PLAIN, PLAIN),
         True,
         (
-            "transport: etcd01, etcd02, etcd03 use plain http, but config.yaml asks for"
-            " TLS; inv enable-tls changes that"
+            "transport: etcd01, etcd02, etcd03 use plain http, but config.yaml asks"
+            " for TLS; to change that: inv enable-tls"
         ),
         False,
     ),
@@ -268,8 +268,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (BOTH, TLS, BOTH),
         False,
         (
-            "transport: etcd02 uses TLS only, but config.yaml asks for plain http; inv"
-            " disable-tls changes that"
+            "transport: etcd02 uses TLS only, but config.yaml asks for plain http; to"
+            " change that: inv disable-tls"
         ),
         False,
     ),

@@ -270,7 +270,7 @@ def test_history_finds_a_run_by_a_part_of_its_id(
     seen = capsys.readouterr()
     assert "20261128T2-restart-ab" in seen.out and "20261128T1" not in seen.out
     assert seen.err.splitlines() == [
-        "    inv snapshot.changes shows who has written or deleted keys",
+        "    to see who has written or deleted keys: inv snapshot.changes",
         "warning: older runs that are not shown: 1; --limit=0 shows all",
     ]
     json_ = Run(tmp_path / "config.yaml", json=True)

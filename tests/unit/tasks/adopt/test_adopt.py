@@ -1184,7 +1184,7 @@ def test_adopt_finds_the_other_members_and_writes_everything(
         name: parse_conf(text.decode())["NAME"] for name, text in records.items()
     } == {name: name for name in NAMES}
     shown = capsys.readouterr().out.splitlines()
-    assert "inv deploy will change:" in shown
+    assert "the first deploy will change:" in shown
     assert (
         shown[-1]
         == "adopted: etcd-cluster, 3 members, etcd 3.5.30; inv deploy takes it over"

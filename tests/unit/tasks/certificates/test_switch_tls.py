@@ -280,7 +280,7 @@ def test_member_without_identity_file_is_refused() -> None:
     (reason,) = refusals.for_tls_change(config(tls=False), facts)
     assert (
         f"{reason}; {reason.hint}"
-        == "etcd02: /etc/etcd/identity.json is missing; inv deploy writes it"
+        == "etcd02: /etc/etcd/identity.json is missing; to write it: inv deploy"
     )
 
 

@@ -190,7 +190,7 @@ def test_the_old_value_is_shown_and_can_be_typed_again(
         ("auth.user root", "(before: not set)"),
         ("election-timeout 3000", "(before: not set); next: inv deploy"),
         ("pki {}", "; next: inv deploy"),
-        ("--unset notify", "; next: inv upkeep.schedule and inv snapshot.schedule"),
+        ("--unset notify", "; next: inv upkeep.schedule snapshot.schedule"),
     ],
 )
 def test_the_answer_names_the_tasks_that_apply_a_change(

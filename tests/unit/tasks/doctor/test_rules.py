@@ -365,12 +365,15 @@ def scheduled(name: str, armed: str = "active") -> HostFacts:
 
 
 BOTH = frozenset({address("etcd01"), address("etcd02")})
-RENEW = "inv distribute issues a new one; no restart is needed"
-REPLACE = "inv rotate-ca replaces it while the cluster serves"
+RENEW = "to issue a new one: inv distribute; no restart is needed"
+REPLACE = (
+    "to replace it while the cluster serves, after which every client needs new files:"
+    " inv rotate-ca"
+)
 PUT_BACK = "use the newest copy of this cluster's pki folder; if it is lost: docs/certificates.md#if-pki-is-lost"
-READ = "inv restart, so that etcd reads the file; if etcd uses other files: inv deploy"
-MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
-AT_ONCE = "journalctl -u etcdops-backup on the hosts says why"
+READ = "to make etcd read the file: inv restart; if etcd uses other files: inv deploy"
+MAKE_ONE = "to make one now: inv backup; to make them regularly: inv snapshot.schedule"
+AT_ONCE = "for the cause, on the hosts: journalctl -u etcdops-backup"
 SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
 RESET = "; afterwards, inv restart etcd02 resets this figure"
 FASTER = f"use a faster disk, or one that no other busy program uses{RESET}"
@@ -378,7 +381,7 @@ HEARTBEAT = (
     "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
     + RESET
 )
-JOURNAL = "journalctl -u etcd on the host says why; inv start"
+JOURNAL = "for the cause, on the host: journalctl -u etcd; then inv start"
 SPACE = (
     "free some space, or set quota-backend-bytes in cluster.settings, then inv deploy"
 )
@@ -461,9 +464,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "clock",
         cluster(*(healthy(name, clock=(7200, 7200.1)) for name in NAMES)),
         [
-            "warning -: the clock of the control machine is 2 h behind those of the hosts; set"
-            " it, because inv client.renew and inv gen-ca date certificates by it; in"
-            " WSL: sudo hwclock --hctosys"
+            "warning -: the clock of the control machine is 2 h behind those of the"
+            " hosts; set it, because client.renew and gen-ca date certificates by it;"
+            " in WSL: sudo hwclock --hctosys"
         ],
     ),
     "a disk for the log that is nearly full": (
@@ -626,10 +629,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "data",
         cluster(interrupted(healthy("etcd02"), "20260820T1")),
         [
-            "error etcd02: restore 20260820T1 was interrupted here; inv restore with the"
-            " same snapshot goes on from there; inv restore-undo puts the old data"
-            " back; if it was inv recover, or a host is lost for good: inv recover"
-            " again"
+            "error etcd02: restore 20260820T1 was interrupted here; run the same"
+            " restore again to continue; to put the old data back: inv restore-undo;"
+            " if it was a recovery, or a host is lost for good, repeat: inv recover"
         ],
     ),
     "emptied": (
@@ -738,8 +740,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(host(healthy("etcd02"), restarts=7)),
         [
             "warning etcd02: etcd has stopped unexpectedly, and systemd has restarted"
-            " it 7 times; journalctl -u etcd on the host says why; inv restart resets"
-            " this number"
+            " it 7 times; for the cause, on the host: journalctl -u etcd; to reset"
+            " this number: inv restart"
         ],
     ),
     "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
@@ -831,7 +833,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             ),
             (
                 "warning -: the change to TLS is not finished: the other members still"
-                " use plain http to reach etcd02; to finish it: inv enable-tls; to"
+                " use plain http to reach etcd02; finish with: inv enable-tls; to"
                 " return to plain http: inv disable-tls"
             ),
         ],
@@ -893,12 +895,12 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             (
-                "error -: alarm CORRUPT, raised; inv check-data shows which member has"
-                " different data"
+                "error -: alarm CORRUPT, raised; to find the member whose data"
+                " differs: inv check-data"
             ),
             (
-                "error -: alarm NOSPACE, raised by etcd03; inv space frees space and"
-                " clears the alarm"
+                "error -: alarm NOSPACE, raised by etcd03; to free space and clear the"
+                " alarm: inv space"
             ),
         ],
     ),
@@ -965,8 +967,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "error -: etcd 3.5.1 loses data when a member is killed under load (etcd"
-            " issue 13766, fixed in 3.5.3); inv upgrade --to=RELEASE, to the newest"
-            " release of 3.5"
+            " issue 13766, fixed in 3.5.3); to the newest release of 3.5: inv upgrade"
+            " --to=RELEASE"
         ],
     ),
     "release with flaws": (
@@ -1036,8 +1038,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             )
         ),
         [
-            "note -: 3.4 gets no more bug fixes (its support ended in June 2026); inv"
-            " upgrade --to=RELEASE --plan shows the way to a newer one"
+            "note -: 3.4 gets no more bug fixes (its support ended in June 2026); to"
+            " see the way to a newer one: inv upgrade --to=RELEASE --plan"
         ],
     ),
     "release that cannot be had": (
@@ -1052,7 +1054,12 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "mostly empty": (
         "database",
         cluster(database(db_size=400 * MIB, db_in_use=100 * MIB)),
-        ["warning etcd02: 400.0 MiB, 300.0 MiB of it unused; inv defrag gives it back"],
+        [
+            (
+                "warning etcd02: 400.0 MiB, 300.0 MiB of it unused; to reclaim it: inv"
+                " defrag"
+            )
+        ],
     ),
     "a little empty": (
         "database",
@@ -1063,16 +1070,16 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "database",
         cluster(database(db_size=2000 * MIB, db_in_use=1999 * MIB)),
         [
-            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; inv space frees"
-            " space, or says that the keys themselves fill it"
+            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; to free space,"
+            " unless the keys themselves fill it: inv space"
         ],
     ),
     "own quota nearly full": (
         "database",
         cluster(database(quota=100 * MIB, db_size=97 * MIB, db_in_use=96 * MIB)),
         [
-            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; inv space frees"
-            " space, or says that the keys themselves fill it"
+            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; to free space,"
+            " unless the keys themselves fill it: inv space"
         ],
     ),
     "no quota": (
@@ -1183,7 +1190,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "note -: 120 requests took more than 300 ms in the last hour, 90 of them"
-            " from 192.0.2.7; inv who shows for which keys"
+            " from 192.0.2.7; to see for which keys: inv who"
         ],
     ),
     "few slow requests": (
@@ -1232,8 +1239,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         on_disk(LATER),
         [
             "error etcd02: /etc/etcd/ssl/peer.pem is not valid before 2026-08-21 11:55"
-            " UTC; check the clocks of the hosts; inv distribute issues a new one; no"
-            " restart is needed"
+            " UTC; check the clocks of the hosts; to issue a new one: inv distribute;"
+            " no restart is needed"
         ],
     ),
     "for another address": (
@@ -1341,8 +1348,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             pki_items=[FileAction("ca.pem", "make", "x")],
         ),
         [
-            "note -: files that are missing in pki: 1; if the cluster is new, inv"
-            f" deploy makes them; else {PUT_BACK}"
+            "note -: files that are missing in pki: 1; if the cluster is new, create"
+            f" them: inv deploy; else {PUT_BACK}"
         ],
     ),
     "operator's certificate is due": (
@@ -1355,8 +1362,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             ]
         ),
         [
-            "warning -: pki/client.pem: only valid until 2026-09-01,"
-            " days left: 12; inv distribute corrects it"
+            "warning -: pki/client.pem: only valid until 2026-09-01, days left: 12; to"
+            " correct it: inv distribute"
         ],
     ),
     "a key that others can read": (
@@ -1371,8 +1378,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             ]
         ),
         [
-            "warning -: pki/client-key.pem: others can read it: mode"
-            " 0644 becomes 0600; inv distribute corrects it"
+            "warning -: pki/client-key.pem: others can read it: mode 0644 becomes"
+            " 0600; to correct it: inv distribute"
         ],
     ),
     "a certificate of an application ends": (
@@ -1389,18 +1396,17 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             }
         ),
         [
-            "warning -: pki/clients/shop/client.pem: only valid until"
-            " 2026-09-01, days left: 12; inv client.renew shop, then copy its files to"
-            " its host"
+            "warning -: pki/clients/shop/client.pem: only valid until 2026-09-01, days"
+            " left: 12; inv client.renew shop; then copy its files to its host"
         ],
     ),
     "one CA for clients and members": (
         "trust",
         cluster(lets_clients_in=True),
         [
-            "note -: one CA signs for clients and members, so a client's certificate is"
-            " also accepted between members; inv rotate-ca makes a CA for each; every"
-            " client needs new files then"
+            "note -: one CA signs for clients and members, so a client's certificate"
+            " is also accepted between members; to create a CA for each, after which"
+            " every client needs new files: inv rotate-ca"
         ],
     ),
     "a paused Patroni without a node": (
@@ -1412,9 +1418,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl -c /etc/patroni/config.yml list b",
-            "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
-            " newest commits; then, or if a node is lost for good, inv doctor says what"
-            " follows; ",
+            "warning -: Patroni /a/b: restart Patroni on every node, which may have"
+            " the newest commits; then, or if a node is lost for good, see what"
+            " follows: inv doctor; ",
         ],
     ),
     "Patroni without a node": (
@@ -1462,7 +1468,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(former_members=["etcd04"]),
         [
             "warning -: etcd04 is no member, and its certificates in pki still give"
-            " access; inv remove-member etcd04 revokes them"
+            " access; to revoke them: inv remove-member etcd04"
         ],
     ),
     "a lost revocation list": (
@@ -1481,8 +1487,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "error etcd01: /etc/etcd/ssl/revoked.crl is missing or is not that in"
-            " pki.dir; without it etcd refuses everybody; inv distribute puts it back,"
-            " and no restart is needed"
+            " pki.dir; without it etcd refuses everybody; to put it back without a"
+            " restart: inv distribute"
         ],
     ),
     "leaves are being replaced": (
@@ -1490,8 +1496,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(leaf_rotation_began=NOW - timedelta(hours=1)),
         [
             "warning -: a rotation of all certificates, begun on"
-            f" {NOW - timedelta(hours=1):%Y-%m-%d %H:%M} UTC, is not finished; inv"
-            " rotate-certs finishes it"
+            f" {NOW - timedelta(hours=1):%Y-%m-%d %H:%M} UTC, is not finished; to"
+            " finish it: inv rotate-certs"
         ],
     ),
     "nothing is made yet": (
@@ -1544,7 +1550,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "note etcd02: the script for its scheduled backups is from another version"
-            " of etcdops; inv snapshot.schedule installs the current one"
+            " of etcdops; to install the current one: inv snapshot.schedule"
         ],
     ),
     "backups that tell nobody": (
@@ -1600,8 +1606,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
                 " some space; then inv upkeep"
             ),
             (
-                "warning -: upkeep has not run by itself for 3 d; inv upkeep.schedule"
-                " repairs its timer"
+                "warning -: upkeep has not run by itself for 3 d; to repair its timer:"
+                " inv upkeep.schedule"
             ),
         ],
     ),
@@ -1657,7 +1663,9 @@ def test_difference_from_config_yaml_is_found() -> None:
     assert line.startswith(
         "warning etcd02: differs from config.yaml: /opt/etcd/  (new), "
     )
-    assert line.endswith(" more; inv deploy; inv deploy --dry-run shows all changes")
+    assert line.endswith(
+        " more; inv deploy; to see all changes first: inv deploy --dry-run"
+    )
     # boot says that
     assert said("config", wanting(unit=replace(ACTIVE, enabled="disabled"))) == [line]
 

@@ -249,7 +249,10 @@ TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's ow
 @pytest.mark.parametrize(
     ("said", "hint"),
     [
-        ("Error: etcdserver: mvcc: database space exceeded", "inv space frees space"),
+        (
+            "Error: etcdserver: mvcc: database space exceeded",
+            "to free space: inv space",
+        ),
         ("Error: etcdserver: request is too large", "max-request-bytes"),
         (
             f"{TOO_LARGE}trying to send message larger than max (3145746 vs. 2097152)",

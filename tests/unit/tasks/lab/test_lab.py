@@ -55,11 +55,11 @@ def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
 @pytest.mark.parametrize(
     ("act", "says"),
     [
-        (lab_tasks.off, "etcd02 is off; inv lab.on etcd02 starts it again"),
+        (lab_tasks.off, "etcd02 is off; to start it again: inv lab.on etcd02"),
         (lab_tasks.on, "etcd02 is on and answers"),
         (
             lab_tasks.cut,
-            "etcd02 runs without a network; inv lab.heal etcd02 connects it again",
+            "etcd02 runs without a network; to connect it again: inv lab.heal etcd02",
         ),
         (lab_tasks.heal, "etcd02 is connected to the network again"),
     ],

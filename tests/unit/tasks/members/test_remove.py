@@ -124,5 +124,5 @@ def test_a_member_without_a_name_is_not_passed_over() -> None:
         remove_member(run, "etcd04")
     assert (
         caught.value.hint
-        == "if that is etcd04: inv remove-member abcd, then the same command again"
+        == "if that is etcd04: inv remove-member abcd; then run the same command again"
     )

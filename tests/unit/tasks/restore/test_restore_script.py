@@ -220,13 +220,16 @@ def test_only_the_member_itself_counts_as_running_etcd(
 @pytest.mark.parametrize(
     ("id_", "message", "hints"),
     [
-        ("recover", "inv recover was interrupted", ["inv recover again"]),
+        ("recover", "recover was interrupted", ["continue with: inv recover"]),
         (
             ID,
             "a restore was interrupted",
             [
                 "inv restore-undo",
-                "if it was inv recover, or a host is lost for good: inv recover again",
+                (
+                    "if it was inv recover, or a host is lost for good: continue with:"
+                    " inv recover"
+                ),
             ],
         ),
     ],
