@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.output.markup import plain
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.s3_errors import refusal
 from etcdops.recovery.store.store import NoAccess
@@ -258,7 +259,7 @@ def test_missing_boto3_names_the_command_that_installs_it(
         error.message
         == "backup.s3 needs the Python package boto3, which is not installed"
     )
-    command = error.hint.removeprefix("run: ")
+    command = plain(error.hint).removeprefix("run: ")
     lock = Path(command.split()[-1])
     assert "--no-deps --require-hashes" in command
     assert "\nboto3==" in lock.read_text()

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from etcdops import extras, paths
+from etcdops.output.markup import plain
 
 METADATA = """\
 Name: etcdops
@@ -65,13 +66,15 @@ def test_the_command_fits_the_installation(
     monkeypatch.setenv("PATH", "")
     monkeypatch.setitem(sys.modules, "testinfra", None)  # age is there, verify is not
 
-    hint = extras.extra_missing("s3", "").hint
+    hint = plain(extras.extra_missing("s3", "").hint)
     assert hint == f"run: {command.replace('PYTHON', shlex.quote(sys.executable))}"
 
 
 @pytest.mark.parametrize(("extra", "module"), extras.MODULES.items())
 def test_in_a_clone_only_age_needs_pyrage(extra: str, module: str) -> None:
     """It has no wheel for musl."""
-    lock = Path(shlex.split(extras.extra_missing(extra, "").hint)[-1]).read_text()
+    lock = Path(
+        shlex.split(plain(extras.extra_missing(extra, "").hint))[-1]
+    ).read_text()
     assert f"{module}==" in lock
     assert ("pyrage==" in lock) == (extra == "age")

@@ -13,6 +13,7 @@ from etcdops.cli import guesses
 from etcdops.cli.task import may_harm
 from etcdops.config.draft import Draft
 from etcdops.config.load import load_config
+from etcdops.output.markup import plain
 
 TASKS = set(tasks.ns.task_names)
 HARMFUL = {name for name in TASKS if may_harm(tasks.ns[name])}
@@ -121,7 +122,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
 @pytest.mark.parametrize(
     ("task", "flag", "value", "answer"),
     [
-        ("defrag", "--cluster", "", "inv knows all members"),
+        ("defrag", "--cluster", "", "etcdops knows all members"),
         ("deploy", "--what-if", "", "--dry-run"),
         ("backup", "--target", "/root/a.db", "inv backup /root/a.db"),
         (
@@ -164,7 +165,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
 def test_a_flag_that_people_know_is_answered(
     task: str, flag: str, value: str, answer: str
 ) -> None:
-    given = guesses.instead_of_flag(task, flag, value)
+    given = plain(guesses.instead_of_flag(task, flag, value))
     assert answer in given
     assert bool(answer) == bool(given)
 
@@ -249,7 +250,7 @@ def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
     members = "members: [{name: a, address: 192.0.2.1}]\n"
     path.write_text(f"cluster: {{name: a, version: 3.6.14}}\n{members}")
     answers = [
-        guesses.instead_of_flag(task, f"--{flags.split()[-1]}", value)
+        plain(guesses.instead_of_flag(task, f"--{flags.split()[-1]}", value))
         for task, settings in guesses.IN_CONFIG.items()
         for flags in settings.values()
     ]

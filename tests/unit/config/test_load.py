@@ -1059,7 +1059,7 @@ def test_missing_file(tmp_path: Path) -> None:
     assert str(caught.value) == f"{tmp_path}/none.yaml: No such file or directory"
     assert (
         caught.value.hint
-        == "to write one: inv init; or name another file with -f or ETCDOPS_CONFIG"
+        == "to write one: `inv init`; or name another file with -f or ETCDOPS_CONFIG"
     )
     assert caught.value.exit_code == 2
 

@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from etcdops.config.settings import PkiSection
 from etcdops.errors import UsageError
+from etcdops.output.markup import plain
 from etcdops.pki import signing_requests
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import Keystore
@@ -125,7 +126,7 @@ def test_other_files_are_named(
 
 def _follow(error: UsageError) -> None:
     """Run the commands that the hint of ``error`` has."""
-    commands = re.sub("(-nokeys|-nocerts)", r"\1 -passin pass:", error.hint)
+    commands = re.sub("(-nokeys|-nocerts)", r"\1 -passin pass:", plain(error.hint))
     subprocess.run(["sh", "-ec", commands], check=True)
 
 
@@ -230,7 +231,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
         read_certificate(answers[server]).public_bytes(Encoding.DER)
     )
     assert refusal().startswith(
-        f"{server}.pem: is not a PEM certificate: it is DER; mv "
+        f"{server}.pem: is not a PEM certificate: it is DER; `mv "
     )
     (folder / "server.pem").write_bytes(CERT.strip() + answers[server])
     assert "written again" in next(

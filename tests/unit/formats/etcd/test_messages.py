@@ -144,16 +144,16 @@ WAYS: dict[str, tuple[str, str]] = {
             "tocommit(81) is out of range [lastIndex(3)]. Was the raft log corrupted,"
             " truncated, or lost?"
         ),
-        "inv replace-member etcd02, because this member has lost a part of its WAL",
+        "this member has lost a part of its WAL: `inv replace-member etcd02`",
     ),
     "damaged database": (
         "failed to open database: invalid database",
-        "its data is damaged: inv replace-member etcd02",
+        "its data is damaged: `inv replace-member etcd02`",
     ),
     "other members in config.yaml": (
         "PeerURLs: no match found for existing member (8e9e05c52164694d, [x])",
-        "config.yaml does not have the same members as the cluster; to list those: inv"
-        " members",
+        "config.yaml does not have the same members as the cluster; to list those:"
+        " `inv members`",
     ),
     "wiped": (
         "member 8e9e05c52164694d has already been bootstrapped",
@@ -168,7 +168,7 @@ WAYS: dict[str, tuple[str, str]] = {
             "execute job failed: detected disallowed v2 WAL for stage"
             " --v2-deprecation=write-only"
         ),
-        "write a Raft snapshot and try again: inv upgrade",
+        "write a Raft snapshot and try again: `inv upgrade",
     ),
     "full disk": (
         "failed to commit tx: write db: no space left on device",
@@ -188,11 +188,11 @@ WAYS: dict[str, tuple[str, str]] = {
     ),
     "a certificate is gone": (
         "open /etc/etcd/ssl/peer.pem: no such file or directory",
-        "to put it back: inv deploy",
+        "to put it back: `inv deploy`",
     ),
     "a panic that we do not know": (
         "panic: no such thing",
-        "if its data is damaged: inv replace-member etcd02",
+        "if its data is damaged: `inv replace-member etcd02`",
     ),
     "anything else": (
         "listen tcp 192.0.2.1:2380: bind: address already in use",

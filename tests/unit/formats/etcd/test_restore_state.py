@@ -65,8 +65,8 @@ def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
 @pytest.mark.parametrize(
     ("fact", "said"),
     [
-        ("blocks recover", "recover was interrupted; continue with: inv recover"),
-        ("swapped A", "restore A was interrupted; run the same inv restore again"),
+        ("blocks recover", "recover was interrupted; continue with: `inv recover`"),
+        ("swapped A", "restore A was interrupted; run the same restore again"),
     ],
 )
 def test_status_names_what_was_cut_short_where_etcd_serves(

@@ -11,6 +11,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes import way_back
 from etcdops.formats.kubernetes.conflicts import Living, Overwrite, harmful
 from etcdops.formats.kubernetes.objects import read_objects
+from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
 from etcdops.remote.runs.typed_times import parse_time
 from etcdops.tasks.restore.next_commands import Commands
@@ -114,6 +115,6 @@ def test_a_password_belongs_to_the_topmost_custom_object_of_its_name() -> None:
 def test_a_command_names_the_time_that_was_meant() -> None:
     time = datetime(2026, 12, 20, 14, 31, 2, tzinfo=UTC)
     command = Commands("/app/", "my backup", AtTime(time, typed="10m")).again
-    start, _, typed = command.partition(" --at=")
+    start, _, typed = plain(command).partition(" --at=")
     assert start == "inv restore-keys /app/ '--snapshot=my backup'"
     assert parse_time(typed, None, "--at") == time

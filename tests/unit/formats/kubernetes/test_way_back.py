@@ -16,6 +16,7 @@ from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.kubernetes import way_back
 from etcdops.formats.kubernetes.target import parse_target
+from etcdops.output.markup import plain
 from etcdops.output.text import error_lines
 from etcdops.recovery.execution import executor
 from etcdops.recovery.plan.member_wal import TIMES
@@ -181,7 +182,7 @@ def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
 def test_a_prefix_in_a_deleted_namespace_is_refused(cluster):
     with pytest.raises(Refused, match="because namespace shop is deleted") as raised:
         cluster.restore_prefix("/registry/configmaps/shop/", "522")
-    assert raised.value.hint.endswith("inv restore-keys --namespace=shop")
+    assert raised.value.hint.endswith("`inv restore-keys --namespace=shop`")
     assert not cluster.written
 
 
@@ -245,9 +246,9 @@ def test_nothing_is_written_whose_owner_was_missed(
     monkeypatch.setattr(Run, "confirm", lambda run, what: cluster.keys.update(new))
     assert errors(cluster, "blog", "widget/till").splitlines() == [
         "error: Widget blog/till is not restored: a controller or a person was faster;"
-        f" inv restore-keys {WIDGET.decode()} --exact --revision=828 --overwrite",
-        "error: not written: 1 Secret, 2 ConfigMaps; inv restore-keys --namespace=blog"
-        " --object=widget/till --revision=828",
+        f" `inv restore-keys {WIDGET.decode()} --exact --revision=828 --overwrite`",
+        "error: not written: 1 Secret, 2 ConfigMaps; `inv restore-keys"
+        " --namespace=blog --object=widget/till --revision=828`",
         "error: the restore is not complete: 0 objects written",
     ]
     assert not cluster.written
@@ -260,13 +261,13 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
     cluster.keys |= {entry.key: entry for entry in new}
     why = (
         "Deployment blog/web cannot be replaced: it was made anew, and Pod blog/a"
-        " refers to its new UID; to give up the present Deployment with all that it owns and"
-        " stores: kubectl delete --namespace=blog deployments/web; then inv"
-        " restore-keys --namespace=blog --object=deployments/web --revision=591"
+        " refers to its new UID; to give up the present Deployment with all that it"
+        " owns and stores: `kubectl delete --namespace=blog deployments/web`; then"
+        " `inv restore-keys --namespace=blog --object=deployments/web --revision=591`"
     )
     cluster.restore("blog", "deployment/web")
     said = capsys.readouterr().err
-    assert why in said and "--overwrite" not in said
+    assert plain(why) in said and "--overwrite" not in said
     assert why in errors(cluster, "blog", "deployment/web", overwrite=True)
     assert not cluster.written
 

@@ -14,6 +14,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.output.markup import plain
 from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.lost_writes.rollback import (
     PROBES,
@@ -103,7 +104,7 @@ def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
     [
         (at(*SAME), [backup(200), backup(150)], 200, "-r200"),
         (at(*SAME, reached=f"{CLUSTER_ID} 200"), [backup(150)], 200, "-r150"),
-        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "inv snapshot.list"),
+        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "`inv snapshot.list`"),
         # clients have gone on writing, and there are new backups since
         (
             at(*SAME, reached=f"{CLUSTER_ID} 90 {BEHIND_SINCE}"),
@@ -113,7 +114,7 @@ def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
         ),
         # one had newer data, and has joined the others again
         (at((100, 500), (100, 500), (200, 500)), [backup(200)], 200, "-r200"),
-        (at((200, 501), (100, 500), (100, 500)), [], 200, "inv restore etcd01"),
+        (at((200, 501), (100, 500), (100, 500)), [], 200, "`inv restore etcd01`"),
     ],
 )
 def test_writes_are_missing(
@@ -122,7 +123,7 @@ def test_writes_are_missing(
     missing = found(views, *backups)
     assert missing
     assert (missing.revision, missing.furthest.revision) == (100, furthest)
-    assert missing.reason.hint.endswith(way)
+    assert plain(missing.reason.hint).endswith(way)
 
 
 def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
@@ -149,7 +150,7 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
         f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
         " fallen behind that on 20"
     ) in missing.reason.message
-    assert missing.reason.hint == f"inv restore {newer[0].name}"
+    assert missing.reason.hint == f"`inv restore {newer[0].name}`"
 
 
 def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
@@ -172,7 +173,7 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     assert retention_here(config(tmp_path), health, keep).expired_backups == [older]
     missing = find(Repository(run_with(tmp_path, further)), further, [older, later])
     assert missing
-    assert missing.reason.hint.endswith("inv snapshot.list")
+    assert missing.reason.hint.endswith("`inv snapshot.list`")
 
 
 @pytest.mark.parametrize(
@@ -195,7 +196,9 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
     for _ in ("seen first", "remembered"):
         missing = find(Repository(run_with(tmp_path, empty)), empty, [first, other])
         assert missing
-        assert missing.command == f"inv restore {(other if is_advised else first).name}"
+        assert (
+            missing.command == f"`inv restore {(other if is_advised else first).name}`"
+        )
 
 
 def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
@@ -203,7 +206,7 @@ def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
     earlier_cluster = manifest(revision=900, cluster_id="b")
     missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
     assert missing
-    assert missing.command == "inv restore etcd01"
+    assert missing.command == "`inv restore etcd01`"
 
 
 def test_data_that_nobody_can_read_is_not_set_aside(

@@ -121,7 +121,7 @@ def test_a_restore_is_undone_by_its_own_rescue_or_else_by_the_old_timeline(
 ):
     rescue = base(45, hours, purpose="rescue")
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
-    assert command_to_undo(store, "c2") == f"inv restore {command}"
+    assert command_to_undo(store, "c2") == f"`inv restore {command}`"
     assert command_to_undo(store, ID) == ""
 
 

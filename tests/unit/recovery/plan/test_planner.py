@@ -49,8 +49,8 @@ from tests.unit.recovery.plan.situations import (
 )
 from tests.unit.stored_log import ID, base, catalog, file, record
 
-IF_LOST = "if it is lost, and these hosts replace it: etcdops init --from=STORE"
-SAFE_AGAIN = "while the cluster runs, protect it with a new backup: inv backup"
+IF_LOST = "if it is lost, and these hosts replace it: `etcdops init --from=STORE`"
+SAFE_AGAIN = "while the cluster runs, protect it with a new backup: `inv backup`"
 
 
 def refusal(store, target, damage=NO_DAMAGE) -> Refusal:
@@ -92,7 +92,7 @@ class TestLatest:
             "stored-log-broken",
             f"the store leads only to revision 20 ({show(ago(8))}), which lacks 20 later"
             " writes of keys: a segment of the WAL archive is missing",
-            f"{SAFE_AGAIN}; to restore what there is: inv restore --revision=20",
+            f"{SAFE_AGAIN}; to restore what there is: `inv restore --revision=20`",
         )
         assert why.alternatives == [AtRevision(20)]
 
@@ -131,8 +131,8 @@ class TestLatest:
             f"it is unknown which backup is the latest: {late.name} is dated later than"
             f" {NEW.name}, but has a lower revision, so a clock was wrong or old data"
             " has come back",
-            "the furthest is: inv restore --revision=30; or name the backup that you"
-            " want instead of latest: inv snapshot.list",
+            "the furthest is: `inv restore --revision=30`; or name the backup that you"
+            " want instead of latest: `inv snapshot.list`",
         )
         why = refusal(catalog([TO_40], [NEW, base(20, 6.5)]), Latest())
         assert why.alternatives == [AtRevision(40)]
@@ -159,17 +159,27 @@ class TestLatest:
     @pytest.mark.parametrize(
         ("backups", "more", "hint"),
         [
-            ([], "", "to make one: inv backup; if it has had backups, mount its disk"),
+            (
+                [],
+                "",
+                "to make one: `inv backup`; if it has had backups, mount its disk",
+            ),
             ([base(5, 1, purpose="rescue")], " on timeline c1", OTHERS),
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
                 ", only of dev, test",
-                f"for a copy beside it: inv restore latest --of-cluster=NAME; {IF_LOST}",
+                (
+                    "for a copy beside it: `inv restore latest --of-cluster=NAME`;"
+                    f" {IF_LOST}"
+                ),
             ),
             (
                 [base(5, 1, cluster="dev")],
                 ", only of dev",
-                f"for a copy beside it: inv restore latest --of-cluster=dev; {IF_LOST}",
+                (
+                    "for a copy beside it: `inv restore latest --of-cluster=dev`;"
+                    f" {IF_LOST}"
+                ),
             ),
         ],
     )
@@ -229,7 +239,7 @@ class TestAfterARestore:
         own = base(RAISED, 4, cluster_id="c2")
         assert plan(forked(25, own), Latest()).base == own
         why = refusal(forked(25, own), Latest(), damaged(own, TO_40))
-        furthest = "the furthest is: inv restore --revision={} --timeline=c1"
+        furthest = "the furthest is: `inv restore --revision={} --timeline=c1`"
         assert why.message == "damage 1; damage 2"
         assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHERS}"
         assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
@@ -344,7 +354,7 @@ class TestRevisionsAndTimes:
         assert words(refusal(store, AtRevision(5))) == (
             "no-later-backup",
             f"store: has no backup of 'prod', and {maybe}",
-            "inv status",
+            "`inv status`",
         )
         timeline = Timeline(ID)
         for target in (
@@ -367,8 +377,8 @@ class TestInDoubt:
             "timeline-unknown",
             "it is unknown which timeline is meant: c2 (stored up to revision 25 at"
             f" {show(ago(7))}) or c1 (stored up to revision 40 at {show(ago(6))})",
-            "choose one: inv restore --revision=25 --timeline=c2; or inv restore"
-            " --revision=25 --timeline=c1",
+            "choose one: `inv restore --revision=25 --timeline=c2`; or"
+            " `inv restore --revision=25 --timeline=c1`",
         )
 
     @pytest.mark.parametrize("target", [AtRevision(40), AtTime(ago(9)), AtTime(ago(6))])

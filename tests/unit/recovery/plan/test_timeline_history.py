@@ -101,7 +101,8 @@ def test_in_doubt_latest_names_both_and_each_may_be_backed_up():
     with pytest.raises(Refusal, match=r"meant: a \(stored up to revision 36") as why:
         plan(doubtful, Latest())
     assert why.value.hint == (
-        "choose one: inv restore latest --timeline=a; or inv restore latest --timeline=b"
+        "choose one: `inv restore latest --timeline=a`; or"
+        " `inv restore latest --timeline=b`"
     )
     plans = [plan(doubtful, target) for target in why.value.alternatives]
     assert [one.end.revision for one in plans] == [36, RAISED]

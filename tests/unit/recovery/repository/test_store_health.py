@@ -140,14 +140,14 @@ def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
 def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
     recovered = record("c2", "recover", NOW, parent=ID, fork_revision=120)
     (reason,) = health([], [base(100, 1)], [recovered], "c2").reasons(None)
-    assert reason.hint == "inv backup"
+    assert reason.hint == "`inv backup`"
 
 
 def test_a_restore_that_was_killed_before_its_backup_needs_one() -> None:
     store = health([], [base(100, 1)], [record("c2", "restore", NOW)], "c2")
     (reason,) = store.reasons(None)
-    assert "the furthest is: inv restore --revision=100" in store.latest.hint
-    assert reason.hint == "inv backup"
+    assert "the furthest is: `inv restore --revision=100" in store.latest.hint
+    assert reason.hint == "`inv backup`"
     assert store.cost.endswith("restore latest would be refused")
 
 

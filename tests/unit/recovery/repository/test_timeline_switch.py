@@ -98,7 +98,7 @@ def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
         require_chosen(desk.catalog, "c2")
     choose_timeline(Repository(desk), "c2")
     require_chosen(desk.catalog, "c2")
-    assert desk.said[-1].endswith("inv restore latest --timeline=c1")
+    assert desk.said[-1].endswith("`inv restore latest --timeline=c1`")
 
 
 def test_the_last_record_counts_whatever_the_clock_says(desk):

@@ -64,7 +64,7 @@ def view_of_host(
 IDLE = "service=inactive\n"
 FAILED = "service=failed\n"
 TIMER_STOPPED = TIMER_RUNS.replace("active", "inactive", 1)
-WHY = "; for the cause, on the hosts: journalctl -u etcdops-backup"
+WHY = "; for the cause, on the hosts: `journalctl -u etcdops-backup`"
 
 SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     "in time": ([view_of_host(age=2)], "backup: 2 h ago on etcd02, revision 123", []),
@@ -121,16 +121,16 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
         [view_of_host(), asked(View(), SCHEDULE)],
         "backup: 60 min ago on etcd02, revision 123",
         [
-            "etcd02: makes no scheduled backups, but other hosts do; inv"
-            " snapshot.schedule"
+            "etcd02: makes no scheduled backups, but other hosts do;"
+            " `inv snapshot.schedule`"
         ],
     ),
     "timer stopped": (
         [view_of_host(units=TIMER_STOPPED)],
         "backup: 60 min ago on etcd02, revision 123",
         [
-            "etcd01: the timer of its scheduled backups does not run; inv"
-            " snapshot.schedule"
+            "etcd01: the timer of its scheduled backups does not run;"
+            " `inv snapshot.schedule`"
         ],
     ),
     "dated in the future, on one of two": (
@@ -148,8 +148,8 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
                 " backup"
             ),
             (
-                "etcd01: the timer of its scheduled backups does not run; inv"
-                " snapshot.schedule"
+                "etcd01: the timer of its scheduled backups does not run;"
+                " `inv snapshot.schedule`"
             ),
             f"the newest backup is 30 h old, and one is due every 6 h{WHY}",
         ],
@@ -159,7 +159,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
         "backup: 60 min ago on etcd02, revision 123",
         [
             "etcd01: its last scheduled backup failed; for the cause, on the host:"
-            " journalctl -u etcdops-backup"
+            " `journalctl -u etcdops-backup`"
         ],
     ),
 }

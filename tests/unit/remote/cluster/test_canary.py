@@ -158,7 +158,7 @@ def test_check_counts_the_time_since_the_last_write(
     with pytest.raises(Unhealthy) as caught:
         canary.check()
     assert "writes waited 1.1 s" in str(caught.value)
-    assert caught.value.hint.endswith("then inv restart --canary")
+    assert caught.value.hint.endswith("then `inv restart --canary`")
 
 
 LOCKS = {  # what the script says of the lease, --max-gap, and whether the run stops

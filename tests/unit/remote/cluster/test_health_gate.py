@@ -114,7 +114,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         views(etcd03=says("etcd03", cluster_id=0xBAD)),
         [
             "the hosts are separate clusters, each with its own writes (etcd01 and"
-            " etcd02 at revision 41, etcd03 at revision 41); inv status"
+            " etcd02 at revision 41, etcd03 at revision 41); `inv status`"
         ],
     ),
     "a little behind": (
@@ -147,7 +147,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "a learner": (
         listing(*map(member, NAMES[:2]), member("etcd03", learner=True)),
-        ["etcd03 is still a learner; inv add-member etcd03"],
+        ["etcd03 is still a learner; `inv add-member etcd03`"],
     ),
     "never started, at our address": (
         listing(*map(member, NAMES[:2]), unstarted("etcd03")),
@@ -157,7 +157,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         listing(*map(member, NAMES), unstarted("etcd04", id=0xABCD)),
         [
             "member abcd at https://192.0.2.14:2380 has never started; add it again,"
-            " or remove it: inv remove-member abcd"
+            " or remove it: `inv remove-member abcd`"
         ],
     ),
     "not in config.yaml": (
@@ -288,9 +288,9 @@ class Fleet:
     [
         (
             silent(),
-            "etcd does not run; inv start; ",
+            "etcd does not run; `inv start`; ",
         ),
-        (DOWN, "context deadline exceeded; inv status"),
+        (DOWN, "context deadline exceeded; `inv status`"),
     ],
     ids=["nobody runs", "nobody can be asked"],
 )
@@ -400,7 +400,7 @@ def test_wait_healthy_does_not_wait_for_a_full_quota(
     ) as caught:
         health_gate.wait_healthy(run)
     assert run.fleet.asked == 2
-    assert caught.value.hint.startswith("inv space ")
+    assert caught.value.hint.endswith(": `inv space`")
 
 
 def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
@@ -413,7 +413,7 @@ def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
         " refused"
     )
     assert (caught.value.exit_code, run.fleet.asked) == (5, 1)
-    assert caught.value.hint == "to see every member: inv status; then inv restart"
+    assert caught.value.hint == "to see every member: `inv status`; then `inv restart`"
 
 
 def test_wait_until_accepts_enough_when_the_time_is_up(
@@ -462,10 +462,9 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
     verdict = check_health(
         NAMES, Answers({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
     )
-    assert (
-        str(verdict)
-        == "etcd01: context deadline exceeded; etcd02, etcd03: etcd does not run; inv"
-        " start"
+    assert str(verdict) == (
+        "etcd01: context deadline exceeded; etcd02, etcd03: etcd does not run;"
+        " `inv start`"
     )
     assert (
         join_reasons([Reason("no leader"), Reason("behind", host="etcd01")])
@@ -514,10 +513,10 @@ def test_a_lost_quorum_is_certain(answers: Views, is_lost: bool) -> None:
 
 def test_hint_does_not_repeat_what_a_reason_says() -> None:
     verdict = check_health(NAMES, views(etcd03=silent()))
-    assert verdict.hint("inv start", "then the same again") == "then the same again"
+    assert verdict.hint("`inv start`", "then the same again") == "then the same again"
     assert (
-        check_health(NAMES, views(etcd03=DOWN)).hint("inv start", "inv status")
-        == "inv start; inv status"
+        check_health(NAMES, views(etcd03=DOWN)).hint("`inv start`", "`inv status`")
+        == "`inv start`; `inv status`"
     )
 
 
@@ -528,12 +527,12 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
 @pytest.mark.parametrize(
     ("others", "way"),
     [
-        ({}, "inv replace-member etcd02"),
-        ({"etcd01": DAMAGED, "etcd03": NO_QUORUM}, "inv recover"),
-        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "inv recover"),
+        ({}, "`inv replace-member etcd02`"),
+        ({"etcd01": DAMAGED, "etcd03": NO_QUORUM}, "`inv recover`"),
+        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "`inv recover`"),
         (
             {"etcd01": silent(), "etcd03": NO_QUORUM},
-            "to start the other members: inv start",
+            "to start the other members: `inv start`",
         ),
     ],
     ids=[
@@ -555,45 +554,45 @@ NEW = silent(is_new=True)
 
 def test_way_out_of_lost_data() -> None:
     disk = f"{EMPTY}; mount its disk; if the data is lost: "
-    assert why("etcd02", views(etcd02=GONE)) == f"{disk}inv replace-member etcd02"
+    assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
     assert (
         why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
-        == f"{disk}inv recover"
+        == f"{disk}`inv recover`"
     )
     assert (
         why("etcd02", views(etcd02=NEW))
-        == "nothing is deployed here; inv replace-member etcd02"
+        == "nothing is deployed here; `inv replace-member etcd02`"
     )
     assert (
         why("etcd04", views(etcd04=NEW))
-        == "nothing is deployed here; inv add-member etcd04"
+        == "nothing is deployed here; `inv add-member etcd04`"
     )
     assert (
         why("etcd01", Answers(dict.fromkeys(NAMES, NEW)))
-        == "nothing is deployed here; inv deploy"
+        == "nothing is deployed here; `inv deploy`"
     )
     stopped = silent()
     assert (
         why("etcd04", views(etcd04=stopped))
-        == "is not a member of the cluster; inv add-member etcd04"
+        == "is not a member of the cluster; `inv add-member etcd04`"
     )
 
 
 def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
-    lost = f"{EMPTY}; mount its disk; if the data is lost: inv recover"
+    lost = f"{EMPTY}; mount its disk; if the data is lost: `inv recover`"
     both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)
     assert why("etcd02", both) == lost
-    assert why("etcd03", both) == "nothing is deployed here; inv recover"
+    assert why("etcd03", both) == "nothing is deployed here; `inv recover`"
     assert (
         why("etcd03", views(etcd01=NO_QUORUM, etcd02=NEW, etcd03=NEW))
-        == "nothing is deployed here; inv deploy"
+        == "nothing is deployed here; `inv deploy`"
     )
 
 
 def test_a_member_that_cannot_be_asked_without_etcdctl() -> None:
     gone = silent(runs=True, active="active", missing=("/usr/local/bin/etcdctl",))
     assert why("etcd02", views(etcd02=gone)) == (
-        "etcd runs, but /usr/local/bin/etcdctl is missing; inv deploy"
+        "etcd runs, but /usr/local/bin/etcdctl is missing; `inv deploy`"
     )
 
 
@@ -602,10 +601,10 @@ def test_one_command_for_members_that_are_down() -> None:
     stopped = silent()
     lacks_files = silent(missing=("/usr/local/bin/etcd",))
     assert [*map(str, unhealthy_members(views(etcd01=stopped)))] == [
-        "etcd01: etcd does not run; inv start"
+        "etcd01: etcd does not run; `inv start`"
     ]
     first, _ = unhealthy_members(views(etcd01=stopped, etcd02=lacks_files))
-    assert str(first) == "etcd01: etcd does not run; inv deploy"
+    assert str(first) == "etcd01: etcd does not run; `inv deploy`"
 
 
 def test_a_start_that_fails_for_another_reason_names_it() -> None:

@@ -76,7 +76,7 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     assert len(revocation.read(pki)) == 1
     words = (
         "etcd03 had a certificate that others use, too, so it still gives access; only"
-        " new CAs end that, and every client then needs new files: inv rotate-ca"
+        " new CAs end that, and every client then needs new files: `inv rotate-ca`"
     )
     assert run.said == [words]
 
@@ -123,7 +123,10 @@ def test_a_release_that_ignores_the_list_is_named(run: Any) -> None:
     others = {"etcd01": serving("etcd01", running=LISTS)}
     revoke_member.warn_of_old_members(run, "etcd03", others)
     (said,) = run.said
-    assert "those of etcd03 still give access; inv upgrade --to=3.6.13" in said
+    assert (
+        "those of etcd03 still give access; to end that, upgrade at least this"
+        " far: `inv upgrade --to=3.6.13`"
+    ) in said
 
 
 def revoke_lost_hosts(run: Any, facts: list[HostFacts]) -> None:

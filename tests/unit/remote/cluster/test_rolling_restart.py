@@ -55,7 +55,7 @@ def test_no_member_restarts_while_they_hold_different_data(
 @pytest.mark.parametrize(
     ("command", "then"),
     [
-        ("inv restart", "inv start"),
+        ("inv restart", "`inv start`"),
         ("inv reboot", "reboot both hosts, which starts it again"),
         ("inv rotate-ca", "the same command again"),
     ],
@@ -72,4 +72,4 @@ def test_two_members_must_stop_together(
     )
     with pytest.raises(Refused) as caught:
         rolling_restart.wait_until_safe(run, "etcd01")
-    assert caught.value.hint.endswith(f"inv stop, then {then}")
+    assert caught.value.hint.endswith(f"`inv stop`; then {then}")

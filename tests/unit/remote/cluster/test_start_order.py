@@ -40,8 +40,8 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
 @pytest.mark.parametrize(
     ("damaged", "hint"),
     [
-        (NAMES[:1], "its data is damaged: inv replace-member etcd01"),
-        (NAMES[:2], "its data is damaged; to see the fix: inv status"),
+        (NAMES[:1], "its data is damaged: `inv replace-member etcd01`"),
+        (NAMES[:2], "its data is damaged; to see the fix: `inv status`"),
     ],
 )
 def test_start_names_a_command_that_the_other_members_allow(

@@ -12,6 +12,7 @@ from etcdops import paths as layout
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.output.markup import plain
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts import refusals
 from etcdops.remote.hosts.facts import (
@@ -71,7 +72,10 @@ def down(name: str = "etcd01", **known: Any) -> HostFacts:
 
 
 def said(config: Config, facts: dict[str, HostFacts]) -> list[str]:
-    return [f"{reason}; {reason.hint}" for reason in refusals.for_deploy(config, facts)]
+    return [
+        plain(f"{reason}; {reason.hint}")
+        for reason in refusals.for_deploy(config, facts)
+    ]
 
 
 def members(*others: Any) -> Any:
@@ -853,7 +857,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
             f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
-            f" etcd; then {ASIDE}"
+            f" etcd; then, {ASIDE}"
         ],
     ),
     "a host that was lost before the recovery is back": (
@@ -862,7 +866,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
             f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
-            f" etcd; then {ASIDE}"
+            f" etcd; then, {ASIDE}"
         ],
     ),
     "two running clusters": (
@@ -1360,7 +1364,7 @@ def test_too_few_members_for_a_new_address(
         for name in NAMES
     }
     lines = [
-        f"{reason}; {reason.hint}"
+        plain(f"{reason}; {reason.hint}")
         for reason in refusals.data.stays_without_quorum(config(), facts, "etcd01", 3)
     ]
     assert [line[: len(words)] for line in lines] == ([words] if words else [])

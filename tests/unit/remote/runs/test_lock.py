@@ -74,7 +74,7 @@ def test_refusal_says_who_has_the_lock() -> None:
         "inv deploy",
     )
     assert isinstance(error, Refused) and error.exit_code == 3
-    who = "inv restart by alice@laptop (process 4711), for 2 min"
+    who = "restart by alice@laptop (process 4711), for 2 min"
     assert error.message == f"another run has locked etcd01, etcd02: {who}"
     assert error.hint == "wait until it ends; if it hangs: inv deploy --break-lock"
     assert (
@@ -398,7 +398,7 @@ def test_second_run_is_refused_until_the_first_has_ended(
     with pytest.raises(
         Refused,
         match=(
-            r"has locked etcd01, etcd02, etcd03: inv deploy by bob@desk \(process 99\),"
+            r"has locked etcd01, etcd02, etcd03: deploy by bob@desk \(process 99\),"
             r" for . s"
         ),
     ):
@@ -410,7 +410,7 @@ def test_second_run_is_refused_until_the_first_has_ended(
     second.lock.release("ended with 1 after 2.0 s")
     ends = ["(A): ended with 0 after 1.0 s", "(B): ended with 1 after 2.0 s"]
     for machine in machines.values():
-        assert machine.journal == [f"inv deploy by bob@desk {end}" for end in ends]
+        assert machine.journal == [f"deploy by bob@desk {end}" for end in ends]
 
 
 def test_machine_with_two_addresses_is_locked_once(
@@ -464,7 +464,7 @@ def test_lock_is_released_when_the_connections_end(
         host.connection.close()
     take_soon(second)
     assert {line for machine in machines.values() for line in machine.journal} <= {
-        "inv deploy by bob@desk (A): the machine that ran it no longer answers"
+        "deploy by bob@desk (A): the machine that ran it no longer answers"
     }
 
 
@@ -504,9 +504,7 @@ def test_silent_run_loses_the_lock_after_the_timeout(
     monkeypatch.setattr(lock_module, "BEAT", 0.5)
     with pytest.raises(
         LockLost,
-        match=(
-            r"inv deploy by bob@desk \(B\) has taken the lock on etcd02, with --break"
-        ),
+        match=(r"deploy by bob@desk \(B\) has taken the lock on etcd02, with --break"),
     ):
         first.hosts["etcd02"].hold_lock()
     with pytest.raises(LockLost):
@@ -731,7 +729,7 @@ def test_stalled_connection_is_replaced(
     assert len(connection.processes) == 2 and connection.processes[0].wait(5) == 0
     assert first.lock.hosts == ["etcd01", "etcd02", "etcd03"]
     assert machines["etcd02"].journal == [
-        "inv deploy by bob@desk (A): its connection stalled, and it is taken again"
+        "deploy by bob@desk (A): its connection stalled, and it is taken again"
     ]
 
 
@@ -798,7 +796,7 @@ def test_break_lock(run: Make, machines: dict[str, Machine]) -> None:
     with pytest.raises(LockLost):
         first.hosts["etcd01"].hold_lock()
     assert machines["etcd01"].journal == [
-        "inv deploy by bob@desk (A): its lock was broken by inv deploy by bob@desk (B)"
+        "deploy by bob@desk (A): its lock was broken by deploy by bob@desk (B)"
     ]
 
 

@@ -21,6 +21,7 @@ from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.output.markup import plain
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
@@ -190,7 +191,9 @@ def rejecting(rejection: Rejection) -> Callable[[str], HostFacts]:
 def said(rule: str, seen: Checkup) -> list[str]:
     (result,) = apply({rule: RULES[rule]}, seen)
     return [
-        f"{finding.level} {finding.host or '-'}: {finding.message}; {finding.hint}"
+        plain(
+            f"{finding.level} {finding.host or '-'}: {finding.message}; {finding.hint}"
+        )
         for finding in result.findings
     ]
 
