@@ -10,13 +10,14 @@ import pytest
 
 from etcdops import program_name
 from etcdops.output import table
+from etcdops.output.markup import plain
 from etcdops.output.screen import Screen, width_of
 from etcdops.paths import ROOT
 from tests.terminal import visible_lines
 
 NAME = "etcd-cluster-20261226T045831Z-r1798261075501609-0702"
 COMMAND = "inv replace-member etcd03 --with=192.0.2.14"
-ADVICE = f"its data is damaged, and etcd does not start with it; {COMMAND} repairs it"
+ADVICE = f"its data is damaged, and etcd does not start with it; `{COMMAND}`; then wait"
 
 
 FLAGS = {"by": "namespace"}  # those that name a column
@@ -81,7 +82,7 @@ def test_no_cell_is_cut(columns: list[str], width: int) -> None:
         assert max(map(width_of, lines)) <= width, lines
         words = " ".join(lines).split()
         for cell in (cell for row in rows for cell in row):
-            assert set(cell.replace(";", "").split()) <= set(words), lines
+            assert set(plain(cell).replace(";", "").split()) <= set(words), lines
         if columns[-1] in table.ADVICE:
             assert [line.strip() for line in lines].count(COMMAND) == len(rows)
         for column in set(columns) - table.ADVICE:

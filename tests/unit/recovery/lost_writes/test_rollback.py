@@ -104,7 +104,7 @@ def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
     [
         (at(*SAME), [backup(200), backup(150)], 200, "-r200"),
         (at(*SAME, reached=f"{CLUSTER_ID} 200"), [backup(150)], 200, "-r150"),
-        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "`inv snapshot.list`"),
+        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "inv snapshot.list"),
         # clients have gone on writing, and there are new backups since
         (
             at(*SAME, reached=f"{CLUSTER_ID} 90 {BEHIND_SINCE}"),
@@ -114,7 +114,7 @@ def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
         ),
         # one had newer data, and has joined the others again
         (at((100, 500), (100, 500), (200, 500)), [backup(200)], 200, "-r200"),
-        (at((200, 501), (100, 500), (100, 500)), [], 200, "`inv restore etcd01`"),
+        (at((200, 501), (100, 500), (100, 500)), [], 200, "inv restore etcd01"),
     ],
 )
 def test_writes_are_missing(
@@ -173,7 +173,7 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     assert retention_here(config(tmp_path), health, keep).expired_backups == [older]
     missing = find(Repository(run_with(tmp_path, further)), further, [older, later])
     assert missing
-    assert missing.reason.hint.endswith("`inv snapshot.list`")
+    assert missing.reason.hint.endswith("inv snapshot.list")
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,7 @@ def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
     earlier_cluster = manifest(revision=900, cluster_id="b")
     missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
     assert missing
-    assert missing.command == "`inv restore etcd01`"
+    assert missing.command == "inv restore etcd01"
 
 
 def test_data_that_nobody_can_read_is_not_set_aside(

@@ -83,7 +83,7 @@ def test_a_backup_is_found_although_the_archive_cannot_be_listed(run) -> None:
 @pytest.mark.usefixtures("unlistable_archive")
 @pytest.mark.parametrize(
     ("id_", "way"),
-    [("", "snapshot.list"), ("c1", "restore latest --timeline=c1 --dry-run`")],
+    [("", "snapshot.list"), ("c1", "restore latest --timeline=c1 --dry-run")],
 )
 def test_the_way_to_later_writes_outlasts_the_restore(run, id_, way) -> None:
     run.ui = Mock()

@@ -24,11 +24,11 @@ def run_of(names: tuple[str, ...], without: str | None = "") -> Run:
 @pytest.mark.parametrize(
     ("names", "away", "restarts", "way"),
     [
-        (FIVE, 1, True, "inv deploy --without=etcd05; "),
-        (FIVE, 2, False, "inv deploy --without=etcd04,etcd05; "),
+        (FIVE, 1, True, "`inv deploy --without=etcd05`; "),
+        (FIVE, 2, False, "`inv deploy --without=etcd04,etcd05`; "),
         (FIVE, 2, True, "3 of 5 members must always run, so none can be restarted"),
         (FIVE, 3, False, "too few hosts answer"),
-        (FIVE[:3], 1, False, "inv deploy --without=etcd03; "),
+        (FIVE[:3], 1, False, "`inv deploy --without=etcd03`; "),
         (FIVE[:3], 1, True, "2 of 3 members must always run"),
     ],
 )

@@ -36,9 +36,9 @@ def harm(
 
 def test_the_command_for_firewalld() -> None:
     assert harm(["etcd02"], 2380, firewalld(zone(FOR_APPLICATIONS))) == [
-        "etcd02: firewalld keeps port 2380 closed; on that host: firewall-cmd"
+        "etcd02: firewalld keeps port 2380 closed; on that host: `firewall-cmd"
         " --zone=public --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
-        " --add-port=2380/tcp; or let etcdops keep the rules: docs/hosts.md#firewalls"
+        " --add-port=2380/tcp`; or let etcdops keep the rules: docs/hosts.md#firewalls"
     ]
 
 

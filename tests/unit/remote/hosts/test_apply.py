@@ -241,7 +241,7 @@ def test_failed_start(action: str, done: Completed, said: str) -> None:
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Host(done)), action, seconds=30)
     assert (caught.value.message, caught.value.host) == (said, "etcd01")
-    assert caught.value.hint.startswith("on the host: journalctl -u etcd -e")
+    assert caught.value.hint.startswith("on the host: `journalctl -u etcd -e`")
     assert ("cluster.start_timeout" in caught.value.hint) == ("not ready" in said)
 
 
@@ -257,4 +257,4 @@ def test_a_later_try_of_systemd_does_not_hide_why_the_start_failed() -> None:
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Retrying(ended(1))), "start", seconds=30)
     assert caught.value.message == "etcd did not start: panic: invalid database"
-    assert caught.value.hint == "its data is damaged: inv replace-member etcd01"
+    assert caught.value.hint == "its data is damaged: `inv replace-member etcd01`"

@@ -175,7 +175,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
     "drop-in that is deleted, and still loaded": (
         lambda member: show(member.host, member.pid, "--force-new-cluster"),
         "dangerous-setting",
-        "on the host: systemctl daemon-reload",
+        "on the host: `systemctl daemon-reload`",
     ),
     "other data directory": (
         add(paths.CONF, "ETCD_DATA_DIR=/srv/etcd"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.errors import Refused
+from etcdops.output.markup import first_remedy
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import refusals
 from etcdops.remote.hosts.facts import HostFacts
@@ -56,7 +57,7 @@ def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None
     assert [reason.host for reason in reasons] == ["etcd02", "etcd03"]
     for reason in reasons:
         assert "from before a restore" in reason.message
-        assert reason.hint.startswith(f"inv add-member {reason.host} ")
+        assert first_remedy(reason.hint) == f"`inv add-member {reason.host}`"
 
 
 def test_such_a_host_may_join_again() -> None:
@@ -95,7 +96,7 @@ def test_the_newer_data_is_never_the_one_to_give_up() -> None:
         reason.hint
         for reason in refusals.data.data_of_other_cluster(config(), three(away, newer))
     ]
-    assert hints == ["etcd01 has the newer data; on it: systemctl start etcd"]
+    assert hints == ["etcd01 has the newer data; on it: `systemctl start etcd`"]
 
 
 def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:
@@ -121,4 +122,4 @@ def test_two_of_two_members_have_lost_the_data_of_one() -> None:
         for reason in refusals.data.data_of_other_cluster(two, facts)
         if isinstance(reason, Refused) and reason.host == "etcd02"
     )
-    assert reason.hint == "mount the disk; if the data is lost: inv recover"
+    assert reason.hint == "mount the disk; if the data is lost: `inv recover`"

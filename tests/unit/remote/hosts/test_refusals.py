@@ -880,8 +880,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "the hosts are separate clusters, each with its own writes (etcd01 and"
             " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
-            " by hand; restore saves the data of each, and makes one cluster with that"
-            " of etcd01: inv restore etcd01; to keep other data:"
+            " by hand; a restore saves the data of each, and makes one cluster with"
+            " that of etcd01: inv restore etcd01; to keep other data:"
             " docs/restore.md#separate-clusters"
         ],
     ),
@@ -904,8 +904,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "member without a name (https://192.0.2.14:2380) is in the running"
-            " cluster, but not in config.yaml; to finish adding it: inv add-member;"
-            " or, to remove it for good: inv remove-member abcd"
+            " cluster, but not in config.yaml; to finish adding it: inv add-member"
+            " NAME ADDRESS; or, to remove it for good: inv remove-member abcd"
         ],
     ),
     "one member too few": (
@@ -1103,7 +1103,7 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
     assert all("pki folder" in reason.hint for reason in reasons)
     anew = (
         "if its first start has failed and no cluster has ever run: on each host"
-        " systemctl stop etcd"
+        " `systemctl stop etcd`"
     )
     assert all((anew in reason.hint) == (not facts.identity) for reason in reasons)
 
@@ -1192,18 +1192,18 @@ def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
     reasons = list(refusals.tls.peer_port_without_tls(facts))
     assert [reason.host for reason in reasons] == (["etcd01"] if refused else [])
     assert all(
-        "inv enable-tls; or return to plain http" in reason.hint for reason in reasons
+        "`inv enable-tls`; or return to plain http" in reason.hint for reason in reasons
     )
 
 
 @pytest.mark.parametrize(
     ("id_", "said", "ways"),
     [
-        ("recover", "recover was interrupted here", ["continue with: inv recover"]),
+        ("recover", "recover was interrupted here", ["continue with: `inv recover`"]),
         (
             "20261122T1-77ab",
             "restore 20261122T1-77ab was interrupted here",
-            ["restore-undo", "continue with: inv recover"],
+            ["restore-undo", "continue with: `inv recover`"],
         ),
     ],
 )
@@ -1273,7 +1273,7 @@ def test_restore_changes_tls_only_where_nothing_else_can(
 
 
 RECOVER = (
-    "the hosts have new addresses; to recreate the cluster from its data: inv recover"
+    "the hosts have new addresses; to recreate the cluster from its data: `inv recover`"
 )
 
 
@@ -1285,21 +1285,21 @@ RECOVER = (
             NAMES,
             NAMES[2:],
             (
-                "on etcd01, etcd02: systemctl start --no-block etcd; then inv"
-                " move-member etcd03 --address=192.0.2.13"
+                "on etcd01, etcd02: `systemctl start --no-block etcd`; then"
+                " `inv move-member etcd03 --address=192.0.2.13`"
             ),
         ),
         (
             NAMES,
             NAMES[1:],
             (
-                "on etcd01: systemctl start --no-block etcd; then inv move-member"
-                " etcd02 --address=192.0.2.12; then inv move-member etcd03"
-                " --address=192.0.2.13"
+                "on etcd01: `systemctl start --no-block etcd`; then"
+                " `inv move-member etcd02 --address=192.0.2.12`; then"
+                " `inv move-member etcd03 --address=192.0.2.13`"
             ),
         ),
         (NAMES[:2], NAMES[:2], RECOVER),
-        (NAMES[:1], NAMES[:1], "inv move-member etcd01 --address=192.0.2.11"),
+        (NAMES[:1], NAMES[:1], "`inv move-member etcd01 --address=192.0.2.11`"),
         ((*NAMES, "etcd04", "etcd05"), (*NAMES[1:], "etcd04", "etcd05"), RECOVER),
     ],
 )

@@ -112,7 +112,7 @@ def test_a_setting_is_shown_with_its_value_and_the_command_that_keeps_it() -> No
     assert edits("ETCD_MAX_TXN_OPS=1024") == [
         (
             "etcd.conf has max-txn-ops=1024, which config.yaml lacks, so it will be"
-            " removed; to keep it: inv config cluster.settings.max-txn-ops 1024"
+            " removed; to keep it: `inv config cluster.settings.max-txn-ops 1024`"
         )
     ]
     assert edits("ETCD_MAX_TXN_OPS=1024", settings={"max-txn-ops": 1024}) == []
