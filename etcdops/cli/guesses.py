@@ -275,7 +275,7 @@ BEFORE_A_KEY = {
     "`inv get KEY --prefix --json`": "export dump save download",
     "to find the holder's key: `inv etcdctl get KEY --prefix --sort-by=CREATE"
     " --limit=1 --keys-only`; only if the holder is dead, because it would still"
-    " believe it has the lock: `inv del HOLDER_KEY`": (
+    " believe it has the lock: `inv del HOLDER`": (
         "unlock release release-lock force-unlock"
     ),
     "`inv get KEY --prefix --json >FILE.json`;"

@@ -193,7 +193,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
     "CA deleted": (
         lambda member: member.host.path(paths.CLIENT_CA).unlink(),
         "would-not-start",
-        f"{paths.CLIENT_CA} is missing; inv deploy",
+        f"{paths.CLIENT_CA} is missing; to put it back: `inv deploy`",
     ),
     "program may not run": (
         lambda member: member.host.path("/usr/local/bin/etcd").chmod(0o644),

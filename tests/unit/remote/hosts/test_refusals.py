@@ -1163,7 +1163,7 @@ def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
         " the control machine"
         for path in paths
     ]
-    way = "inv restart makes it read the new file"
+    way = "to make it read the new file: `inv restart`"
     assert all(way in reason.hint for reason in reasons)
 
 
@@ -1203,7 +1203,7 @@ def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
         (
             "20261122T1-77ab",
             "restore 20261122T1-77ab was interrupted here",
-            ["restore-undo", "continue with: `inv recover`"],
+            ["restore-undo", "repeat: `inv recover`"],
         ),
     ],
 )
