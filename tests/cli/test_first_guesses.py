@@ -22,7 +22,7 @@ GUESSES = {
     "client.renew shop --new-password": "inv client.renew NAME --password",
     "replace-member m3 m13": "inv replace-member m3 m13 192.0.2.3",
     "rotate-ca --ca F": "inv rotate-ca --ca-cert=FILE --ca-key=FILE",
-    "upgrade latest": "inv upgrade alone takes the newest patch release",
+    "upgrade latest": "for the newest patch release: inv upgrade",
     "upgrade --version 3.6": "--to=3.6",
     "deploy --version": "inv config cluster.version",
     "uninstall": "inv destroy",

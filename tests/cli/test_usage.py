@@ -272,7 +272,9 @@ def test_a_word_that_need_not_be_given(inv: Inv, config: Path) -> None:
         ["latest", "--calls"],
     ):
         done = inv("history", *words, config=config)
-        expected = "error: there is no record of a run latest; inv history lists them\n"
+        expected = (
+            "error: there is no record of a run latest; to list them: inv history\n"
+        )
         assert (done.returncode, done.stderr) == (2, expected), words
     assert "Usage: inv" in inv("history", "--help", config=config).stdout
     assert inv("history", "--hlep", config=config).returncode == 2

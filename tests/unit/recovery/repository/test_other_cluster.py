@@ -13,17 +13,20 @@ from tests.unit import build
     ("written", "shown"),
     [
         (
-            "this leaves out 5 writes; to restore them: inv restore latest",
+            "this leaves out 5 writes; to restore them: `inv restore latest`",
             "this leaves out 5 writes; to restore them:"
-            " inv restore --of-cluster=prod latest",
+            " `inv restore --of-cluster=prod latest`",
         ),
         (
-            "choose one: inv restore --revision=4; or inv restore --revision=9",
-            "choose one: inv restore --of-cluster=prod --revision=4;"
-            " or inv restore --of-cluster=prod --revision=9",
+            "choose one: `inv restore --revision=4`; or `inv restore --revision=9`",
+            "choose one: `inv restore --of-cluster=prod --revision=4`;"
+            " or `inv restore --of-cluster=prod --revision=9`",
         ),
-        ("inv backup makes one", "in the folder of prod: inv backup makes one"),
-        ("inv restore latest --of-cluster=b", "inv restore latest --of-cluster=b"),
+        (
+            "to make one: `inv backup`",
+            "in the folder of prod: to make one: `inv backup`",
+        ),
+        ("`inv restore latest --of-cluster=b`", "`inv restore latest --of-cluster=b`"),
         ("back to revision 7", "back to revision 7"),
     ],
 )

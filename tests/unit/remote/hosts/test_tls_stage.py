@@ -211,8 +211,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (PEERS, PEERS, PEERS),
         True,
         (
-            "transport: clients can still use plain http on etcd01, etcd02, etcd03; "
-            "when no client needs it: inv enable-tls --close-http"
+            "transport: clients can still use plain http on etcd01, etcd02, etcd03;"
+            " when no client needs it: `inv enable-tls --close-http`"
         ),
         True,
     ),
@@ -221,7 +221,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         True,
         (
             "transport: clients can still use plain http on etcd01; when no client"
-            " needs it: inv enable-tls --close-http"
+            " needs it: `inv enable-tls --close-http`"
         ),
         True,
     ),
@@ -230,8 +230,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         True,
         (
             "transport: the change to TLS is not finished: the other members still use"
-            " plain http to reach etcd02, etcd03; finish with: inv enable-tls; to"
-            " return to plain http: inv disable-tls"
+            " plain http to reach etcd02, etcd03; finish with: `inv enable-tls`; to"
+            " return to plain http: `inv disable-tls`"
         ),
         False,
     ),
@@ -240,8 +240,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         False,
         (
             "transport: members use plain http between them, and clients can still use"
-            " https on etcd01, etcd02, etcd03; when no client needs https: inv"
-            " disable-tls --close-https; to return to TLS: inv enable-tls"
+            " https on etcd01, etcd02, etcd03; when no client needs https:"
+            " `inv disable-tls --close-https`; to return to TLS: `inv enable-tls`"
         ),
         True,
     ),
@@ -250,8 +250,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         False,
         (
             "transport: members use plain http between them, and clients can still use"
-            " https on etcd01; when no client needs https: inv disable-tls"
-            " --close-https; to return to TLS: inv enable-tls"
+            " https on etcd01; when no client needs https:"
+            " `inv disable-tls --close-https`; to return to TLS: `inv enable-tls`"
         ),
         False,
     ),
@@ -260,7 +260,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         True,
         (
             "transport: etcd01, etcd02, etcd03 use plain http, but config.yaml asks"
-            " for TLS; to change that: inv enable-tls"
+            " for TLS; to change that: `inv enable-tls`"
         ),
         False,
     ),
@@ -269,7 +269,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         False,
         (
             "transport: etcd02 uses TLS only, but config.yaml asks for plain http; to"
-            " change that: inv disable-tls"
+            " change that: `inv disable-tls`"
         ),
         False,
     ),

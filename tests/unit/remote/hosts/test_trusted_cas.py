@@ -129,7 +129,7 @@ def test_member_that_an_older_copy_has_cut_off_gets_the_new_files(
     down = member(pki[BEFORE], unit=DOWN)
     assert not list(trusted_cas.unfit(down, pki[of_copy]))
     (reason,) = trusted_cas.cut_off(down, pki[of_copy])
-    assert reason.hint.startswith("inv deploy")
+    assert reason.hint.endswith(": `inv deploy`")
     # by inv distribute, which restarts nobody
     sent = member(pki[of_copy], loaded=pki[BEFORE], unit=DOWN)
     assert not list(trusted_cas.new_ca_not_loaded(sent, pki[of_copy]))

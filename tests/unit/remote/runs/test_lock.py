@@ -76,7 +76,7 @@ def test_refusal_says_who_has_the_lock() -> None:
     assert isinstance(error, Refused) and error.exit_code == 3
     who = "restart by alice@laptop (process 4711), for 2 min"
     assert error.message == f"another run has locked etcd01, etcd02: {who}"
-    assert error.hint == "wait until it ends; if it hangs: inv deploy --break-lock"
+    assert error.hint == "wait until it ends; if it hangs: `inv deploy --break-lock`"
     assert (
         "last sign of life 15 s ago"
         in refusal({"etcd01": Held(ALICE, True, 125, 15)}, "").message

@@ -6,7 +6,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from etcdops.errors import OpsError
+import pytest
+
+from etcdops.errors import OpsError, Reason
+from etcdops.output.markup import plain
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
 
@@ -20,8 +23,9 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
     path = tmp_path / "config.yaml"
     path.write_text(CONFIG)
     now = datetime.now(UTC)
+    # Version 0.2.0 did not mark commands.
     failed = {"log": "lost writes; inv restore latest", "backup": "inv restore-undo"}
-    failed["drill"] = "etcd01 holds other data; inv check-data"
+    failed["drill"] = "etcd01 holds other data; `inv check-data`"
     LastRun(began=now, ended=now, exit_code=5, failed=failed).write(Run(path).config)
 
     def left_after(task: str, *, fails: bool = False) -> list[str]:
@@ -37,3 +41,15 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
     assert left_after("deploy") == [*failed]
     assert left_after("restore", fails=True) == [*failed]
     assert left_after("restore") == ["backup"]
+
+
+@pytest.mark.parametrize("tick", ["`", ""], ids=["marked", "written by 0.2.0"])
+def test_failed_job_is_reported_once(tick: str) -> None:
+    now = datetime.now(UTC)
+    left = f"error: it is full; {tick}inv space{tick}; then {tick}inv upkeep{tick}"
+    last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": left})
+    (reason,) = last.reasons(now)
+    assert plain(reason.text) == (
+        "the last upkeep left backup to you: it is full; inv space; then inv upkeep"
+    )
+    assert not list(last.reasons(now, [Reason("it is full; `inv space`")]))

@@ -1187,7 +1187,7 @@ def test_adopt_finds_the_other_members_and_writes_everything(
     assert "the first deploy will change:" in shown
     assert (
         shown[-1]
-        == "adopted: etcd-cluster, 3 members, etcd 3.5.30; inv deploy takes it over"
+        == "adopted: etcd-cluster, 3 members, etcd 3.5.30; to take it over: inv deploy"
     )
 
     again = [

@@ -56,8 +56,8 @@ class Said:
     @property
     def commands(self) -> list[list[str]]:
         """The words after `inv config` in each suggested line."""
-        lines = re.findall(r"(?m)^    inv config (.*)", self.err)
-        return [shlex.split(line, comments=True) for line in lines]
+        lines = re.findall(r"(?m)^    .*: inv config (.*)", self.err)
+        return [shlex.split(line) for line in lines]
 
 
 @dataclass
@@ -190,7 +190,7 @@ def test_the_old_value_is_shown_and_can_be_typed_again(
         ("auth.user root", "(before: not set)"),
         ("election-timeout 3000", "(before: not set); next: inv deploy"),
         ("pki {}", "; next: inv deploy"),
-        ("--unset notify", "; next: inv upkeep.schedule snapshot.schedule"),
+        ("--unset notify", "; next: inv upkeep.schedule; and inv snapshot.schedule"),
     ],
 )
 def test_the_answer_names_the_tasks_that_apply_a_change(
@@ -278,7 +278,7 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         ("", "unset ssh.user", "inv config --unset ssh.user\n"),
         ("", "members.0.address 192.0.2.2", "move-member"),
         ("", "cluster.name.x 1", "there is no such setting"),
-        ("", "xyzzy", "there is no such setting; inv config lists all settings\n"),
+        ("", "xyzzy", "there is no such setting; to list all settings: inv config\n"),
         ("", "backup.dir=/mnt", "inv config backup.dir /mnt\n"),
         ("", "backup.keep.last=90d", "inv config backup.keep.last N\n"),
         ("", "backup.compress no", "inv config backup.compress false "),

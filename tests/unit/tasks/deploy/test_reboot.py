@@ -158,4 +158,4 @@ def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
             reboot.reboot(run, "etcd02", if_needed=False, before="")
         else:
             restart(run)
-    assert f"inv stop, then {then}" in caught.value.hint
+    assert f"`inv stop`; then {then}" in caught.value.hint

@@ -378,7 +378,7 @@ READ = "to make etcd read the file: inv restart; if etcd uses other files: inv d
 MAKE_ONE = "to make one now: inv backup; to make them regularly: inv snapshot.schedule"
 AT_ONCE = "for the cause, on the hosts: journalctl -u etcdops-backup"
 SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
-RESET = "; afterwards, inv restart etcd02 resets this figure"
+RESET = "; afterwards, to reset this figure: inv restart etcd02"
 FASTER = f"use a faster disk, or one that no other busy program uses{RESET}"
 HEARTBEAT = (
     "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
@@ -986,25 +986,28 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             (
                 "warning -: etcd 3.5.22 can damage data when a member is defragmented"
-                " while it receives a snapshot; inv upgrade 3.5.36, or newer"
+                " while it receives a snapshot; to get the fix, which newer releases"
+                " also have: inv upgrade 3.5.36"
             ),
             (
                 "warning -: etcd 3.5.22 has security holes (GHSA-6vch: TLS handshakes"
-                " without end; GHSA-xg4h: watches); inv upgrade 3.5.36, or newer"
+                " without end; GHSA-xg4h: watches); to get the fix, which newer"
+                " releases also have: inv upgrade 3.5.36"
             ),
             (
                 "warning -: etcd 3.5.22 may not start after a power cut if it has just"
-                " received a snapshot (etcd issue 22340); inv upgrade 3.5.36, or"
-                " newer"
+                " received a snapshot (etcd issue 22340); to get the fix, which newer"
+                " releases also have: inv upgrade 3.5.36"
             ),
             (
                 "warning -: etcd 3.5.22 can give a wrong hash of its data while it"
-                " receives a snapshot; inv upgrade 3.5.36, or newer"
+                " receives a snapshot; to get the fix, which newer releases also have:"
+                " inv upgrade 3.5.36"
             ),
             (
-                "warning -: etcd 3.5.22 lets any user turn authentication off while the"
-                " quota is full (etcd pull request 22386); inv upgrade 3.5.36, or"
-                " newer"
+                "warning -: etcd 3.5.22 lets any user turn authentication off while"
+                " the quota is full (etcd pull request 22386); to get the fix, which"
+                " newer releases also have: inv upgrade 3.5.36"
             ),
         ],
     ),
@@ -1014,12 +1017,13 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             (
                 "warning -: etcd 3.6.14 may not start after a power cut if it has just"
-                " received a snapshot (etcd issue 22340); inv config"
-                " cluster.version 3.6.16, or newer"
+                " received a snapshot (etcd issue 22340); to get the fix, which newer"
+                " releases also have: inv config cluster.version 3.6.16"
             ),
             (
                 "warning -: etcd 3.6.14 can give a wrong hash of its data while it"
-                " receives a snapshot; inv config cluster.version 3.6.16, or newer"
+                " receives a snapshot; to get the fix, which newer releases also have:"
+                " inv config cluster.version 3.6.16"
             ),
         ],
     ),

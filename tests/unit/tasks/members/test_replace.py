@@ -54,8 +54,8 @@ def test_second_lost_member(version: str, healthy: set[int], is_refused: bool) -
     with pytest.raises(Refused, match=words) as caught:
         replace._refuse_if_others_are_down(join, REST)
     order = (
-        "inv remove-member etcd05, then the same command again, then inv add-member"
-        " etcd05 --address=192.0.2.15"
+        "`inv remove-member etcd05`; then run the same command again, then"
+        " `inv add-member etcd05 --address=192.0.2.15`"
     )
     assert caught.value.hint.endswith(order)
 

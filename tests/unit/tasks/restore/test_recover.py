@@ -282,7 +282,7 @@ def test_refused_if_enough_members_have_their_data(
     words = "etcd01, etcd02 have their data, and 2 of 3 are a quorum: nothing is lost"
     assert [reason.message for reason in caught.value.reasons] == [words]
     assert (
-        "members that config.yaml lacks, such as one that inv add-member was adding"
+        "members that config.yaml lacks, such as one that add-member was adding"
         in caught.value.reasons[0].hint
     )
 

@@ -357,8 +357,8 @@ def test_undo_starts_the_other_members_if_a_host_fails(
         "etcd03: No space left on device"
     ]
     assert caught.value.hint.startswith(
-        "etcd01, etcd02: the old data is back, and etcd was started; correct the error,"
-        " then run inv restore-undo"
+        "etcd01, etcd02: the old data is back, and etcd was started; correct the"
+        " error, then finish with `inv restore-undo`"
     )
 
 

@@ -221,7 +221,7 @@ def test_only_missing_keys_are_written(
     assert said.out == "1 key restored\nnothing to do\n"
     assert (
         "if keys are missing, they were deleted before that; to take them from"
-        " elsewhere: --snapshot" in said.err
+        " elsewhere, add --snapshot" in said.err
     )
 
 
@@ -420,11 +420,11 @@ def test_keys_from_a_document(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ('{"key": 1}', "is not what inv get"),
-        ("[1]", "is not what inv get"),
-        ('[{"key": "/a", "value": 5}]', "is not what inv get"),
-        ('[{"key": "/a", "value": "\udcfc"}]', "is not what inv get"),
-        ("key: x", "is not what inv get"),
+        ('{"key": 1}', "is not the output of get"),
+        ("[1]", "is not the output of get"),
+        ('[{"key": "/a", "value": 5}]', "is not the output of get"),
+        ('[{"key": "/a", "value": "\udcfc"}]', "is not the output of get"),
+        ("key: x", "is not the output of get"),
         (r'[{"key": "/a", "value": "\\xff"}]', "bytes that are no text"),
     ],
 )

@@ -195,7 +195,7 @@ def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
 
 @pytest.mark.parametrize(
     ("used", "words"),
-    [(79, ""), (92, "the keys themselves take 92 % of the quota: delete some")],
+    [(79, ""), (92, "the keys themselves take 92 % of the quota; to find the largest")],
 )
 def test_keys_that_nearly_fill_the_quota_are_named(used: int, words: str) -> None:
     sizes = {

@@ -319,7 +319,7 @@ def test_certificates_that_a_person_must_copy_are_reported_at_each_run() -> None
     old = FileAction("clients/shop/client.pem", "renew", "days left: 9")
     known = {"client_items": {"shop": [old]}, "prometheus_expiry": "a.pem: ends"}
     state = look(cluster=known, done={"clients": NOW, "prometheus": NOW})
-    with pytest.raises(Unhealthy, match=r"inv client\.renew shop, then copy"):
+    with pytest.raises(Unhealthy, match=r"inv client\.renew shop`; then copy"):
         due_jobs.clients_due(state)
-    with pytest.raises(Unhealthy, match="inv monitoring, then copy"):
+    with pytest.raises(Unhealthy, match="`inv monitoring`; then copy"):
         due_jobs.prometheus_due(state)
