@@ -4,12 +4,19 @@ or of bench/."""
 from __future__ import annotations
 
 import os
+import shutil
 import sys
+import tempfile
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from etcdops.errors import UsageError
+from etcdops import atomic_file
+from etcdops.atomic_file import NewFile
+from etcdops.errors import OpsError, UsageError
 from etcdops.paths import ROOT
 from etcdops.tasks.doctor.dev_packages import DEV_LOCK, LOCKED, UV, call, install
+
+from .bundle import python_lock
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
@@ -53,50 +60,70 @@ def mutants(run: Run, only: str, again: bool) -> None:
 
 
 def lock(run: Run, upgrade: bool) -> None:
-    """Write the lock files from pyproject.toml.
+    """Write the lock files from pyproject.toml, or leave all of them unchanged.
 
-    Without ``upgrade``, versions that still fit stay.
+    Without ``upgrade``, locked versions are kept as long as they are allowed.
     """
     install(run)
+    with tempfile.TemporaryDirectory() as temporary:
+        work = Path(temporary)
+        # uv takes the versions to keep from its output file.
+        for path in (ROOT / "pyproject.toml", *ROOT.glob("requirements*.lock")):
+            shutil.copy(path, work)
+        run.ui.step("Resolve the dependencies")
+        _resolve(work, upgrade)
+        run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK.name}")
+        _require_wheels(work)
+        new = [
+            NewFile(ROOT / path.name, path.read_bytes(), 0o644)
+            for path in sorted(work.glob("requirements*.lock"))
+        ]
+    if upgrade and sys.platform == "linux":
+        run.ui.step("Resolve the Python of the single-file executable")
+        new += python_lock.newest_locks()
+    elif upgrade:
+        run.ui.warn(
+            "the Python of the single-file executable is upgraded only on Linux"
+        )
+    changed = atomic_file.outdated(new)
+    with atomic_file.locked(ROOT):
+        atomic_file.write(changed)
+    names = ", ".join(file.path.name for file in changed)
+    run.ui.result(f"updated {names}" if changed else "the lock files are up to date")
+
+
+def _resolve(work: Path, upgrade: bool) -> None:
+    """Write the lock files in the directory ``work``."""
     compile_ = [
         *UV,
         "compile",
+        f"--directory={work}",
         "--quiet",
         "--universal",
-        "--python-version",
-        "3.11",
+        "--python-version=3.11",
         "--generate-hashes",
-    ]
-    compile_ += [
         "--no-emit-index-url",
         "--no-header",
         *(["--upgrade"] if upgrade else []),
-        "pyproject.toml",
     ]
-    run.ui.step("Write the lock files")
-    call([*compile_, "-o", LOCK.name])
+    product = [*compile_, "pyproject.toml"]
+    call([*product, "-o", LOCK.name])
     # With the constraints (-c), the tests use the same versions as a user.
-    call([*compile_, "--all-extras", "-c", LOCK.name, "-o", EXTRAS_LOCK.name])
-    call(
-        [
-            *compile_,
-            "--all-extras",
-            "--group",
-            "dev",
-            "-c",
-            EXTRAS_LOCK.name,
-            "-o",
-            DEV_LOCK.name,
-        ]
-    )
+    call([*product, "--all-extras", "-c", LOCK.name, "-o", EXTRAS_LOCK.name])
+    tools = ["--all-extras", "--group=dev"]
+    call([*product, *tools, "-c", EXTRAS_LOCK.name, "-o", DEV_LOCK.name])
     extras = ["--extra=s3", "--extra=verify", "--no-annotate"]
-    call([*compile_, *extras, "-c", EXTRAS_LOCK.name, "-o", WITHOUT_AGE_LOCK.name])
-    group = [*compile_[:-1], "--group=mutants"]  # without what the product needs
-    call([*group, "--no-annotate", "-c", DEV_LOCK.name, "-o", MUTANTS_LOCK.name])
-    run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK.name}")
+    call([*product, *extras, "-c", EXTRAS_LOCK.name, "-o", WITHOUT_AGE_LOCK.name])
+    mutants = ["--group=mutants", "--no-annotate"]
+    call([*compile_, *mutants, "-c", DEV_LOCK.name, "-o", MUTANTS_LOCK.name])
+
+
+def _require_wheels(work: Path) -> None:
+    """Raise ``OpsError`` if a package locked in ``work`` is missing a wheel."""
     wheels = [
         *UV,
         "compile",
+        f"--directory={work}",
         "--quiet",
         "--no-deps",
         "--only-binary=:all:",
@@ -106,7 +133,15 @@ def lock(run: Run, upgrade: bool) -> None:
         WITHOUT_AGE_LOCK.name,
     ]
     for platform in PLATFORMS:
-        call([*wheels, f"--python-platform={platform}", "-o", os.devnull])
+        try:
+            call([*wheels, f"--python-platform={platform}", "-o", os.devnull])
+        except OpsError:
+            raise OpsError(
+                f"could not find a wheel of every package for {platform}, so no lock"
+                " file was changed",
+                hint="in pyproject.toml, cap the package that uv names above, with a"
+                " marker for that platform",
+            ) from None
 
 
 def format_(run: Run) -> None:

@@ -117,13 +117,47 @@ def test_intel_macs_have_a_cryptography_of_their_own(lock: Path) -> None:
     )
 
 
-def test_a_new_lock_without_a_wheel_for_some_machine_is_told(
-    run: Run, tools: Tools
+@pytest.fixture
+def checkout(
+    tmp_path: Path, tools: Tools, monkeypatch: pytest.MonkeyPatch
+) -> dict[Path, str]:
+    """The lock files of a checkout in which each call of uv changes its output file."""
+    root = tmp_path / "checkout"
+    root.mkdir()
+    files = {root / path.name: "old\n" for path in ROOT.glob("requirements*.lock")}
+    for path, text in {**files, root / "pyproject.toml": ""}.items():
+        path.write_text(text)
+
+    def uv(argv: Sequence[str], **options: Any) -> subprocess.CompletedProcess[str]:
+        if "--universal" in argv:
+            (flag,) = [word for word in argv if word.startswith("--directory=")]
+            Path(flag.partition("=")[2], argv[-1]).write_text("new\n")
+        return tools(argv, **options)
+
+    monkeypatch.setattr(subprocess, "run", uv)
+    monkeypatch.setattr(dev, "ROOT", root)
+    monkeypatch.setattr(dev.python_lock, "newest_locks", list)
+    return files
+
+
+@pytest.mark.parametrize(
+    ("failing", "message"),
+    [
+        (
+            "--python-platform=x86_64-apple-darwin",
+            "wheel of every package for x86_64-apple",
+        ),
+        ("--group=mutants", "uv pip"),
+    ],
+    ids=["no-wheel", "last-lock"],
+)
+def test_failed_upgrade_changes_no_lock_file(
+    run: Run, tools: Tools, checkout: dict[Path, str], failing: str, message: str
 ) -> None:
-    tools.codes = {"--python-platform=x86_64-apple-darwin": 1}
-    with pytest.raises(OpsError, match=r"'uv pip \.\.\.' ended with 1"):
-        dev.lock(run, upgrade=False)
-    assert "--only-binary=:all:" in tools.calls[-1]
+    tools.codes = {failing: 1}
+    with pytest.raises(OpsError, match=message):
+        dev.lock(run, upgrade=True)
+    assert {path: path.read_text() for path in checkout} == checkout
 
 
 def test_pip_installs_only_uv(
@@ -164,9 +198,10 @@ def test_the_tools_go_into_no_python_of_the_system(
 
 @pytest.mark.parametrize("upgrade", [False, True])
 def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
-    run: Run, tools: Tools, upgrade: bool
+    run: Run, tools: Tools, checkout: dict[Path, str], upgrade: bool
 ) -> None:
     dev.lock(run, upgrade)
+    assert {path.read_text() for path in checkout} == {"new\n"}
     first, second, third, fourth, fifth = [
         call for call in tools.calls if "--universal" in call
     ]
@@ -193,7 +228,7 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
         "-o",
         "requirements-extras.lock",
     ]
-    assert third[-7:-4] == ["--all-extras", "--group", "dev"]
+    assert third[-6:-4] == ["--all-extras", "--group=dev"]
     assert third[-4:] == [
         "-c",
         "requirements-extras.lock",

@@ -86,6 +86,8 @@ def test_the_lowest_dependencies(
     assert PROJECT["requires-python"] == f">={OLDEST}"
     versions = install(user, OLDEST, "lowest-direct")
     for requirement in map(Requirement, PROJECT["dependencies"]):
+        if requirement.marker and not requirement.marker.evaluate():
+            continue
         for limit in requirement.specifier:
             if limit.operator == ">=":
                 lowest = Version(limit.version).release
