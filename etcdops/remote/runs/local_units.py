@@ -18,6 +18,15 @@ from etcdops.errors import OpsError, Reason
 from etcdops.remote.runs.steps import Step
 
 
+def is_installed(unit: Path) -> bool:
+    """Return whether this user has the unit file ``unit``.
+
+    After sudo or su, HOME or XDG_CONFIG_HOME may still name another user's directory,
+    in which ``Path.exists`` raises an error.
+    """
+    return os.access(unit, os.F_OK)
+
+
 @dataclass(frozen=True)
 class Units:
     """The unit files of a cluster, and the ``options`` with which systemctl finds
@@ -62,7 +71,7 @@ class Units:
 
     def lingering_is_off(self) -> Reason | None:
         """Without lingering, systemd ends the units of a user who has logged out."""
-        if not self.options or not self.timer.exists():
+        if not self.options or not is_installed(self.timer):
             return None
         user = str(os.getuid())
         argv = ["loginctl", "show-user", user, "--property=Linger"]
@@ -93,7 +102,7 @@ class Units:
 
     def removing(self, unit: Path, *others: Path) -> list[Step]:
         """The step that stops ``unit``, and deletes its file and the ``others``."""
-        files = [path for path in (unit, *others) if path.exists()]
+        files = [path for path in (unit, *others) if is_installed(path)]
         lines = [f"here  delete {path}" for path in files]
         return [Step(lines, lambda: self._remove(unit, files))] if files else []
 

@@ -40,7 +40,7 @@ from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.remote.hosts import desired, hand_made, task_table
 from etcdops.remote.hosts.resources import diff
 from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.follow import archive_once
 from etcdops.tasks.backup.backup import backup as back_up
@@ -340,7 +340,8 @@ def archiver_due(state: UpkeepState) -> str:
     longest = settings.every + timedelta(seconds=3)
     has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
     age = state.now - times[-1]
-    if (has_run or Units.of(config).archiver.exists()) and age > patience(settings):
+    is_expected = has_run or is_installed(Units.of(config).archiver)
+    if is_expected and age > patience(settings):
         last = LastTry.read(config)
         raise Unhealthy(
             "backup --follow does not archive the WAL: the WAL archive ends"

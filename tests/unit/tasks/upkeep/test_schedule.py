@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from pathlib import Path
 
@@ -44,3 +45,21 @@ def test_warns_of_a_store_that_only_grows(
         run.config = config_with(tmp_path, keep=keep)
         schedule.schedule(run)
         assert ("backup.keep is not set" in capsys.readouterr().err) == (not keep)
+
+
+def test_inaccessible_unit_directory_has_no_units(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After sudo, XDG_CONFIG_HOME may name a directory of another user."""
+    stat = os.stat
+
+    def deny(path, **options):
+        if str(path).startswith(str(tmp_path)):
+            raise PermissionError(13, "Permission denied")
+        return stat(path, **options)
+
+    units = Units(*(tmp_path / name for name in "abc"), ("--user",))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", deny)  # modes do not stop root
+        assert units.lingering_is_off() is None
+        assert units.removing_all() == []
