@@ -176,6 +176,24 @@ def test_a_credential_process_that_fails(
     assert listed_with(f"echo '{json.dumps(good)}'") == {}
 
 
+def test_aws_login_profile_is_refused_with_the_export_command(
+    s3: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "aws"))
+    session = "arn:aws:iam::123456789012:user/ada"
+    (tmp_path / "aws").write_text(f"[default]\nlogin_session = {session}\n")
+    with pytest.raises(OpsError, match="credentials from 'aws login'") as caught:
+        S3Store(s3.section()).files()
+    assert "aws configure export-credentials" in caught.value.hint
+
+    # The variables that this command exports take precedence over the profile.
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
+    assert S3Store(s3.section()).files() == {}
+
+
 def test_a_changed_ca_bundle_counts_when_the_store_is_opened_again(
     faulty: FaultyS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

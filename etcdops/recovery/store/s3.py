@@ -21,6 +21,8 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.s3_errors import (
     OF_CREDENTIALS,
     NoSuchObject,
+    aws_login_unsupported,
+    is_aws_login,
     not_s3,
     one_line,
     translated_errors,
@@ -285,6 +287,8 @@ def _client(section: S3Section) -> Any:
             config=config,
         )
     except (BotoCoreError, *OF_CREDENTIALS) as error:
+        if is_aws_login(error):
+            raise aws_login_unsupported(f"s3://{section.bucket}") from None
         hint = "see ~/.aws/config and AWS_PROFILE"
         if isinstance(error, OSError):
             hint = (

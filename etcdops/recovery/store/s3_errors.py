@@ -135,6 +135,8 @@ def _failure(where: str, error: Exception) -> OpsError:
         return UsageError(
             f"{where}: there are no credentials: {text}", hint=CREDENTIALS
         )
+    if is_aws_login(error):
+        return aws_login_unsupported(where)
     if isinstance(error, of.SSLError):
         return HostError(
             f"{where}: no trusted TLS connection: {text}",
@@ -152,6 +154,23 @@ def _failure(where: str, error: Exception) -> OpsError:
     return UsageError(
         f"{where}: {text}",
         hint="see backup.s3 in config.yaml, and ~/.aws/config",
+    )
+
+
+def is_aws_login(error: Exception) -> bool:
+    """Return whether boto3 failed on a profile that ``aws login`` created.
+
+    Such a profile needs botocore[crt], a native package that the extra omits.
+    """
+    from botocore.exceptions import MissingDependencyException
+
+    return isinstance(error, MissingDependencyException) and "login" in str(error)
+
+
+def aws_login_unsupported(where: str) -> UsageError:
+    return UsageError(
+        f"{where}: cannot use the credentials from 'aws login' directly",
+        hint='export them first: eval "$(aws configure export-credentials --format env)"',
     )
 
 
