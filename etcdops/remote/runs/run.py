@@ -60,6 +60,7 @@ class Run:
     json: bool = False
     trusts_wal: bool = False  # a replay goes on although a witness contradicts it
     takes_over: bool = False  # a restore replaces a stored cluster that may still run
+    is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
     # the members to leave out, with commas between them; None: the task needs them all
     without: str | None = None
     words: tuple[str, ...] = ()  # of the command line, after `--`
@@ -135,7 +136,7 @@ class Run:
             # A run that reconnects after Ctrl-C has the lock already, and may have
             # changed the file itself.
             again = operation.lock.taken
-            if not again:
+            if not again and self.is_cluster_named:
                 # which one: the file may be that of another folder
                 file = config.shown(self.path.name)
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")

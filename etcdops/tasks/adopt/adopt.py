@@ -62,6 +62,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
     old = OldConfig(run.path, _read(run))
     config, ssh_user = _first_config(old, hosts)
     run.config = config
+    run.is_cluster_named = old.has("cluster")
     running = _find_members(run)
     if all(member.is_ours for member in running):
         _describe_deployed(run, old, running, ssh_user)
