@@ -32,6 +32,7 @@ from etcdops.tasks.doctor.checkup import get_by_http
 
 Connect = Callable[..., handshake.Served]
 SSL = "/etc/etcd/ssl"
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 # what `find` shows of the folder: mode, owner, name, and what a link leads to
 FILES = {
     "drwxr-x--- root:etcd",
@@ -200,17 +201,33 @@ def public(pem: bytes) -> bytes | None:
     )
 
 
+def is_same_directory(local: Path, host: Host) -> bool:
+    """Return whether the path ``local`` on ``host`` is this very directory.
+
+    That is so if the host is the control machine. A copy at the same path is not.
+    """
+    if not BOOT_ID.exists():  # macOS
+        return False
+    status = local.stat()
+    here = [BOOT_ID.read_text().strip(), f"{status.st_dev}:{status.st_ino}"]
+    there = host.run("cat %s; stat -c %%d:%%i %s", str(BOOT_ID), str(local))
+    return bool(there.stdout.split() == here)
+
+
 def test_host_holds_its_own_keys_and_no_others(
     pki: Path, member: Member, host: Host
 ) -> None:
     """No folder of the host has the key of a CA, of the operator or of another member;
-    applications may run there."""
+    applications may run there. If the host is the control machine, pki.dir is exempt.
+    """
     places = "/etc /opt /root /home /srv /tmp /var/tmp /usr/local /var/lib/etcd"
     files = host.check_output(
         f"find {places} -xdev -type f -size -64k -exec grep -lI 'BEGIN .*PRIVATE KEY'"
         " {} + 2>/dev/null; true"
     ).splitlines()
     assert {f"{SSL}/server.pem", f"{SSL}/peer.pem"} <= set(files)
+    if is_same_directory(pki.resolve(), host):
+        files = [path for path in files if not Path(path).is_relative_to(pki.resolve())]
     allowed = {pki / "members" / member.name, *(pki / CLIENTS).glob("*")}
     keys = [path for path in pki.rglob("*-key.pem") if path.parent not in allowed]
     forbidden = {public(path.read_bytes()) for path in keys} - {None}
