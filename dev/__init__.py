@@ -38,11 +38,26 @@ def lock(run: Run, upgrade: bool = False) -> None:
 
         inv dev.lock --upgrade
 
-    Without the flag, the locked versions stay if pyproject.toml allows them.
+    Without the flag, the locked versions stay if pyproject.toml allows them. With it,
+    the Python of dev.bundle is upgraded, too. If a step fails, no file is changed.
     """
     from .tools import lock
 
     lock(run, upgrade)
+
+
+@task(help={"arch": "x86_64 or aarch64 [this machine's]"})
+def bundle_(run: Run, arch: str = "") -> None:
+    """Build the single-file executable (needs binutils).
+
+        inv dev.bundle
+
+    Writes dist/etcdops-linux-ARCH and its SHA-256. The file contains Python and all
+    extras at their locked versions, the manual and the licenses.
+    """
+    from .bundle.build import build
+
+    build(run, arch)
 
 
 @task(

@@ -5,6 +5,7 @@ docs/hosts.md lists what is where on a host.
 
 from __future__ import annotations
 
+import stat
 import sys
 import sysconfig
 from pathlib import Path
@@ -14,6 +15,8 @@ from etcdops import program_name
 PACKAGE = Path(__file__).resolve().parent
 # a wheel carries files/ and templates/ inside of the package
 IS_INSTALLED = (PACKAGE / "files").is_dir()
+# dev.bundle leaves this marker in the single-file executable
+IS_BUNDLED = (PACKAGE / "BUNDLED").exists()
 ROOT = PACKAGE if IS_INSTALLED else PACKAGE.parent  # of the checkout
 FILES = ROOT / "files"
 TEMPLATES = ROOT / "templates"
@@ -115,9 +118,23 @@ def script(name: str) -> Path:
 
 
 def program() -> Path:
-    """./inv of this checkout, or the installed program."""
-    if not IS_INSTALLED:
-        return ROOT / "inv"
-    typed = Path(sys.argv[0]).absolute()
+    """Return the checkout's ./inv, the installed command or the single file."""
     beside = Path(sysconfig.get_path("scripts"), program_name.INSTALLED)
-    return typed if typed.name == program_name.INSTALLED else beside
+    if not IS_INSTALLED:
+        # After `pip install -e .`, the extras are in that environment, not in .venv.
+        is_own_venv = Path(sys.prefix).resolve() == (ROOT / ".venv").resolve()
+        return beside if not is_own_venv and beside.exists() else ROOT / "inv"
+    typed = Path(sys.argv[0]).absolute()
+    return typed if IS_BUNDLED or typed.name == program_name.INSTALLED else beside
+
+
+def is_program_in_shared_directory() -> bool:
+    """Return whether the single-file executable is below a directory such as /tmp.
+
+    Once the file is deleted there, as a reboot may do, any user can put a different
+    program at its path.
+    """
+    if not IS_BUNDLED:
+        return False
+    directories = {*program().parents, *program().resolve().parents}
+    return any(path.stat().st_mode & stat.S_IWOTH for path in directories)

@@ -46,6 +46,7 @@ class S3Server:
 
     folder: Path
     port: int
+    address: str = "127.0.0.1"
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     @property
@@ -65,7 +66,7 @@ class S3Server:
         command += ["--dir-cache-time", "1ms"]
         command += [
             "--addr",
-            f"127.0.0.1:{self.port}",
+            f"{self.address}:{self.port}",
             "--auth-key",
             f"{KEY},{SECRET}",
             str(self.folder),
@@ -87,7 +88,7 @@ class S3Server:
             ).read_text()
             with (
                 contextlib.suppress(OSError),
-                socket.create_connection(("127.0.0.1", self.port), 1),
+                socket.create_connection((self.address, self.port), 1),
             ):
                 return
             time.sleep(0.02)
@@ -101,7 +102,7 @@ class S3Server:
 
     def section(self, bucket: str = BUCKET, prefix: str = "") -> S3Section:
         return S3Section(
-            bucket=bucket, prefix=prefix, endpoint=f"http://127.0.0.1:{self.port}"
+            bucket=bucket, prefix=prefix, endpoint=f"http://{self.address}:{self.port}"
         )
 
 

@@ -67,16 +67,20 @@ def verify(run: Run) -> int:
         os.devnull,
         "--rootdir",
         checks,
+        # Otherwise pytest runs each conftest.py in the directories above, such as /tmp.
+        f"--confcutdir={checks}",
         "--import-mode=importlib",
         "-p",
         "no:cacheprovider",
         "-q",
         checks,
     ]
+    # The single file imports nothing from the working directory or from PYTHONPATH.
+    python = [sys.executable, "-I"] if paths.IS_BUNDLED else [sys.executable]
     # A child process rather than exec(): more tasks may follow on the command line.
     with sign_of_life.paused():
         code = subprocess.call(
-            [sys.executable, "-m", "pytest", *words, *run.words],
+            [*python, "-m", "pytest", *words, *run.words],
             env={**os.environ, "ETCDOPS_VERIFY": str(run.config.path)},
         )
     return code if code >= 0 else 128 - code

@@ -28,8 +28,16 @@ def missing_script(config: Path) -> list[NewFile]:
     text = template.render(
         clone="" if paths.IS_INSTALLED else _clone_from(path.parent.resolve()),
         installed=shlex.quote(str(paths.program())),
+        owner=_required_owner(),
     )
     return [NewFile(path, os.fsencode(text), 0o755)]
+
+
+def _required_owner() -> int | None:
+    """Return the program's owner if other users could replace the program."""
+    if not paths.is_program_in_shared_directory():
+        return None
+    return paths.program().lstat().st_uid
 
 
 def _clone_from(folder: Path) -> str:

@@ -16,7 +16,7 @@ from pathlib import Path
 from etcdops import paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
-from etcdops.errors import Locked, OpsError
+from etcdops.errors import Locked, OpsError, UsageError
 from etcdops.output import format_duration
 from etcdops.recovery.repository.store_health import patience
 from etcdops.remote.hosts.backup_units import calendar, due_offset
@@ -37,6 +37,7 @@ def schedule(run: Run) -> None:
     """Install and start the units, or print the line for cron on a machine without
     systemd."""
     config = run.config
+    _require_lasting_program()
     program = [str(paths.program()), "-f", str(config.path)]
     command = [*program, "upkeep"]
     follow = [*program, "backup", "--follow"]
@@ -76,6 +77,17 @@ def schedule(run: Run) -> None:
     _try_without_terminal(run, program, units)
     if needs_archiver(config):
         _report_archiver(run, units, started)
+
+
+def _require_lasting_program() -> None:
+    """Refuse to schedule a path that other users could take over."""
+    if paths.is_program_in_shared_directory():
+        install = ["sudo", "install", str(paths.program()), "/usr/local/bin/etcdops"]
+        raise UsageError(
+            f"cannot schedule {paths.program()}, because it is below a directory that"
+            " every user can write to",
+            hint=f"install the file, and run that copy instead: {shlex.join(install)}",
+        )
 
 
 def unschedule(run: Run) -> None:

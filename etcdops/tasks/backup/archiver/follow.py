@@ -132,7 +132,9 @@ class Loop:
                 self._store_folder()
                 if not self._tidying.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
-                elif not self._tidying.is_running:  # an update may have moved a script
+                # A failure may mean that an update has moved a script.
+                may_be_updated = self._tidying.has_failed or start.is_file_replaced()
+                if may_be_updated and not self._tidying.is_running:
                     start.repeat_if_outdated(self._run)
                 if not self._pause(self._every.total_seconds()):
                     return

@@ -32,6 +32,13 @@ class Start:
         unit = _own_service()
         return cls(_change_times(), service_environment(unit) if unit else {})
 
+    def is_file_replaced(self) -> bool:
+        """Return whether the single-file executable has changed since the start.
+
+        Its old code stays intact, so no error would ever reveal that update.
+        """
+        return paths.IS_BUNDLED and _change_times() != self.program
+
     def repeat_if_outdated(self, run: Run) -> None:
         """Returns only if this process is to go on. It does if somebody would have to
         type a password again, or if the update is not complete yet."""
@@ -59,17 +66,38 @@ def _own_service() -> str:
     return ""
 
 
+def _program_files() -> list[Path]:
+    """Return the files that an update of etcdops changes."""
+    if paths.IS_BUNDLED:  # a new version unpacks into a different directory
+        return [paths.program()]
+    return [
+        *paths.PACKAGE.rglob("*.py"),
+        *paths.FILES.rglob("*.sh"),
+        *paths.ROOT.glob("requirements*.lock"),
+    ]
+
+
 def _change_times() -> dict[Path, int]:
-    code = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.rglob("*.sh")]
     times = {}
-    for path in (*code, *paths.ROOT.glob("requirements*.lock")):
+    for path in _program_files():
         with suppress(OSError):  # an update is under way
             times[path] = path.stat().st_mtime_ns
     return times
 
 
+def _is_from_another_user() -> bool:
+    """Return whether someone else has put a file in the program's place in /tmp."""
+    if not paths.is_program_in_shared_directory():
+        return False
+    program = paths.program()
+    owners = {path.lstat().st_uid for path in (program, *program.parents)}
+    return not owners <= {0, os.geteuid()}
+
+
 def _works(program: list[str]) -> bool:
     try:
+        if _is_from_another_user():
+            return False
         subprocess.run(
             [*program, "config", "backup.continuous.keep"],
             stdin=subprocess.DEVNULL,
