@@ -91,6 +91,7 @@ def _strip(machine: str) -> str:
 def _install_packages(machine: str, tree: Path, work: Path) -> None:
     site = tree / SITE_PACKAGES
     call([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(work)])
+    manylinux = f"manylinux_{python_lock.GLIBC.replace('.', '_')}"
     (wheel,) = work.glob("*.whl")
     call(
         [
@@ -99,7 +100,7 @@ def _install_packages(machine: str, tree: Path, work: Path) -> None:
             f"--target={site}",
             f"--python={sys.executable}",
             f"--python-version={python_lock.PYTHON}",
-            f"--python-platform={machine}-manylinux_{python_lock.GLIBC.replace('.', '_')}",
+            f"--python-platform={machine}-{manylinux}",
             "--only-binary=:all:",
             "--link-mode=copy",
             *LOCKED,
@@ -159,7 +160,7 @@ def _compile(tree: Path, native_tree: Path) -> None:
 def _write(path: Path, executable: bytes) -> None:
     if len(executable) > MAX_SIZE:
         raise OpsError(
-            f"the executable would have {len(executable)} bytes; the limit is {MAX_SIZE}"
+            f"the executable has {len(executable)} bytes, but the limit is {MAX_SIZE}"
         )
     checksum = f"{hashlib.sha256(executable).hexdigest()}  {path.name}\n"
     path.parent.mkdir(exist_ok=True)

@@ -1,4 +1,4 @@
-"""The workflow for GitHub is valid. No test can run it."""
+"""The workflows for GitHub are valid. No test can run them there."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ RELEASE = "1.7.12"
 def test_actionlint_finds_nothing() -> None:
     programs = conda_programs(f"actionlint-{RELEASE}", f"actionlint=={RELEASE}")
     shellcheck = Path(sys.executable).with_name("shellcheck")
-    workflow = ROOT / ".github/workflows/ci.yml"
+    workflows = ROOT / ".github/workflows"
     subprocess.run(
-        [programs / "actionlint", f"-shellcheck={shellcheck}", workflow],
+        [programs / "actionlint", f"-shellcheck={shellcheck}", *workflows.iterdir()],
         check=True,
         timeout=60,
     )
-    assert " .ci/run\n" in workflow.read_text()
+    assert " .ci/run\n" in (workflows / "ci.yml").read_text()

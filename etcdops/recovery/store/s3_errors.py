@@ -20,6 +20,7 @@ class NoSuchObject(OpsError):
 # credential_process is missing or prints something else than credentials.
 OF_CREDENTIALS = (RuntimeError, OSError, ValueError)
 RENEW = "renew them, or see credential_process in ~/.aws/config"
+EXPORT_CREDENTIALS = "aws configure export-credentials --format env"
 # Beside all answers with a status from 500 on
 PASSING_STATUS = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 PASSING_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
@@ -170,7 +171,7 @@ def is_aws_login(error: Exception) -> bool:
 def aws_login_unsupported(where: str) -> UsageError:
     return UsageError(
         f"{where}: cannot use the credentials from 'aws login' directly",
-        hint='export them first: eval "$(aws configure export-credentials --format env)"',
+        hint=f'export them first: eval "$({EXPORT_CREDENTIALS})"',
     )
 
 
