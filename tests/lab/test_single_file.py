@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from ruamel.yaml import YAML
 
 from etcdops.paths import ROOT
 from etcdops.pki.ca import CA, LeafRequest
@@ -68,10 +69,12 @@ def inv(node: Node, words: str) -> Done:
     return node.types(f"cd prod; ./inv {words}")
 
 
-def configure(node: Node, **sections: object) -> None:
-    with node.path("/root/prod/config.yaml").open("a") as config:
-        for name, section in sections.items():
-            config.write(f"{name}: {json.dumps(section)}\n")
+def configure(node: Node, **sections: dict[str, object]) -> None:
+    path = node.path("/root/prod/config.yaml")
+    config = YAML(typ="safe").load(path)
+    for name, section in sections.items():
+        config[name] = config.get(name, {}) | section
+    path.write_text(json.dumps(config))
 
 
 def deploy_on_itself(node: Node) -> None:
@@ -81,8 +84,9 @@ def deploy_on_itself(node: Node) -> None:
     node.types(commands_in_manual("On the node itself")).ok()
     node.types(f"mkdir prod; cd prod; 'rescue tool' init root@{ADDRESS}").ok()
     node.copy(node.hosts.archive(VERSION), "/root/etcd.tar.gz")
-    configure(node, release={"archive": "/root/etcd.tar.gz"})
-    node.types(f"sed -i 's/^  version: .*/  version: {VERSION}/' prod/config.yaml").ok()
+    configure(
+        node, cluster={"version": VERSION}, release={"archive": "/root/etcd.tar.gz"}
+    )
     inv(node, "deploy").ok()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import MagicMock, Mock
@@ -137,3 +138,29 @@ def test_an_end_during_a_backup_leaves_no_plain_database(
         (work / "snapshot.db").touch()
         follow.follow(run)
         assert not work.exists()
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_replaced_single_file_in_tmp_is_started_only_if_it_is_ours(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_ours: bool
+) -> None:
+    execute = Mock()
+    tmp_path.chmod(0o1777)
+    program = tmp_path / "any name"
+    program.touch()
+    os.utime(program, (0, 0))
+    monkeypatch.setattr(new_start.os, "execv", execute)
+    monkeypatch.setattr(paths, "IS_BUNDLED", True)
+    monkeypatch.setattr(paths, "program", lambda: program)
+    start = Start.now()
+    assert not start.is_file_replaced()
+
+    program.write_text("#!/bin/sh\n")
+    program.chmod(0o755)
+    if not is_ours and os.geteuid() == 0:
+        os.chown(program, 1, 1)
+    elif not is_ours:
+        monkeypatch.setattr(new_start.os, "geteuid", lambda: 1)
+    assert start.is_file_replaced()
+    start.repeat_if_outdated(run)
+    assert execute.called == is_ours
