@@ -20,6 +20,7 @@ class NoSuchObject(OpsError):
 # credential_process is missing or prints something else than credentials.
 OF_CREDENTIALS = (RuntimeError, OSError, ValueError)
 RENEW = "renew them, or see credential_process in ~/.aws/config"
+EXPORT_CREDENTIALS = "aws configure export-credentials --format env"
 # Beside all answers with a status from 500 on
 PASSING_STATUS = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 PASSING_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
@@ -135,6 +136,8 @@ def _failure(where: str, error: Exception) -> OpsError:
         return UsageError(
             f"{where}: there are no credentials: {text}", hint=CREDENTIALS
         )
+    if is_aws_login(error):
+        return aws_login_unsupported(where)
     if isinstance(error, of.SSLError):
         return HostError(
             f"{where}: no trusted TLS connection: {text}",
@@ -152,6 +155,23 @@ def _failure(where: str, error: Exception) -> OpsError:
     return UsageError(
         f"{where}: {text}",
         hint="see backup.s3 in config.yaml, and ~/.aws/config",
+    )
+
+
+def is_aws_login(error: Exception) -> bool:
+    """Return whether boto3 failed on a profile that ``aws login`` created.
+
+    Such a profile needs botocore[crt], a native package that the extra omits.
+    """
+    from botocore.exceptions import MissingDependencyException
+
+    return isinstance(error, MissingDependencyException) and "login" in str(error)
+
+
+def aws_login_unsupported(where: str) -> UsageError:
+    return UsageError(
+        f"{where}: cannot use the credentials from 'aws login' directly",
+        hint=f'export them first: eval "$({EXPORT_CREDENTIALS})"',
     )
 
 
