@@ -171,7 +171,7 @@ def is_aws_login(error: Exception) -> bool:
 def aws_login_unsupported(where: str) -> UsageError:
     return UsageError(
         f"{where}: cannot use the credentials from 'aws login' directly",
-        hint=f'export them first: eval "$({EXPORT_CREDENTIALS})"',
+        hint=f'export them first: `eval "$({EXPORT_CREDENTIALS})"`',
     )
 
 

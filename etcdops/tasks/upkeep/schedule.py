@@ -86,7 +86,9 @@ def _require_lasting_program() -> None:
         raise UsageError(
             f"cannot schedule {paths.program()}, because it is below a directory that"
             " every user can write to",
-            hint=f"install the file, and run that copy instead: {shlex.join(install)}",
+            hint=(
+                f"install the file, and run that copy instead: `{shlex.join(install)}`"
+            ),
         )
 
 

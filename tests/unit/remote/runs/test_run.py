@@ -39,7 +39,7 @@ def run_of(path: Path, **known: Any) -> Run:
 
 
 AWAY = [Unreachable("no answer within 10 s", host=name) for name in NAMES]
-DOWN = ", and the lab seems to be down: inv lab.up"
+DOWN = ", and the lab seems to be down: `inv lab.up`"
 
 
 @pytest.mark.parametrize(

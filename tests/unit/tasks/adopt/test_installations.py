@@ -91,7 +91,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
     alone = replace(member, view=replace(member.view, members=(listed,)))
     hints = {reason.kind: reason.hint for reason in refusals.of_member(alone)}
     assert "set name (ETCD_NAME) to etcd01" in hints["default-name"]
-    assert "update 1 --peer-urls=http://192.0.2.11:2380;" in hints["loopback-peer-url"]
+    assert "update 1 --peer-urls=http://192.0.2.11:2380`;" in hints["loopback-peer-url"]
 
 
 @pytest.mark.parametrize(

@@ -57,12 +57,12 @@ def test_other_programs_are_not_taken_for_patroni():
     ("folder", "command"),
     [
         ("/service/15/", "list 15"),
-        ("/service/citus/1/", "list citus --group=1"),
-        ("/service/a b;c/", "list 'a b;c'"),
+        ("/service/citus/1/", "list citus --group=1`"),
+        ("/service/a b;c/", "list 'a b;c'`"),
     ],
 )
 def test_commands_name_the_scope(folder, command):
-    assert cluster(folder=folder).patronictl("list") == PATRONICTL + command
+    assert cluster(folder=folder).patronictl("list") == f"`{PATRONICTL}{command}`"
 
 
 @pytest.mark.parametrize("value", [True, "yes", "ON", "True", 1])
@@ -135,54 +135,54 @@ FORMER = REPLICA | {"xlog_location": 99, "timeline": 1}
 STREAMING = REPLICA | {"replication_state": "streaming"}
 TAGGED = REPLICA | {"tags": {"nofailover": True}}
 STANDBY = {"pause": True, "standby_cluster": {"host": "far"}}
-PROMOTE = "failover demo --candidate=b --force"
+PROMOTE = "failover demo --candidate=b --force`"
 
 
 @pytest.mark.parametrize(
     ("now", "is_renewed", "works", "commands"),
     [
         (cluster("a", a=PRIMARY, b=REPLICA), True, True, []),
-        (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo"]),
+        (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo`"]),
         (cluster("a", a=PRIMARY), True, False, [""]),
-        (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo"]),
-        (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo"]),
+        (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo`"]),
+        (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo`"]),
         (
             cluster(**PAUSED, a=REPLICA, b=REPLICA | {"xlog_location": 51}),
             False,
             False,
-            [PROMOTE, "resume demo"],
+            [PROMOTE, "resume demo`"],
         ),
         (
             cluster(**PAUSED, a=FORMER, b=REPLICA),
             False,
             False,
-            [PROMOTE, "resume demo"],
+            [PROMOTE, "resume demo`"],
         ),
         (cluster(**PAUSED, b=REPLICA), False, False, [""]),
         (
             cluster(**PAUSED, a=STOPPED, b=REPLICA),
             False,
             False,
-            ["restart demo a --force", ""],
+            ["restart demo a --force`", ""],
         ),
         (
             cluster(**PAUSED, a=STREAMING, b=REPLICA),
             False,
             False,
-            ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo"],
+            ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo`"],
         ),
-        (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo"]),
+        (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo`"]),
         (
             cluster(**PAUSED, a=TAGGED, b=REPLICA),
             False,
             False,
-            [PROMOTE, "resume demo"],
+            [PROMOTE, "resume demo`"],
         ),
         (
             cluster(**PAUSED, a=FORMER, b=TAGGED),
             False,
             False,
-            ["", PROMOTE, "resume demo"],
+            ["", PROMOTE, "resume demo`"],
         ),
         (
             cluster(
@@ -190,13 +190,13 @@ PROMOTE = "failover demo --candidate=b --force"
             ),
             False,
             False,
-            [PROMOTE, "resume demo"],
+            [PROMOTE, "resume demo`"],
         ),
         (
             cluster(config=STANDBY, a=STREAMING, b=REPLICA),
             False,
             False,
-            ["resume demo"],
+            ["resume demo`"],
         ),
     ],
     ids=[

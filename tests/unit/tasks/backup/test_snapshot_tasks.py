@@ -14,6 +14,7 @@ import pytest
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.output.markup import plain
 from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
@@ -300,7 +301,9 @@ def test_latest_is_the_same_if_the_clock_of_this_machine_is_behind(
     assert f"warning: {new.name} is dated in the future; check that" in err
 
 
-HOSTS = "the hosts may have newer ones: inv ssh all ls /var/backups/etcd; then name one"
+HOSTS = (
+    "the hosts may have newer ones: `inv ssh all ls /var/backups/etcd`; then name one"
+)
 
 
 def test_restore_warns_that_hosts_may_have_newer_backups(
@@ -315,7 +318,7 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     old = store(run, 7)
     latest_in_store(backups(run), Latest())
     assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
-    assert HOSTS in said
+    assert plain(HOSTS) in said
     without_wal(backups(run), backups(run).find(Backup(old.name)))
     # without that warning: it changes nothing, and may run every night
     verify(run, "latest")
@@ -511,7 +514,7 @@ def test_no_such_snapshot(run: Run, which: str) -> None:
     ) as caught:
         verify(run, which)
     # and no other backup, whose name is always similar
-    assert caught.value.hint == "inv snapshot.list"
+    assert caught.value.hint == "`inv snapshot.list`"
 
 
 def test_no_such_file(run: Run) -> None:

@@ -280,7 +280,7 @@ def test_member_without_identity_file_is_refused() -> None:
     (reason,) = refusals.for_tls_change(config(tls=False), facts)
     assert (
         f"{reason}; {reason.hint}"
-        == "etcd02: /etc/etcd/identity.json is missing; to write it: inv deploy"
+        == "etcd02: /etc/etcd/identity.json is missing; to write it: `inv deploy`"
     )
 
 
@@ -333,11 +333,11 @@ def test_move_is_refused_between_plain_http_and_tls(stage: TlsStage) -> None:
 def test_hint_for_a_wrong_peer_url_has_the_etcdctl_command() -> None:
     (reason,) = refusals.tls.peers_use_other_scheme(at(BOTH, dialled="https"))
     assert reason.hint.endswith(
-        ": inv etcdctl member update 1 --peer-urls=http://192.0.2.11:2380"
+        ": `inv etcdctl member update 1 --peer-urls=http://192.0.2.11:2380`"
     )
     (reason,) = refusals.tls.peers_use_other_scheme(at(PEERS, dialled="http"))
     assert reason.hint.endswith(
-        ": inv etcdctl member update 1 --peer-urls=https://192.0.2.11:2380"
+        ": `inv etcdctl member update 1 --peer-urls=https://192.0.2.11:2380`"
     )
 
 

@@ -24,10 +24,10 @@ ROLES = {"shop": needed_by(SHOP)}
 @pytest.mark.parametrize(
     ("known", "says"),
     [
-        (Access(True), "has no user for it; inv client.add shop"),
+        (Access(True), "has no user for it; `inv client.add shop`"),
         (
             Access(True, {"shop": []}, ROLES),
-            "gives it fewer rights; inv client.add shop",
+            "gives it fewer rights; `inv client.add shop`",
         ),
         (Access(True, {"shop": ["shop", "root"]}, ROLES), "gives it more: root"),
         (Access(True, {"shop": ["shop"]}, ROLES), "agrees"),
@@ -48,7 +48,7 @@ def test_an_application_that_has_missed_a_new_ca(
     (tmp_path / "clients/shop").mkdir(parents=True)
     (tmp_path / "clients/shop/application.json").write_text(SHOP.model_dump_json())
     (tmp_path / "clients/shop/ca.pem").write_text("the old one")
-    says = "needs a new certificate (the CA has changed); inv client.renew shop"
+    says = "needs a new certificate (the CA has changed); `inv client.renew shop`"
     assert (
         listed(tmp_path, monkeypatch, Access(True, {"shop": ["shop"]}, ROLES)) == says
     )

@@ -150,7 +150,7 @@ def test_members_that_do_not_run_are_named(
     (reason,) = caught.value.reasons
     assert (str(reason), reason.hint) == (
         "etcd02: etcd does not run, or is just starting",
-        "inv start",
+        "`inv start`",
     )
     assert (
         planned(tmp_path, monkeypatch, {}, using=NAMES, listed=True, stopped=["etcd02"])

@@ -241,7 +241,7 @@ def test_hosts_without_data_come_after_the_others(
     )
     with pytest.raises(
         Unhealthy,
-        match=r"^etcd02: nothing is deployed here; inv replace-member etcd02$",
+        match=r"^etcd02: nothing is deployed here; `inv replace-member etcd02`$",
     ):
         deploy.deploy(run)
     assert [[*value] for what, value in log if what == "push"] == [["etcd03"]]

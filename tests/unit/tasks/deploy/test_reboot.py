@@ -138,7 +138,7 @@ def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
 
 
 @pytest.mark.parametrize(
-    ("task", "then"), [("reboot", "reboot both hosts"), ("restart", "inv start")]
+    ("task", "then"), [("reboot", "reboot both hosts"), ("restart", "`inv start`")]
 )
 def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
     task: str, then: str

@@ -131,7 +131,7 @@ def test_restart_is_refused_while_the_data_of_a_member_is_gone() -> None:
     (reason,) = caught.value.reasons
     assert (reason.host, reason.hint) == (
         "etcd03",
-        "mount the disk; if the data is lost: inv replace-member etcd03",
+        "mount the disk; if the data is lost: `inv replace-member etcd03`",
     )
 
 
@@ -150,7 +150,7 @@ def test_a_member_that_nobody_has_named_is_not_restarted() -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
     run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
-    with pytest.raises(Refused, match=r"nothing was restarted: etcd03: .* inv start"):
+    with pytest.raises(Refused, match=r"nothing was restarted: etcd03: .* `inv start`"):
         start_stop_restart.restart(run, "etcd02")
 
 
@@ -165,7 +165,7 @@ def test_a_member_without_the_end_of_its_log_does_not_start(
     with pytest.raises((Refused, HostsFailed)) as caught:
         task(run)
     reasons = caught.value.reasons
-    assert "inv replace-member etcd03" in {reason.hint for reason in reasons}
+    assert "`inv replace-member etcd03`" in {reason.hint for reason in reasons}
 
 
 def test_restart_of_a_cluster_that_has_lost_most_data_names_recover() -> None:
@@ -176,7 +176,7 @@ def test_restart_of_a_cluster_that_has_lost_most_data_names_recover() -> None:
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = Answering({host.name: host for host in (*lost, alone)})
-    with pytest.raises(Refused, match=r"nothing was restarted: .* inv recover"):
+    with pytest.raises(Refused, match=r"nothing was restarted: .* `inv recover`"):
         start_stop_restart.restart(run)
 
 
@@ -201,7 +201,7 @@ def test_hosts_without_a_cluster_are_refused(task: Callable[[Run], None]) -> Non
     with pytest.raises(Refused) as caught:
         task(run)
     assert str(caught.value) == "etcd01, etcd02, etcd03: nothing is deployed here"
-    assert (caught.value.hint, caught.value.kind) == ("inv deploy", "not-deployed")
+    assert (caught.value.hint, caught.value.kind) == ("`inv deploy`", "not-deployed")
 
 
 def test_stop_leaves_hosts_alone_on_which_nothing_is_deployed(

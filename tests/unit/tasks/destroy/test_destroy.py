@@ -62,6 +62,6 @@ def test_a_second_run_names_the_backup_that_has_all_writes(tmp_path: Path) -> No
     assert "restore" not in FinalBackup(run).way_back
     store("backup", 36, 3)
     store("rescue", 36, 2)
-    assert FinalBackup(run).way_back == "inv restore latest"
+    assert FinalBackup(run).way_back == "`inv restore latest`"
     rescue = store("rescue", 40, 1)
-    assert FinalBackup(run).way_back == f"inv restore {rescue}"
+    assert FinalBackup(run).way_back == f"`inv restore {rescue}`"

@@ -1655,7 +1655,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
 
 @pytest.mark.parametrize(("rule", "seen", "expected"), FOUND.values(), ids=FOUND.keys())
 def test_rule_finds(rule: str, seen: Checkup, expected: list[str]) -> None:
-    assert said(rule, seen) == expected
+    assert said(rule, seen) == [plain(line) for line in expected]
 
 
 def test_every_rule_has_a_case() -> None:

@@ -28,7 +28,7 @@ def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
     run.config = build.config()
     with pytest.raises(UsageError) as refused:
         follow.follow(run)
-    assert refused.value.hint == "inv config backup.continuous.keep DURATION"
+    assert refused.value.hint == "`inv config backup.continuous.keep DURATION`"
 
 
 @pytest.fixture
