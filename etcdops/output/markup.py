@@ -20,8 +20,12 @@ from typing import Any, NamedTuple
 from etcdops.program_name import users_text, with_typed_name
 
 SEPARATOR = "; "
-# Within a command, quotes may contain the user's own backticks.
-MARKED = r"""(?<![^\s(])`(?P<command>(?:'[^']*'|"[^"]*"|[^`'"\n])+)`(?![^\s;,.:)])"""
+MARKED = (
+    r"(?<![^\s(])`"
+    r"(?=[^\s`]+ )"  # a single word in backticks is someone else's text
+    r"""(?P<command>(?:'[^']*'|"[^"]*"|[^`'"\n])+)"""  # quotes may contain backticks
+    r"`(?![^\s;,.:)])"
+)
 
 
 class Clause(NamedTuple):

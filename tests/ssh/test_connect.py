@@ -211,7 +211,7 @@ def test_a_key_with_a_passphrase_is_for_the_agent(
         error.message
         == f"login as root refused, tried {ground.key} (has a passphrase); {empty}"
     )
-    assert error.hint == f"unlock the key for this session: ssh-add {ground.key}"
+    assert error.hint == f"unlock the key for this session: `ssh-add {ground.key}`"
     agent(ground.key)
     with ground.fleet(server.port) as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"

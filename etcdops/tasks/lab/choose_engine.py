@@ -73,5 +73,5 @@ def _how_to_install() -> str:
         )
     for manager, command in INSTALL.items():
         if shutil.which(manager, path=ENVIRONMENT["PATH"]):
-            return command
+            return f"`{command}`"
     return "install Podman: https://podman.io/docs/installation"

@@ -29,7 +29,6 @@ NOT_MESSAGES = {
 # Strings whose backticks are not markup.
 OTHER_BACKTICKS = {
     " until `inv deploy` has taken it over",  # a comment in a file on the hosts
-    r"^\| `([\w.]+)` \| (.*?) \| .*? \| (.*) \|$",  # a table row of the manual
 }
 # Candidates for an interpolated value: an argument, optional flags, a task, or the
 # first part of a task's name.
@@ -59,7 +58,8 @@ def test_clauses(message, clauses):
     [
         ("down; `inv start`", "down; inv start"),
         ("(`inv start`), then `a b`.", "(inv start), then a b."),
-        ("no key '`id`'", "no key '`id`'"),
+        ("no key '`id -u` b'", "no key '`id -u` b'"),
+        ("unknown field `id`", "unknown field `id`"),
         ("/srv/a`id`b is missing", "/srv/a`id`b is missing"),
         ("sh: `x': not found; `inv start`", "sh: `x': not found; inv start"),
     ],
@@ -68,7 +68,9 @@ def test_plain_removes_only_our_backticks(message, plain):
     assert markup.plain(message) == plain
 
 
-@pytest.mark.parametrize("value", ["echo `date`", "mail -s 'a b' `cat to` now", "7d"])
+@pytest.mark.parametrize(
+    "value", ["echo `date -u`", "mail -s 'a b' `cat to` now", "7d"]
+)
 def test_quoted_value_keeps_its_backticks(value):
     message = f"before: {markup.quoted(value)}"
     assert markup.plain(message) == message
@@ -100,7 +102,7 @@ def string_literals(node):
 def messages():
     paths = (ROOT / "etcdops").rglob("*.py")
     return {
-        text
+        text.replace(f"`{VALUE}`", f"`{VALUE} {VALUE}`")  # a whole command
         for path in paths
         if path.name not in NO_MESSAGES
         for text in string_literals(ast.parse(path.read_text()))

@@ -10,6 +10,7 @@ import pytest
 
 from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.output.markup import plain
 from etcdops.remote.runs.effects import NewLogin, OldValues, OnClients, Revoked
 from etcdops.tasks.applications import own_keys
 from etcdops.tasks.applications.patroni import patroni, postgres, restore
@@ -57,8 +58,8 @@ def test_other_programs_are_not_taken_for_patroni():
     ("folder", "command"),
     [
         ("/service/15/", "list 15"),
-        ("/service/citus/1/", "list citus --group=1`"),
-        ("/service/a b;c/", "list 'a b;c'`"),
+        ("/service/citus/1/", "list citus --group=1"),
+        ("/service/a b;c/", "list 'a b;c'"),
     ],
 )
 def test_commands_name_the_scope(folder, command):
@@ -135,54 +136,54 @@ FORMER = REPLICA | {"xlog_location": 99, "timeline": 1}
 STREAMING = REPLICA | {"replication_state": "streaming"}
 TAGGED = REPLICA | {"tags": {"nofailover": True}}
 STANDBY = {"pause": True, "standby_cluster": {"host": "far"}}
-PROMOTE = "failover demo --candidate=b --force`"
+PROMOTE = "failover demo --candidate=b --force"
 
 
 @pytest.mark.parametrize(
     ("now", "is_renewed", "works", "commands"),
     [
         (cluster("a", a=PRIMARY, b=REPLICA), True, True, []),
-        (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo`"]),
+        (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo"]),
         (cluster("a", a=PRIMARY), True, False, [""]),
-        (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo`"]),
-        (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo`"]),
+        (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo"]),
+        (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo"]),
         (
             cluster(**PAUSED, a=REPLICA, b=REPLICA | {"xlog_location": 51}),
             False,
             False,
-            [PROMOTE, "resume demo`"],
+            [PROMOTE, "resume demo"],
         ),
         (
             cluster(**PAUSED, a=FORMER, b=REPLICA),
             False,
             False,
-            [PROMOTE, "resume demo`"],
+            [PROMOTE, "resume demo"],
         ),
         (cluster(**PAUSED, b=REPLICA), False, False, [""]),
         (
             cluster(**PAUSED, a=STOPPED, b=REPLICA),
             False,
             False,
-            ["restart demo a --force`", ""],
+            ["restart demo a --force", ""],
         ),
         (
             cluster(**PAUSED, a=STREAMING, b=REPLICA),
             False,
             False,
-            ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo`"],
+            ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo"],
         ),
-        (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo`"]),
+        (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo"]),
         (
             cluster(**PAUSED, a=TAGGED, b=REPLICA),
             False,
             False,
-            [PROMOTE, "resume demo`"],
+            [PROMOTE, "resume demo"],
         ),
         (
             cluster(**PAUSED, a=FORMER, b=TAGGED),
             False,
             False,
-            ["", PROMOTE, "resume demo`"],
+            ["", PROMOTE, "resume demo"],
         ),
         (
             cluster(
@@ -190,13 +191,13 @@ PROMOTE = "failover demo --candidate=b --force`"
             ),
             False,
             False,
-            [PROMOTE, "resume demo`"],
+            [PROMOTE, "resume demo"],
         ),
         (
             cluster(config=STANDBY, a=STREAMING, b=REPLICA),
             False,
             False,
-            ["resume demo`"],
+            ["resume demo"],
         ),
     ],
     ids=[
@@ -209,7 +210,9 @@ PROMOTE = "failover demo --candidate=b --force`"
 def test_what_is_left_to_do(now, is_renewed, works, commands):
     outcome = postgres.judge(now, ["a", "b"], is_renewed=is_renewed)
     assert outcome.works is works
-    assert [one.hint.removeprefix(PATRONICTL) for one in outcome.to_do] == commands
+    assert [
+        plain(one.hint).removeprefix(PATRONICTL) for one in outcome.to_do
+    ] == commands
 
 
 @pytest.mark.parametrize(

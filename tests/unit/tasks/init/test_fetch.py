@@ -186,7 +186,7 @@ def test_status_has_the_address_of_a_store_without_a_copy(machines) -> None:
     machines.write("first/config.yaml", machines.text.partition("  include_")[0])
     run = machines.run("first")
     line, _ = _read_store(Repository(run))
-    assert line.endswith(f": etcdops init --from={address_of(run.config)}")
+    assert line.endswith(f": `etcdops init --from={address_of(run.config)}`")
     shutil.rmtree(machines.root / "store")
     assert _read_store(Repository(run)) == ("", None)
 
@@ -222,7 +222,7 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
     restore("old", "3.6.16")
     restore("first")
     with pytest.raises(
-        Unhealthy, match=r"but shop is locked out.*shop --prefix=PREFIX$"
+        Unhealthy, match=r"but shop is locked out.*shop --prefix=PREFIX`$"
     ):
         restore("old")
     assert "may be locked out" not in capsys.readouterr().err

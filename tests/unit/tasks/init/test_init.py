@@ -23,7 +23,7 @@ def test_it_loads_with_these_members(
     tmp_path: Path, hosts: str, addresses: tuple[str, ...]
 ) -> None:
     path = tmp_path / "config.yaml"
-    assert write_new(path, hosts).endswith("inv check")
+    assert write_new(path, hosts).endswith("`inv check`")
     config = load_config(path)
     assert tuple(member.address for member in config.members) == addresses
     assert config.names == [

@@ -75,7 +75,7 @@ def test_error_says_that_a_write_may_have_happened(
     with pytest.raises(OpsError) as caught:
         write(run_of(Fleet(answer)))
     assert caught.value.message.endswith(" may or may not have happened")
-    assert caught.value.hint == "inv get '/a b' shows it"
+    assert caught.value.hint == "to see it: `inv get '/a b'`"
     assert caught.value.exit_code == code
 
 
@@ -87,11 +87,11 @@ def test_the_way_to_look_after_an_uncertain_write_can_be_typed() -> None:
 
     assert (
         hint(lambda run: key_tasks.put(run, "00ff", "1", in_hex=True))
-        == "inv get 00ff --hex shows it"
+        == "to see it: `inv get 00ff --hex`"
     )
     assert (
         hint(lambda run: key_tasks.put(run, "2f61", "1", in_hex=True))
-        == "inv get /a shows it"
+        == "to see it: `inv get /a`"
     )
 
 
@@ -165,7 +165,7 @@ def test_the_way_to_look_after_an_uncertain_put_with_a_lease(
     monkeypatch.setattr(key_tasks, "_new_lease", lambda *_: "7")
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(Fleet(LOST)), "/a", "1", "1h")
-    assert caught.value.hint == "inv get /a shows it"
+    assert caught.value.hint == "to see it: `inv get /a`"
 
 
 def test_a_document_says_which_keys_had_a_lease(
@@ -251,7 +251,7 @@ TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's ow
     [
         (
             "Error: etcdserver: mvcc: database space exceeded",
-            "to free space: inv space",
+            "to free space: `inv space`",
         ),
         ("Error: etcdserver: request is too large", "max-request-bytes"),
         (
@@ -271,7 +271,7 @@ def test_error_of_a_read() -> None:
         key_tasks.get(run_of(Fleet(ended("Error: context deadline exceeded"))), "/a")
     assert (caught.value.message, caught.value.hint) == (
         "context deadline exceeded",
-        "inv status",
+        "`inv status`",
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.errors import HostError
+from etcdops.output.markup import plain
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.members.clean_host import why_not
 from tests.unit.build import config, fresh, identity, serving
@@ -59,4 +60,4 @@ def test_a_host_that_cannot_be_cleaned_stops_nothing(
     )
     said = capsys.readouterr().err
     assert "Read-only file system; so its etcd may still be installed" in said
-    assert clean_host.BY_HAND in said
+    assert plain(clean_host.BY_HAND) in said

@@ -122,40 +122,40 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         (member("etcd05", learner=True),),
         f"etcd05 at https://192.0.2.15:2380 is a learner, {ONE}",
         (
-            "to finish adding it: inv add-member etcd05 --address=192.0.2.15; to remove"
-            " it: inv remove-member etcd05"
+            "to finish adding it: `inv add-member etcd05 --address=192.0.2.15`; to"
+            " remove it: `inv remove-member etcd05`"
         ),
     ),
     "another one that never started": (
         (unstarted("etcd05", id=0xABCD),),
         f"abcd at https://192.0.2.15:2380 is a member that has never started, {ONE}",
         (
-            "to finish adding it: inv add-member NAME --address=192.0.2.15; to remove"
-            " it: inv remove-member abcd"
+            "to finish adding it: `inv add-member NAME --address=192.0.2.15`; to"
+            " remove it: `inv remove-member abcd`"
         ),
     ),
     "its address is a member's": (
         (replace(member("etcd04"), name="old"),),
         "etcd04: 192.0.2.14 is the address of member old",
         (
-            "choose another address; or, to replace old by it: inv replace-member old"
-            " --with=etcd04"
+            "choose another address; or, to replace old by it:"
+            " `inv replace-member old --with=etcd04`"
         ),
     ),
     "its name is a member's": (
         (member("etcd04", peer_urls=("https://192.0.2.99:2380",)),),
         "etcd04: the cluster has a member of this name at https://192.0.2.99:2380",
         (
-            "choose another name; or, if its host has a new address: inv move-member"
-            " etcd04 --address=192.0.2.14"
+            "choose another name; or, if its host has a new address:"
+            " `inv move-member etcd04 --address=192.0.2.14`"
         ),
     ),
     "a voter that does not run": (
         (member("etcd04"),),
         "etcd04: is a voter, but its etcd does not run on this host",
         (
-            "on the host: systemctl start etcd; if its data is lost: inv replace-member"
-            " etcd04"
+            "on the host: `systemctl start etcd`; if its data is lost:"
+            " `inv replace-member etcd04`"
         ),
     ),
     "its name at one place, its address at another": (
@@ -165,8 +165,8 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         ),
         f"abcd at {URL} is a member that has never started, {ONE}",
         (
-            "to finish adding it: inv add-member NAME --address=192.0.2.14; to remove"
-            " it: inv remove-member abcd"
+            "to finish adding it: `inv add-member NAME --address=192.0.2.14`; to"
+            " remove it: `inv remove-member abcd`"
         ),
     ),
 }

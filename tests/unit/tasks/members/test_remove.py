@@ -122,7 +122,6 @@ def test_a_member_without_a_name_is_not_passed_over() -> None:
         Refused, match="no member is called etcd04, and one has never started"
     ) as caught:
         remove_member(run, "etcd04")
-    assert (
-        caught.value.hint
-        == "if that is etcd04: inv remove-member abcd; then run the same command again"
+    assert caught.value.hint == (
+        "if that is etcd04: `inv remove-member abcd`; then run the same command again"
     )

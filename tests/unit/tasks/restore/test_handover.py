@@ -37,4 +37,4 @@ def test_patroni_is_resumed_although_its_password_cannot_be_set(
     handover.finish()
     resume.assert_called_once()
     (left,) = run.left_to_do
-    assert left.hint == "inv client.renew patroni --password"
+    assert left.hint == "`inv client.renew patroni --password`"

@@ -265,10 +265,9 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     monkeypatch.setattr(Fleet, "try_all", try_all)
     recover.recover(run)
     assert done[0] == "etcd01 ('resume', 'recover')"
-    assert (
-        output[-1]
-        == "the recovery that was interrupted is cancelled, and etcd starts on etcd01:"
-        " inv status"
+    assert output[-1] == (
+        "the recovery that was interrupted is cancelled, and etcd starts on"
+        " etcd01: `inv status`"
     )
     assert "stopped" not in output
 
@@ -333,7 +332,7 @@ def test_refused_if_etcd_may_start_once_another_cause_is_corrected(
         == "etcd does not start on etcd01 (no space left on device), etcd02 (no space"
         " left on device), and the data there may be good"
     )
-    assert "correct the cause, then inv start" in reason.hint
+    assert "correct the cause, then `inv start`" in reason.hint
 
 
 def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(

@@ -171,7 +171,7 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
     backups.on_hosts["etcd02"] = [newer]
     restore._latest_backup(backups, Latest())
     (warning,) = output
-    assert warning.endswith(f"newer backup than the store; inv restore {newer.name}")
+    assert warning.endswith(f"newer backup than the store; `inv restore {newer.name}`")
 
 
 def test_a_file_called_like_a_member_is_a_snapshot(
@@ -188,7 +188,7 @@ def test_member_that_another_restore_keeps_down_is_not_restored(
 ) -> None:
     with pytest.raises(Refused, match=f"restore {ID} was interrupted") as caught:
         restore_again({"etcd02": BLOCKED}, which="etcd02")
-    assert caught.value.hint.startswith("inv restore-undo")
+    assert caught.value.hint.startswith("`inv restore-undo`")
     assert output == []
 
 
@@ -217,7 +217,7 @@ def test_recorded_restore_is_kept_if_a_member_is_slow(
         restore_again(SUCCEEDED["recorded"], unhealthy="etcd03: starts")
     assert output == []
     assert (
-        f"run this again to complete restore {ID}; or inv restore-undo"
+        f"run this again to complete restore {ID}; or `inv restore-undo`"
         in caught.value.hint
     )
 

@@ -365,8 +365,8 @@ def test_the_command_for_what_was_deleted_before_the_backup(
     with pytest.raises(OpsError, match="has no key that begins with") as caught:
         call(run, "/registry/pods/default/pod-29", str(path))
     assert caught.value.hint.endswith(
-        "inv restore-keys /registry/pods/default/pod-29"
-        f" --snapshot={path} --revision=35 --exact"
+        f"`inv restore-keys /registry/pods/default/pod-29 --snapshot={path}"
+        " --revision=35 --exact`"
     )
 
 

@@ -220,15 +220,15 @@ def test_only_the_member_itself_counts_as_running_etcd(
 @pytest.mark.parametrize(
     ("id_", "message", "hints"),
     [
-        ("recover", "recover was interrupted", ["continue with: inv recover"]),
+        ("recover", "recover was interrupted", ["continue with: `inv recover`"]),
         (
             ID,
             "a restore was interrupted",
             [
-                "inv restore-undo",
+                "`inv restore-undo`",
                 (
-                    "if it was a recovery, or a host is lost for good, repeat: inv"
-                    " recover"
+                    "if it was a recovery, or a host is lost for good, repeat:"
+                    " `inv recover`"
                 ),
             ],
         ),

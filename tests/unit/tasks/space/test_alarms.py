@@ -325,10 +325,10 @@ def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
         return ""
 
     assert said(full) == ""
-    assert said(corrupt) == "inv status"
+    assert said(corrupt) == "`inv status`"
     assert (
         said(lambda name: full(name) if name != "etcd03" else AWAY)
-        == "inv start; if etcd03 is lost: inv replace-member etcd03"
+        == "`inv start`; if etcd03 is lost: `inv replace-member etcd03`"
     )
 
 
@@ -342,8 +342,8 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
         return str(refused.value.hint)
 
     lost = (
-        "inv start; if etcd03 is lost, first inv replace-member etcd03; or inv"
-        " remove-member etcd03"
+        "`inv start`; if etcd03 is lost, first `inv replace-member etcd03`; or"
+        " `inv remove-member etcd03`"
     )
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": serving("etcd02"), "etcd03": AWAY})
@@ -352,7 +352,7 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
     without_quorum = serving("etcd02", view=DOWN)
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": without_quorum, "etcd03": AWAY})
-        == "inv status"
+        == "`inv status`"
     )  # no quorum: recover's
 
 

@@ -30,9 +30,9 @@ NOW = datetime.now(UTC)
     ("authority", "days", "reasons"),
     [
         (30, 12, []),
-        (30, -1, ["etcd01: its certificate has expired; inv distribute"]),
-        (-2, 364, ["ca.pem has expired; inv rotate-ca"]),
-        (None, -1, ["etcd01: its certificate has expired; inv distribute"]),
+        (30, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
+        (-2, 364, ["ca.pem has expired; `inv rotate-ca`"]),
+        (None, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
     ],
     ids=["valid", "a member's", "the CA's", "no pki folder"],
 )
@@ -111,7 +111,7 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
     row = verdict._status_row(
         config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
     )
-    assert row["errors"] == ["its certificate is damaged; inv distribute"]
+    assert row["errors"] == ["its certificate is damaged; `inv distribute`"]
     assert "certificate_days_left" not in row
 
 

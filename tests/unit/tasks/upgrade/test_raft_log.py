@@ -188,7 +188,7 @@ def test_interrupted_run_warns_about_members_that_write_a_snapshot_for_each_entr
         raise KeyboardInterrupt
     (line,) = run.said
     assert line.startswith("etcd02 may be slow until the next restart")
-    assert line.endswith("inv restart")
+    assert line.endswith("`inv restart`")
 
 
 # when etcd was started: in seconds since 1970, and since boot

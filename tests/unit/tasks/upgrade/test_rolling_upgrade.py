@@ -273,7 +273,7 @@ def test_hint_for_a_member_that_is_down_in_a_mixed_cluster_is_systemctl() -> Non
         Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
     ) as caught:
         rolling(NEXT, three(serving, AHEAD, down))._require_ready()
-    assert caught.value.hint.startswith("on that host: systemctl start etcd")
+    assert caught.value.hint.startswith("on that host: `systemctl start etcd`")
 
 
 def test_member_that_was_not_restarted_yet_is_not_stopped(given_up: Any) -> None:
@@ -334,7 +334,7 @@ def test_only_a_single_member_that_is_down_with_the_new_release_is_put_back(
             HostsFailed([HostError("it is full", hint="make room there")]),
             "make room there",
         ),
-        (HostError("no reason given"), "on the host: journalctl -u etcd -e"),
+        (HostError("no reason given"), "on the host: `journalctl -u etcd -e`"),
     ],
 )
 def test_restart_error_has_the_hint_of_its_cause(
@@ -343,7 +343,7 @@ def test_restart_error_has_the_hint_of_its_cause(
     raised = restart_error(
         Run(Path("config.yaml"), command="inv restart"), "etcd02", answer
     )
-    assert raised.hint == f"{way_out}; once that is fixed: inv restart"
+    assert raised.hint == f"{way_out}; once that is fixed: `inv restart`"
 
 
 def test_failed_rollback_is_reported(given_up: Any) -> None:
@@ -418,7 +418,7 @@ def test_restart_error_names_the_members_that_were_not_touched(
     with pytest.raises(OpsError) as caught:
         rolling_restart.restart_member(run, "etcd02", ["etcd01"], fail)
     assert f"{caught.value.exit_code} {caught.value}" == expected
-    assert caught.value.hint.endswith("inv restart")
+    assert caught.value.hint.endswith("`inv restart`")
 
 
 def test_a_member_that_does_not_say_its_version_is_put_back(

@@ -98,8 +98,8 @@ def test_member_that_is_down_with_the_new_release_is_an_error(again: Any) -> Non
         Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
     ) as caught:
         again(three(serving, DOWN), WELL)
-    assert caught.value.hint.startswith("on that host: systemctl start etcd")
-    assert caught.value.hint.endswith("then inv upgrade --to=X")
+    assert caught.value.hint.startswith("on that host: `systemctl start etcd`")
+    assert caught.value.hint.endswith("then `inv upgrade --to=X`")
 
 
 def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
@@ -271,7 +271,7 @@ def test_an_upgrade_that_has_begun_is_finished_or_taken_back(again: Any) -> None
     ahead = serving("etcd01", executable="/opt/etcd/3.7.3/etcd")
     with pytest.raises(Refused, match=r"some members run 3\.7\.3 already") as caught:
         again(three(serving, ahead), WELL)
-    assert caught.value.hint == "inv upgrade --to=3.7.3; or inv downgrade"
+    assert caught.value.hint == "`inv upgrade --to=3.7.3`; or `inv downgrade`"
 
 
 def test_without_a_cluster_there_is_nothing_to_upgrade(again: Any) -> None:
@@ -279,7 +279,7 @@ def test_without_a_cluster_there_is_nothing_to_upgrade(again: Any) -> None:
     facts = {name: fresh(name, paths=installed) for name in NAMES}
     with pytest.raises(Refused, match="there is no cluster here yet") as caught:
         again(facts, {})
-    assert caught.value.hint == "to create one: inv deploy"
+    assert caught.value.hint == "to create one: `inv deploy`"
 
 
 def test_a_member_without_a_release_is_refused(again: Any) -> None:

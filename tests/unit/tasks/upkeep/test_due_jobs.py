@@ -310,7 +310,8 @@ def test_what_upkeep_has_left_is_said_once() -> None:
     behind = Reason("the WAL archive ends 3 min ago")
     (left,) = last.reasons(NOW, [behind])
     assert left.text == (
-        "the last upkeep left scrub to you: a.db is damaged; delete it; then inv upkeep"
+        "the last upkeep left scrub to you: a.db is damaged; delete it; then"
+        " `inv upkeep`"
     )
     assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
 

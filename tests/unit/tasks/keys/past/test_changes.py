@@ -129,7 +129,9 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
         for minutes in (-9, -1, 5)
     ]
     seen = Seen("", "", 50, 60, group([]), [RevisionTime(begin, 50)], has_writers=False)
-    assert older_backup(seen, backups).endswith(f" snapshot.changes {backups[1].name}")
+    assert older_backup(seen, backups).endswith(
+        f"`inv snapshot.changes {backups[1].name}`"
+    )
     assert older_backup(seen, backups[2:]) == ""
     assert older_backup(replace(seen, after=0), backups) == ""
     looked = "looked at all changes after revision 50"
