@@ -37,6 +37,26 @@ def _typed() -> str:
 
 
 NAME = _typed()
+_installed = INSTALLED  # the program for a directory that has no ./inv yet
+
+
+def use_single_file(file: str) -> None:
+    """Let messages name the single-file executable, which was started as ``file``."""
+    global NAME, _installed
+    path = Path(file).absolute()
+    if shutil.which(path.name) == str(path):
+        typed = _installed = path.name
+    else:
+        _installed = str(path)
+        typed = file if "/" in file else f"./{file}"  # it has no slash after `sh FILE`
+    if not FOLDER_SCRIPT:
+        NAME = typed
+
+
+def _command(program: str) -> list[str]:
+    """Return the words that start ``program``, which may be on a noexec mount."""
+    is_file = "/" in program and os.access(program, os.R_OK)
+    return ["sh", program] if is_file and not os.access(program, os.X_OK) else [program]
 
 
 _options: list[str] = []
@@ -57,7 +77,7 @@ def recommend(script: Path) -> None:
 
 def typed_command() -> str:
     """The command line of this run."""
-    return shlex.join([NAME, *sys.argv[1:]])
+    return shlex.join([*_command(NAME), *sys.argv[1:]])
 
 
 def users_text() -> str:
@@ -76,24 +96,27 @@ def with_typed_name(text: str) -> str:
     with the way to each page of the manual. The user's text in it stays."""
     # `alone`: it needs no configuration, or names it. `key`: as in inv get docs/KEY
     command = (
-        r"(?P<sudo>sudo )?(?P<program>(?:\./)?inv )"
+        r"(?P<sudo>sudo )?(?P<program>(?:sh \./|\./)?inv )"
         r"(?=(?P<alone>-f |--|help |lab\.)|[a-z-]|TASK|\.\.\.)"
         r"(?P<key>[a-z.-]+ docs/)?"
     )
     page = r"(?<! help )docs/(?P<page>[a-z-]+\.md)"
-    return re.sub(rf"{users_text()}|(?<![\w/.=-])(?:{command}|{page})", _as_typed, text)
+    ours = rf"(?<![\w/.=-])(?:{command}|(?P<installed>etcdops)(?= init )|{page})"
+    return re.sub(rf"{users_text()}|{ours}", _as_typed, text)
 
 
 def _as_typed(match: re.Match[str]) -> str:
     if match["program"]:
-        program = [NAME]
+        program = _command(NAME)
         if match["sudo"]:  # sudo's PATH has neither ~/.local/bin nor a virtualenv
             executable = Path(sys.argv[0]).absolute()
             is_invoke = not _CLONE_SCRIPT and executable.match(f"bin/{NAME}")
-            needs_path = NAME == INSTALLED or is_invoke
-            program = ["sudo", str(executable) if needs_path else NAME]
+            needs_path = NAME in {INSTALLED, _installed} or is_invoke
+            program = ["sudo", *_command(str(executable) if needs_path else NAME)]
         options = [] if match["alone"] else _options
         return f"{shlex.join([*program, *options])} {match['key'] or ''}"
+    if match["installed"]:
+        return shlex.join(_command(_installed))
     if match["page"] and (MANUAL / match["page"]).exists():
         return _way_to(match["page"])
     return match[0]
@@ -104,7 +127,7 @@ def _way_to(page: str) -> str:
     folder = _manual()
     if len(folder) <= SHORT_PATH:
         return f"{folder}/{page}"
-    return f"{shlex.quote(NAME)} help docs/{page}"
+    return f"{shlex.join(_command(NAME))} help docs/{page}"
 
 
 def _manual() -> str:
