@@ -280,7 +280,7 @@ def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> 
     [
         ("RequestTimeTooSkewed", "check the clock of the control machine"),
         ("BadDigest", "run the same command again"),
-        ("404", "to list the backups: inv snapshot.list"),
+        ("404", "to list the backups: `inv snapshot.list`"),
     ],
 )
 def test_the_way_out_is_not_in_the_servers_log(code: str, hint: str) -> None:

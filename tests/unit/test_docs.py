@@ -176,7 +176,7 @@ def test_a_section_that_a_message_names_exists() -> None:
 def test_a_task_that_a_message_names_exists() -> None:
     named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", source_text()))
     # where inv is the subject of a sentence
-    assert named - TASKS - {"help"} == {"has", "of", "script", "yet"}
+    assert named - TASKS - {"help"} == {"has", "of", "script"}
 
 
 def typed_commands(page: Path) -> Iterator[list[str]]:

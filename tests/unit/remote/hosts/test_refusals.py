@@ -1273,7 +1273,7 @@ def test_restore_changes_tls_only_where_nothing_else_can(
 
 
 RECOVER = (
-    "the hosts have new addresses; to recreate the cluster from its data: `inv recover`"
+    "the hosts have new addresses; to recreate the cluster from its data: inv recover"
 )
 
 
