@@ -37,7 +37,7 @@ def _typed() -> str:
 
 
 NAME = _typed()
-_installed = INSTALLED  # the program for a directory that has no ./inv yet
+_installed = INSTALLED  # the program to name for a new project directory
 
 
 def use_single_file(file: str) -> None:
