@@ -1273,7 +1273,7 @@ def test_restore_changes_tls_only_where_nothing_else_can(
 
 
 RECOVER = (
-    "the hosts have new addresses; to recreate the cluster from its data: inv recover"
+    "the hosts have new addresses; to recreate the cluster from its data: `inv recover`"
 )
 
 
@@ -1367,6 +1367,7 @@ def test_too_few_members_for_a_new_address(
         plain(f"{reason}; {reason.hint}")
         for reason in refusals.data.stays_without_quorum(config(), facts, "etcd01", 3)
     ]
+    words = plain(words)
     assert [line[: len(words)] for line in lines] == ([words] if words else [])
 
 
