@@ -9,6 +9,11 @@ from pathlib import Path
 import pytest
 
 
+def arguments_in(suggestion: str) -> list[str]:
+    _, arguments = suggestion.split(": inv ")
+    return shlex.split(arguments)
+
+
 @pytest.mark.parametrize(
     ("guess", "value", "meant"),
     [
@@ -20,7 +25,7 @@ def test_the_first_command(inv, config: Path, guess, value, meant) -> None:
     before = config.read_text()
     done = inv("config", guess, value, config=config)
     assert (done.returncode, config.read_text()) == (2, before)
-    _, *words = shlex.split(done.stderr.splitlines()[1], comments=True)
+    words = arguments_in(done.stderr.splitlines()[1])
     assert inv(*words, config=config).returncode == 0
     assert inv("config", meant, config=config).stdout == f"{value}\n"
 
@@ -43,5 +48,4 @@ def test_each_command_for_a_section(inv, config: Path, typed: str) -> None:
     _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
     assert lines
     for line in lines:
-        _, *words = shlex.split(line, comments=True)
-        assert inv(*words, config=config).returncode == 0
+        assert inv(*arguments_in(line), config=config).returncode == 0
