@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from pathlib import Path
 
@@ -43,9 +44,13 @@ def test_the_list_and_unset(inv, config: Path) -> None:
     assert json.loads(inv("config", "--json", config=config).stdout)["settings"]
 
 
-@pytest.mark.parametrize("typed", ["backup.keep 90d", "firewall true", "backup.sftp a"])
-def test_each_command_for_a_section(inv, config: Path, typed: str) -> None:
+@pytest.mark.parametrize(
+    ("typed", "value"),
+    [("backup.keep 90d", ""), ("firewall true", "[]"), ("backup.sftp a", "a")],
+)
+def test_each_command_for_a_section(inv, config: Path, typed: str, value: str) -> None:
     _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
     assert lines
     for line in lines:
-        assert inv(*arguments_in(line), config=config).returncode == 0
+        filled = re.sub("HOST|PATH|VALUE", value, re.sub(r"\bN\b", "7", line))
+        assert inv(*arguments_in(filled), config=config).returncode == 0
