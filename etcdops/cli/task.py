@@ -10,7 +10,7 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from itertools import dropwhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -21,7 +21,6 @@ from invoke.tasks import Task
 
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
-from etcdops.cli.sync import synced
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import Reporter, discard, ignore_write_errors, sign_of_life
 from etcdops.recovery.project_dir.policy import Sync
@@ -190,7 +189,7 @@ def task(
                     if canary is not None:
                         run.set_canary(given.pop("canary"), given.pop("max_gap"))
                     try:
-                        with synced(run, sync, given):
+                        with synced(run, sync, is_dry=changes and not changing):
                             function(run, **given)
                             if applications.watch:
                                 applications.watch.report(run)
@@ -258,6 +257,20 @@ def _refuse_dry(name: str) -> NoReturn:
     )
     Reporter().error(error)
     raise Exit(code=error.exit_code)
+
+
+def synced(
+    run: Run, policy: Sync | None, *, is_dry: bool = False
+) -> AbstractContextManager[None]:
+    """Sync the project directory with the store around a block, if there is a policy.
+
+    A task whose policy depends on its arguments calls this itself.
+    """
+    if policy is None:
+        return nullcontext()
+    from etcdops.recovery.project_dir.sync import syncing
+
+    return syncing(run, policy, is_dry=is_dry)
 
 
 def may_harm(task: Task[Any]) -> bool:

@@ -31,6 +31,12 @@ MANAGED_SETTINGS = re.compile(
     r"|(peer-)?(cert-file|key-file|trusted-ca-file|client-cert-auth|auto-tls)"
     r"|(peer-)?client-(cert|key)-file|discovery.*|unsafe-no-fsync|proxy.*"
 )
+# The keys of cluster.unit for limits, permissions and the start order. Other keys can
+# run a command, start another unit, or name an address.
+PLAIN_UNIT_KEYS = re.compile(
+    "(Memory|Limit|CPU|IO|OOM|Tasks|Timeout|Restart|Protect).*|Nice"
+    "|User|Group|.*Capabilit.*|.*Paths|.*Directory|After|Before|RequiresMountsFor"
+)
 # The settings with further URLs on which etcd listens
 LISTEN_SETTINGS = ("listen-metrics-urls", "listen-client-http-urls")
 

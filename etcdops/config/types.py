@@ -28,6 +28,7 @@ OF_OTHERS = re.compile(
     f"/(dev|proc|run|sys|tmp|var/tmp)/|({paths.STATE_DIR}|{paths.CONF_DIR}|{paths.RELEASES})/"
 )
 VARIABLE = r"\$[A-Za-z{(]"  # of a shell, where it would not be replaced
+PLAIN_RECIPIENT_LENGTH = 62  # characters of an X25519 public key of age
 
 
 class HostPort(NamedTuple):
@@ -99,8 +100,15 @@ def _address(value: str) -> str:
             " etcd1.example.net"
         )
     if name == "localhost" or name.endswith(".localhost"):
-        raise ValueError(f"{value!r} cannot be reached from the other members")
+        raise _unreachable(value)
     return name
+
+
+def _unreachable(value: str) -> ValueError:
+    return ValueError(
+        f"{value!r} cannot be reached from the other members or from clients; use the"
+        " host's own network address, which `hostname -I` shows there"
+    )
 
 
 def _ip_address(value: str) -> str:
@@ -114,7 +122,7 @@ def _ip_address(value: str) -> str:
         or address.is_multicast
         or address.is_link_local
     ):
-        raise ValueError(f"{value!r} cannot be reached from the other members")
+        raise _unreachable(value)
     if isinstance(address, ipaddress.IPv6Address):
         if address.scope_id:
             raise ValueError(
@@ -277,6 +285,11 @@ def _recipient(value: str) -> str:
         )
     if not re.fullmatch(r"age1[0-9a-z]{20,}", value):
         raise ValueError("write a public key of age, as age-keygen prints it (age1...)")
+    if re.match("age1[a-z]+1", value) and len(value) != PLAIN_RECIPIENT_LENGTH:
+        raise ValueError(
+            "keys of age plugins and post-quantum keys are not supported; create a"
+            " plain key with age-keygen (with -pq=false since age 1.4)"
+        )
     # if it is not installed, the first encryption reports that
     with suppress(ImportError):
         import pyrage

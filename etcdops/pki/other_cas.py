@@ -60,6 +60,15 @@ def certificates_in(pem: bytes | None) -> list[x509.Certificate]:
     return certificates
 
 
+def fingerprint(certificate: x509.Certificate) -> str:
+    """Return the digest that `openssl x509 -fingerprint -sha256` prints."""
+    return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+def fingerprints_in(pem: bytes | None) -> set[str]:
+    return {fingerprint(ca) for ca in certificates_in(readable(pem or b""))}
+
+
 def bundle(own: CA, others: list[x509.Certificate]) -> bytes:
     """The file for the hosts. Without ``others`` it is our own, byte for byte."""
     new = [ca for ca in dict.fromkeys(others) if ca not in own.bundle]

@@ -2,9 +2,9 @@
 # data-folder.sh and wal-folder.sh come before this.
 #   $1  list | uninstall | delete-data
 #   $2  data_dir of config.yaml   $3  the folder of the scheduled backups
-#   $4  the name of the cluster
+#   $4  the name of the cluster   $5  its members' ://HOST:PORT, one on each line
 set -eu
-data_dir=$2 backups=$3 cluster=$4
+data_dir=$2 backups=$3 cluster=$4 members=$5
 
 present() { # PATH ...: prints those that exist
     for path; do
@@ -24,17 +24,38 @@ installed() {
     done
 }
 
-# The data that no member uses.
-old_data() {
-    present "$data_dir"/aside-* "$data_dir"/restore-*
+# The data that no member uses. move_data_folder creates etcd.old-*.
+unused_data() {
+    present "$data_dir"/aside-* "$data_dir"/restore-* /var/lib/etcd.old-????????T??????Z
     same "$data_dir" /var/lib/etcd ||
         present /var/lib/etcd/aside-* /var/lib/etcd/restore-*
 }
 
-# A store has files of the same names, and may be mounted in that folder.
+is_foreign() { # DIRECTORY: it has backups, or the data of a cluster with another name
+    [ -z "$(find "$1" -name '*Z-r[0-9]*.json' -print -quit)" ] || return 0
+    find "$1" -name identity.json -exec grep -h '"cluster":' {} + |
+        grep -qvF "\"cluster\": \"$cluster\""
+}
+
+old_data() {
+    unused_data | while read -r path; do is_foreign "$path" || echo "$path"; done
+}
+
+# A store has files of the same names, and may be mounted there. Only the control
+# machine writes manifests with an entry or a hash.
+is_store() {
+    [ -n "$(present "$backups"/.gitignore "$backups"/timelines "$backups"/log "$backups"/folder)" ] ||
+        grep -qsE '"entry":|"hash": [0-9]|"encrypted": true' "$backups"/*Z-r[0-9]*.json
+}
+
+manifests() { present "$backups/$cluster"-????????T??????Z-r[0-9]*.json; }
+
+# The manifests of our scheduled backups. A cluster of the same name may share the
+# directory, so the members in a manifest decide whose it is.
 scheduled_backups() {
-    [ -d "$backups/timelines" ] || [ -d "$backups/log" ] ||
-        present "$backups/$cluster"-????????T??????Z-r[0-9]*
+    is_store || manifests | while read -r path; do
+        ! grep -qF -- "$members" "$path" || echo "$path"
+    done
 }
 
 remove_if_empty() { for folder; do rmdir -- "$folder" 2>/dev/null || :; done; }
@@ -52,6 +73,8 @@ list)
     ! has_own_mount || report installed "$mount_unit"
     old_data | while read -r path; do report data "$path"; done
     [ -z "$(scheduled_backups)" ] || report backups "$backups"
+    unused_data | while read -r path; do ! is_foreign "$path" || report foreign "$path"; done
+    [ "$(manifests)" = "$(scheduled_backups)" ] || report foreign "$backups"
     [ ! -d /etc/etcd ] || report other /etc/etcd
     ! has_own_account || report account etcd
     ;;
@@ -66,7 +89,7 @@ uninstall)
     ;;
 delete-data)
     old_data | while read -r path; do delete_data "$path"; done
-    scheduled_backups | while read -r path; do rm -f -- "$path"; done
+    scheduled_backups | while read -r path; do rm -f -- "${path%.json}.db" "$path"; done
     remove_if_empty /var/lib/etcd "$backups"
     ! has_own_account || userdel etcd
     ;;

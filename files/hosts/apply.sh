@@ -54,7 +54,11 @@ files= taken= late= timers= folder=/var/lib/etcd mount=
 ! grep -qx take-over "$work/manifest" || taken=yes # see takeover.sh
 while IFS=$tab read -r step a b c d; do
     case $step in
-    user) getent passwd etcd >/dev/null || useradd --system --user-group --no-create-home --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd ;;
+    user)
+        group=--user-group
+        ! getent group etcd >/dev/null || group=--gid=etcd # userdel may have left it
+        getent passwd etcd >/dev/null || useradd --system "$group" --no-create-home --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
+        ;;
     dir)
         if [ -n "$taken" ] && [ -d "$c" ]; then
             late="$late $a,$b,$c" # the old etcd still runs as another user, and needs access until it has stopped

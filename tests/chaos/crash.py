@@ -8,6 +8,7 @@ import dataclasses
 import json
 import random
 import signal
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -145,12 +146,15 @@ class Task:
     ``before`` is done to that state each time, such as changing a setting.
     ``interrupts``: it stops the cluster on purpose, so that a run that is killed may
     leave it down.
+    ``destroys``: it removes the cluster, and `restore latest` must bring back every
+    acknowledged write.
     """
 
     state: str
     words: tuple[str, ...]
     before: Callable[[Project], object] = lambda project: None
     interrupts: bool = False
+    destroys: bool = False
 
 
 @dataclass
@@ -179,6 +183,7 @@ class Matrix:
         log.unlink(missing_ok=True)
         with self._writing() as clients:
             clean = self._start(log).end(LONGEST).ok()
+            self._bring_back()
         end = self._end(before, clients)
         # so nothing is left to do wherever the end is the same
         deploy = self.project.inv("deploy").ok().stdout
@@ -263,11 +268,12 @@ class Matrix:
             assert killed.code in {0, -signal.SIGKILL}, ("was not killed", killed)
             died = death(at, log.read_text()) if killed.code else None
             self.hits.update([died.kind] if died else [])
-            if clients and not (self.task.interrupts and self._is_down_on_purpose()):
+            if clients and not self._is_down_on_purpose():
                 clients.go_on()
             again = self.project.start(*self._words).end(LONGEST)
             assert again.code == 0, ("the same again", again)
             reread(self.project)
+            self._bring_back()
             if clients:
                 clients.go_on()
         wrong = differences(end, self._end(before, clients))
@@ -276,6 +282,10 @@ class Matrix:
             ("killed" if died else "killed after it") if killed.code else "not reached"
         )
         return f"{how}, the same again took {again.seconds:.1f} s"
+
+    def _bring_back(self) -> None:
+        if self.task.destroys:
+            self.project.start("restore", "latest", "--yes").end(LONGEST).ok()
 
     def _end(self, before: Portrait, clients: Clients | None) -> dict[str, str]:
         """What the end is like, once it is whole, with nothing lost and nothing left
@@ -323,13 +333,15 @@ class Matrix:
         for path in first.glob("*.json"):
             manifest = json.loads(path.read_text())
             if int(manifest["cluster_id"], 16) != now:
+                revision = sys.maxsize if self.task.destroys else manifest["revision"]
                 clients.restored(
-                    str(now),
-                    Origin(str(int(manifest["cluster_id"], 16)), manifest["revision"]),
+                    str(now), Origin(str(int(manifest["cluster_id"], 16)), revision)
                 )
 
     def _is_down_on_purpose(self) -> bool:
         """Whether the task was between its stop and its start of the cluster."""
+        if self.task.destroys or not self.task.interrupts:
+            return self.task.destroys
         mark = (
             "ls -d /var/lib/etcd/restoring /var/lib/etcd/restore-*/swapping"
             " 2>/dev/null; true"

@@ -6,7 +6,7 @@ from __future__ import annotations
 import copy
 import shutil
 
-from etcdops.recovery.repository.folder_files import ORIGIN
+from etcdops.recovery.project_dir.directory import ORIGIN
 from tests.hosts import Project
 
 
@@ -21,6 +21,7 @@ def copied(ours: Project, name: str) -> Project:
     theirs.config["backup"]["dir"] = str(ours.folder / "backups")
     # After the loss of our folder, the store must give back ours, and not theirs.
     theirs.config["backup"]["include_folder"] = False
+    (theirs.folder / "pki" / ORIGIN).unlink(missing_ok=True)
     theirs.write()
     return theirs
 

@@ -68,6 +68,7 @@ TASKS = {
     "client.add": Task("deployed", ("client.add", "patroni")),
     "client.renew": Task("applications", ("client.renew", "shop")),
     "client.revoke": Task("applications", ("client.revoke", "shop", "--yes")),
+    "destroy": Task("deployed", ("destroy", "--delete-data", "--yes"), destroys=True),
     "enable-tls": Task("plain", ("enable-tls", "--close-http", "--yes")),
     "disable-tls": Task("deployed", ("disable-tls", "--close-https", "--yes")),
 }

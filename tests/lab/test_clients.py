@@ -147,7 +147,7 @@ def test_a_revoked_application_is_refused_by_every_member(
         "blog has no access any more: etcd01, etcd02, etcd03 refuse its certificate"
         in done.stdout
     )
-    assert "if another copy of pki has renewed its certificate" in done.stdout
+    assert "another copy" not in done.stdout  # the store knows all its certificates
     assert hosts.each(PROCESS) == before
     for name in ("shop", "blog"):
         with pytest.raises(OSError, match=r"(?i)revoked|alert|reset|closed|eof"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import signal
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.hosts import NAMES, START_FIREWALLD, Hosts, Project, members
 from tests.lab import kept
-from tests.lab.archiver import hinted
+from tests.lab.archiver import CONTINUOUS, hinted
 from tests.lab.conftest import NewProject
 from tests.lab.held_commands import let_go
 from tests.lab.members import address
@@ -75,11 +76,73 @@ def test_no_write_is_lost_and_other_disks_are_emptied(
         writer.goes_on()
         first = new.inv(*DESTROY).ok()
     done = new.inv(*DESTROY, "--delete-data").ok()
-    assert hinted(done.stdout, "restore") == hinted(first.stdout, "restore")
+    assert hinted(first.stdout, "restore") == ["restore", "latest"]
     assert hosts.sh(FIRST, OURS) == ""
     assert hosts.sh(FIRST, "find /disks/*/ -mindepth 1 ! -name lost+found") == ""
     new.inv(*hinted(done.stdout, "restore"), "--yes").ok()
     assert {*writer.acknowledged} <= kept.keys(new).keys()
+
+
+def test_stopped_members_are_backed_up_first(project: NewProject, hosts: Hosts) -> None:
+    new = project(backup={"continuous": CONTINUOUS})
+    for task in ("deploy", "snapshot.schedule", "upkeep"):
+        new.inv(task).ok()
+    with Writer(new) as writer:
+        writer.goes_on()
+        hosts.each(
+            "systemctl disable etcd; systemctl kill -s KILL etcd; systemctl stop etcd"
+        )
+    with new.changed("backup", dir="config.yaml/no-folder"):
+        new.inv(*DESTROY, "--delete-data").failed(1, "nothing was removed")
+    hosts.each("test -d /var/lib/etcd/default.etcd/member/wal")
+
+    # userdel keeps a group that has another member
+    hosts.sh(FIRST, "usermod -aG etcd nobody")
+    new.inv(*DESTROY, "--delete-data").ok()
+    new.inv("restore", "latest", "--yes").ok()
+    hosts.sh(FIRST, "gpasswd -d nobody etcd")
+    assert {*writer.acknowledged} <= kept.keys(new).keys()
+    hosts.each("systemctl is-active etcdops-backup.timer")
+
+
+def test_data_stays_on_this_machine_if_the_store_fails(project: NewProject) -> None:
+    new = project(members=members(FIRST), backup={"dir": "config.yaml/no-folder"})
+    for task in ("deploy", "put /a 1", "stop --yes"):
+        new.inv(*task.split()).ok()
+    done = new.inv(*DESTROY).ok()
+    new.inv(*DESTROY, "--delete-data").ok()
+    new.inv(*hinted(done.stdout, "restore"), "--yes").ok()
+    assert kept.keys(new) == {"/a": "1"}
+
+
+def test_files_of_a_store_or_another_cluster_stay(
+    project: NewProject, hosts: Hosts
+) -> None:
+    backups = "/var/backups/etcd"
+    new = project(members=members(FIRST))
+    for task in ("deploy", "snapshot.schedule"):
+        new.inv(task).ok()
+    namesake = f"{backups}/test-20260101T000000Z-r5"
+    other = "/var/lib/etcd/aside-other/etc/etcd"
+    moved = "/var/lib/etcd.old-20260101T000000Z"
+    hosts.sh(
+        FIRST,
+        f"""systemctl start etcdops-backup.service; mkdir -p {other} {moved}/aside-1
+        sed 's/{address(FIRST)}/192.0.2.1/g' {backups}/*.json >/root/other.json
+        mv /root/other.json {namesake}.json; touch {namesake}.db
+        sed 's/"test"/"other"/' /etc/etcd/identity.json >{other}/identity.json""",
+    )
+    assert "aside-other stays" in new.inv(*DESTROY, "--delete-data").ok().stderr
+    left = hosts.sh(FIRST, f"ls -d {backups}/* /var/lib/etcd*/*").split()
+    assert left == [f"{namesake}.db", f"{namesake}.json", "/var/lib/etcd/aside-other"]
+
+    # an SFTP store in the same directory has no marker but its manifests
+    on_host = Path(f"/proc/{hosts.pid(FIRST)}/root{backups}")
+    for path in new.folder.glob("backups/test-*"):
+        shutil.copy(path, on_host)
+    stored = {*on_host.iterdir()}
+    new.inv(*DESTROY, "--delete-data").ok()
+    assert {*on_host.iterdir()} == stored
 
 
 def test_what_forbids_it_and_a_run_that_is_killed(
@@ -94,7 +157,7 @@ def test_what_forbids_it_and_a_run_that_is_killed(
         new.refuses(3, task=DESTROY, kind="other-cluster")
     new.config["backup"] = {}
     with new.changed("backup", dir="config.yaml/no-folder"):
-        new.refuses(1, "inv stop, then the same command", task=DESTROY)
+        new.refuses(1, "inv stop, then inv destroy", task=DESTROY)
 
     held = hosts.hold(FIRST, "rm", '[ "$3" = /etc/systemd/system/etcd.service ]')
     run = new.start(*DESTROY)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import json
 import re
 import shlex
@@ -11,7 +10,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import pyrage
 import pytest
 
 from etcdops import paths
@@ -19,13 +17,21 @@ from etcdops.formats.etcd.releases import NEWEST
 from tests.hosts import BARE, VERSION, Hosts, Project, members
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
 from tests.lab.conftest import NewProject
+from tests.lab.directories import (
+    HOST,
+    LONG,
+    elsewhere,
+    gets_in,
+    keep_files,
+    run_all,
+    stored_in,
+    way_back,
+)
 from tests.lab.members import address
 from tests.lab.postgres import Postgres
 from tests.lab.releases import archives
 
-HOST = "etcd01"
 NEWER = NEWEST["3.6"]
-LONG = 400  # seconds
 CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
 
@@ -35,48 +41,6 @@ def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("safe")
 
 
-def stored_in(safe: Path, **more: object) -> dict[str, object]:
-    identity = pyrage.x25519.Identity.generate()
-    (safe / "age.txt").write_text(f"{identity}\n")
-    age = {"recipients": [str(identity.to_public())], "identity": f"{safe}/age.txt"}
-    return {"dir": f"{safe}/store", "age": age, "include_folder": True, **more}
-
-
-def run_all(project: Project, *tasks: str) -> None:
-    for task in tasks:
-        project.start(*task.split()).end(LONG).ok()
-
-
-def elsewhere(project: Project, folder: Path, *, copied: bool = False) -> Project:
-    """The same cluster from an empty ``folder``, or from a copy of its own."""
-    other = copy.copy(project)
-    other.folder = folder
-    if copied:
-        shutil.copytree(project.folder, folder)
-    folder.mkdir(exist_ok=True)
-    return other
-
-
-def way_back(project: Project) -> list[str]:
-    """The command that status prints for the loss of the folder."""
-    (command,) = re.findall("etcdops (init .*)", project.inv("status").stdout)
-    return shlex.split(command)
-
-
-def keep_files(project: Project, name: str, host: str = HOST) -> None:
-    """The application gets its files, once."""
-    for file in ("ca.pem", "client.pem", "client-key.pem"):
-        text = (project.folder / "pki/clients" / name / file).read_text()
-        project.hosts.put(host, f"/root/{name}/{file}", text)
-
-
-def gets_in(project: Project, name: str) -> bool:
-    files = "--cacert=ca.pem --cert=client.pem --key=client-key.pem"
-    options = f"{files} --endpoints=https://{address(HOST)}:2379 --command-timeout=2s"
-    put = f"cd /root/{name}; /usr/local/bin/etcdctl {options} put /{name}/a 1"
-    return project.hosts.sh(HOST, put, check=False) == "OK"
-
-
 def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> None:
     lost = project(members=members(HOST), backup=stored_in(safe))
     run_all(lost, "deploy", "backup", "client.add shop --prefix=/shop/")
@@ -84,9 +48,9 @@ def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> 
     lost.inv("snapshot.schedule").ok()
     with (lost.folder / "config.yaml").open("a") as file:
         file.write("\n# by hand\n")
-    assert "older than this folder" in lost.inv("status").ok().stderr
+    assert "older than this directory" in lost.inv("status").ok().stderr
     lost.inv("deploy").ok()
-    assert "older than this folder" not in lost.inv("status").ok().stderr
+    assert "older than this directory" not in lost.inv("status").ok().stderr
     command = way_back(lost)
     text = (lost.folder / "config.yaml").read_text()
     lost.hosts.bare()
@@ -173,6 +137,7 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "client.add shop --prefix=/shop/", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
+    (old.folder / "pki/notes").write_text("keeps it from being fast-forwarded")
     run_all(new, "rotate-ca --yes", "client.renew")
     keep_files(new, "shop")
     new.hosts.bare()
@@ -181,7 +146,7 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
     assert not gets_in(old, "shop")
 
     (command,) = set(re.findall("inv (init .*)", done.stderr))
-    run_all(old, "destroy --yes", command, "restore latest --yes")
+    run_all(old, command, "destroy --yes", "restore latest --yes")
     assert gets_in(old, "shop")
 
 
@@ -193,6 +158,7 @@ def test_other_hosts_are_stored_only_after_a_restore(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "auth-enable --yes", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
+    (old.folder / "pki/notes").write_text("keeps it from being fast-forwarded")
     new.inv("client.add", "patroni").ok()
     records = {*safe.glob("store/folder/*")}
     other = elsewhere(new, safe / "other")

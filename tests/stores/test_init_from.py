@@ -10,10 +10,10 @@ import pytest
 from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.choose import open_store
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.store_folder import catch_up
-from etcdops.tasks.init.fetch import fetch_folder
+from etcdops.tasks.init.fetch import fetch_directory
 from tests.stores.conftest import SFTP_ONLY, age
 from tests.unit import keystore
+from tests.unit.machines import push
 from tests.unit.snapshots import make, no_progress
 
 
@@ -44,8 +44,8 @@ def test_the_folder_comes_back(
     with open_store(first.config) as store:
         source = tmp_path / "snapshot"
         store.add(source, make(source, 10, cluster="prod"), no_progress)
-    assert catch_up(first)
+    assert push(first)
 
-    fetch_folder(second, address_of(first.config), keys.identity, "", "")
+    fetch_directory(second, address_of(first.config), keys.identity, "", "")
     assert second.path.read_bytes() == first.path.read_bytes()
     assert keystore.files(second.keystore) == keystore.files(first.keystore)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 
 from etcdops.cli import guesses
-from etcdops.cli.task import Run, task
-from etcdops.errors import UsageError
+from etcdops.cli.task import Run, synced, task
+from etcdops.errors import NeedsCare, UsageError
+from etcdops.recovery.project_dir.policy import Sync
 
 
 @task(
@@ -45,7 +46,11 @@ def backup(
     if not follow:
         from etcdops.tasks.backup.backup import backup
 
-        backup(run, file, new_store=new_store, new_timeline=new_timeline)
+        with synced(run, Sync.REPORTS_STALE | Sync.OBSERVES):
+            backup(run, file, new_store=new_store, new_timeline=new_timeline)
+            if stale := run.sync.stale:
+                message = f"the backup is complete, but {stale.message}"
+                raise NeedsCare(message, hint=stale.hint)
     elif file or new_store or new_timeline or run.json:
         raise UsageError(
             "--follow takes neither a file nor another flag",

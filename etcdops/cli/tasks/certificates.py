@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.recovery.project_dir.policy import Sync
 
 
 @task("dry_run")
@@ -41,7 +42,7 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
     gen_server_cert(run, only_requests=requests)
 
 
-@task("dry_run", "without", "yes")
+@task("dry_run", "without", "yes", sync=Sync.NEVER_BLOCKED)
 def rotate_certs(run: Run) -> None:
     """Replace the certificates of all members, without a restart.
 
@@ -62,6 +63,7 @@ def rotate_certs(run: Run) -> None:
     "json",
     "yes",
     canary=True,
+    sync=Sync.DEPLOYS | Sync.NEW_CAS,
     help={
         "ca_cert": "The file with a CA of your own, for clients [etcdops makes one]",
         "ca_key": "The file with the key of that CA",

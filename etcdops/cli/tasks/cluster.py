@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from etcdops import paths, program_name
-from etcdops.cli.task import FLAGS, Run, end, task
+from etcdops.cli.task import FLAGS, Run, end, synced, task
 from etcdops.errors import UsageError
+from etcdops.recovery.project_dir.policy import Sync
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.steps import Step
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
             " the user for SSH: ops@10.0.0.11 [examples to replace]"
         ),
         "name": "The name of the cluster [asked for; without a terminal etcd-cluster]",
-        "yes": "Do not ask for the name.",
+        "yes": "Do not ask for the name, or before --from replaces your changes.",
         "from": "The store of a cluster: a folder, sftp://... or s3://...",
         "identity": "With --from: the file with the secret key of age",
         "of_cluster": "With --from: write a folder for a copy of this cluster",
@@ -48,8 +49,9 @@ def init(
     changed, and neither is any host. If the hosts answer and run firewalld or ufw, the
     file lets deploy open etcd's ports.
 
-    With --from, it writes config.yaml and pki/ as the store has them, or brings them up
-    to date. Addresses replace those of the members. What it replaces is set aside.
+    With --from, it writes config.yaml and pki/ as the store has them, or merges the
+    store's changes with yours. Addresses replace those of the members. What it replaces
+    is set aside.
 
     With --of-cluster and another --name, the folder is for a copy on other hosts, which
     only reads that store: docs/rehearse.md.
@@ -61,9 +63,10 @@ def init(
     is_new = not os.path.lexists(script)
     is_terminal = os.isatty(0) and os.isatty(2)
     if from_ and not of_cluster:
-        from etcdops.tasks.init.fetch import fetch_folder, report
+        from etcdops.tasks.init.fetch import fetch_directory, report
 
-        source = fetch_folder(run, from_, identity, hosts, name)
+        run.yes = yes  # not a flag of the task: it would take the lock of the cluster
+        source = fetch_directory(run, from_, identity, hosts, name)
         if is_new:
             program_name.recommend(script)
         report(run, source)
@@ -126,17 +129,29 @@ def config(
             raise UsageError("the setting is missing", hint="inv config lists them")
         if key is None:
             one_setting.show_all(run)
-        elif unset:
-            one_setting.unset(run, key, value, dry_run=dry_run)
-        elif value is None:
+        elif value is None and not unset:
             one_setting.show(run, key)
         else:
-            one_setting.change(run, key, value, dry_run=dry_run)
+            with synced(run, _policy_for_setting(key), is_dry=dry_run):
+                if unset or value is None:
+                    one_setting.unset(run, key, value, dry_run=dry_run)
+                else:
+                    one_setting.change(run, key, value, dry_run=dry_run)
     except WrongSetting as error:
         run.ui.error(error)
         for suggestion in error.suggestions:
             run.ui.line(suggestion)
         end(error.exit_code)
+
+
+def _policy_for_setting(key: str) -> Sync:
+    """A stale directory may need a change of these settings before it can sync."""
+    from etcdops.config.keys import whole_key
+    from etcdops.recovery.project_dir.settings import is_per_machine
+
+    key = whole_key(key)
+    is_for_sync = is_per_machine(key) or key == "backup.include_folder"
+    return Sync.LOCAL | Sync.NEVER_BLOCKED if is_for_sync else Sync.LOCAL
 
 
 @task("dry_run", "without")
@@ -189,6 +204,7 @@ def configure(run: Run) -> None:
 @task(
     "dry_run",
     takes_several=True,
+    sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
 )
 def start(run: Run, member: str = "") -> None:
@@ -208,6 +224,7 @@ def start(run: Run, member: str = "") -> None:
     "dry_run",
     "yes",
     takes_several=True,
+    sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
 )
 def stop(run: Run, member: str = "") -> None:
@@ -229,6 +246,7 @@ def stop(run: Run, member: str = "") -> None:
     "without",
     takes_several=True,
     canary=False,
+    sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
 )
 def restart(run: Run, member: str = "") -> None:
@@ -250,6 +268,7 @@ def restart(run: Run, member: str = "") -> None:
     "json",
     takes_several=True,
     canary=False,
+    sync=Sync.NEVER_BLOCKED,
     help={
         "member": "Only the host of this member, or of these [all]",
         "if_needed": "Only hosts that ask for it, for example after a kernel update.",
@@ -277,6 +296,7 @@ def reboot(
     "without",
     "yes",
     canary=False,
+    sync=Sync.DEPLOYS,
     help={
         "details": "Show every change, not only how many there are.",
         "from_kubeadm": (

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from etcdops.cli.task import Run, task
 from etcdops.errors import UsageError
+from etcdops.recovery.project_dir.policy import Sync
 
 
 @task(
     "dry_run",
+    sync=Sync.NEVER_BLOCKED,
     help={"to": "The new leader [the voter with the most recent data]"},
 )
 def move_leader(run: Run, to: str = "") -> None:
@@ -62,6 +64,7 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
 @task(
     "dry_run",
     "yes",
+    sync=Sync.NEVER_BLOCKED,
     help={"name": "The name, id or address of the member"},
 )
 def remove_member(run: Run, name: str) -> None:
@@ -83,6 +86,7 @@ def remove_member(run: Run, name: str) -> None:
     "dry_run",
     "yes",
     takes_several=True,
+    sync=Sync.NEVER_BLOCKED,
     help={
         "old": "The name of the lost member",
         "with": "The name of the new member [the same]",
@@ -158,8 +162,8 @@ def destroy(run: Run, delete_data: bool = False) -> None:
 
     Shows the plan and the connected clients, and asks for the name of the cluster.
     Then it removes etcd, its timers and its firewall rules. The data is renamed on
-    the hosts, not deleted. This folder and the store stay, so inv restore latest
-    brings the cluster back. If a run was killed, run the same command again.
+    the hosts, not deleted. This directory and the store stay, so inv restore latest
+    brings back every write. If a run was killed, run the same command again.
     """
     from etcdops.tasks.destroy.destroy import destroy
 

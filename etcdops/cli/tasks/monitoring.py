@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.recovery.project_dir.policy import Sync
 
 
-@task(help={"dir": "The folder to write [monitoring]"})
+@task(sync=Sync.DEFAULT, help={"dir": "The folder to write [monitoring]"})
 def monitoring(run: Run, dir: str = "") -> None:
     """Write alerts and a dashboard for Prometheus.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 from etcdops.cli.tasks.snapshot import RAW
 from etcdops.errors import UsageError
+from etcdops.recovery.project_dir.policy import Sync
 
 TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded."
 
@@ -13,6 +14,7 @@ TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded
     "dry_run",
     "yes",
     positional="snapshot",
+    sync=Sync.NEVER_BLOCKED,
     help={
         "snapshot": (
             "A file, the name of a backup, latest, or a time such as 14:31; with --at"
@@ -83,6 +85,7 @@ def restore(
 @task(
     "dry_run",
     "yes",
+    sync=Sync.NEVER_BLOCKED,
     help={
         "prefix": "How the names of the keys begin, such as /school/",
         "snapshot": (
@@ -173,7 +176,7 @@ def restore_keys(
     )
 
 
-@task("dry_run", "yes")
+@task("dry_run", "yes", sync=Sync.NEVER_BLOCKED)
 def restore_undo(run: Run) -> None:
     """Put the old data back after a restore was interrupted.
 
@@ -187,7 +190,7 @@ def restore_undo(run: Run) -> None:
     undo(run)
 
 
-@task("dry_run", "yes", help={"trust_wal": TRUST_WAL})
+@task("dry_run", "yes", sync=Sync.NEVER_BLOCKED, help={"trust_wal": TRUST_WAL})
 def recover(run: Run, trust_wal: bool = False) -> None:
     """Make a new cluster if most members are lost for good.
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from etcdops.cli.guesses import INTERVALS
 from etcdops.cli.task import Run, task
+from etcdops.recovery.project_dir.policy import Sync
 
 RAW = "The file is member/snap/db from the disk of a dead member, not a backup."
 
@@ -200,7 +201,11 @@ def rebuild(
     rebuild_snapshot(run, FolderFlags(data, base, etcd), to, revision)
 
 
-@task("dry_run", help={"keep": "How many of the newest to keep [as backup.keep says]"})
+@task(
+    "dry_run",
+    sync=Sync.LOCAL,
+    help={"keep": "How many of the newest to keep [as backup.keep says]"},
+)
 def prune(run: Run, keep: int = 0) -> None:
     """Delete the backups that backup.keep does not keep.
 
@@ -218,6 +223,7 @@ def prune(run: Run, keep: int = 0) -> None:
 @task(
     "dry_run",
     "yes",
+    sync=Sync.NEVER_BLOCKED,
     help={"name": "The name that snapshot.list --set-aside shows"},
 )
 def drop(run: Run, name: str) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import sys
 
 from etcdops.cli.task import Run, task
+from etcdops.recovery.project_dir.policy import Sync
 
 
 @task(
     "dry_run",
+    sync=Sync.NEVER_BLOCKED,
     help={
         "member": "Only this member [all]",
         "force": "Do it even if there is little to free.",
@@ -32,6 +34,7 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
 
 @task(
     "dry_run",
+    sync=Sync.NEVER_BLOCKED,
     help={"keep": "How many of the newest revisions to keep [1000]"},
 )
 def compact(run: Run, keep: int = 1000) -> None:
@@ -47,7 +50,7 @@ def compact(run: Run, keep: int = 1000) -> None:
     compact(run, keep)
 
 
-@task("dry_run", "yes")
+@task("dry_run", "yes", sync=Sync.NEVER_BLOCKED)
 def space(run: Run) -> None:
     """Show database sizes; reclaim space above 80 % of the quota.
 

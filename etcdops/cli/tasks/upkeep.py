@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.recovery.project_dir.policy import Sync
 
 
-@task("dry_run", "json")
+@task("dry_run", "json", sync=Sync.REPORTS_STALE | Sync.OBSERVES)
 def upkeep(run: Run) -> None:
     """Do what is due: certificates, backups, database space.
 
@@ -48,7 +49,7 @@ def schedule(run: Run) -> None:
     schedule(run)
 
 
-@task("dry_run")
+@task("dry_run", sync=Sync.NEVER_BLOCKED)
 def unschedule(run: Run) -> None:
     """Stop upkeep and the WAL archiver on this machine.
 

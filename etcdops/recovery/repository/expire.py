@@ -82,7 +82,10 @@ def expire(
     run = repository.run
     doubts = [retention.doubt] if retention.doubt else []
     segments = retention.expired_segments
-    if (segments or retention.expired_backups) and not run.dry_run:
+    has_expired = segments or retention.expired_backups
+    if has_expired and run.sync.stale:
+        doubts.append("this directory is stale, so its retention may be outdated")
+    elif has_expired and not run.dry_run:
         unread = [one for one in retention.successors if one.name != just_stored]
         doubts += check_files(repository, unread).values()
     if doubts:

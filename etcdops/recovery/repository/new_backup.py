@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.create import snapshot_cluster, warn_of_v2_keys
+from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store import workspace
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.recovery.store.manifest import Manifest
@@ -40,6 +41,7 @@ def store_snapshot(
     run: Run, views: Views, repository: Repository, copy: Path | None = None
 ) -> Manifest:
     store = repository.store
+    run.sync.require_recipients()
     warn_of_v2_keys(run)
     if misfit := key_misfit(run.config):
         run.ui.warn(misfit.message)
@@ -48,16 +50,26 @@ def store_snapshot(
         path = work / "snapshot.db"
         repository.listing()  # before the snapshot, which must not be older
         manifest = snapshot_cluster(run, views, path)
-        catalog = repository.catalog(manifest.cluster_id)
-        known = {
-            "retention": RetentionSettings.of(run.config),
-            "accepted": catalog.history.accepts(manifest.cluster_id),
-            "stored_revision": catalog.timeline(manifest.cluster_id).stored_revision,
-        }
-        with run.ui.transfer("store") as progress:
-            stored = repository.add(path, manifest.model_copy(update=known), progress)
+        stored = add_backup(repository, path, manifest, list(views))
         if copy:
             own = store.read(stored.file) if stored.encrypted else read_chunks(path)
             _copy(own, copy)
+    return stored
+
+
+def add_backup(
+    repository: Repository, path: Path, manifest: Manifest, hosts: Sequence[str]
+) -> Manifest:
+    """Store a verified snapshot as an ordinary backup, with what ``hosts`` enforce."""
+    run = repository.run
+    catalog = repository.catalog(manifest.cluster_id)
+    known = {
+        "retention": RetentionSettings.of(run.config),
+        "trust": read_trust(run, hosts),
+        "accepted": catalog.history.accepts(manifest.cluster_id),
+        "stored_revision": catalog.timeline(manifest.cluster_id).stored_revision,
+    }
+    with run.ui.transfer("store") as progress:
+        stored = repository.add(path, manifest.model_copy(update=known), progress)
     repository.remember_backup(stored)
     return stored

@@ -210,6 +210,7 @@ class Repository:
             raise Refused(message, hint=MOUNT_IT, kind="other-store")
 
     def add(self, snapshot: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        self.run.sync.require_recipients()
         with self.writing() as store:
             return store.add(snapshot, manifest, progress)
 

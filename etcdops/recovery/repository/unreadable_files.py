@@ -67,8 +67,15 @@ def describe_cold(path: str, archived: Mapping[str, str]) -> str:
 
 
 def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
-    names = list(for_other_keys(catalog))
-    if names and not catalog.listing.keys.misfit:
+    keys = catalog.listing.keys
+    # A new colleague cannot read older backups, but the rest of the team can.
+    names = [
+        backup.name
+        for backup in catalog.own_backups
+        if backup.name in keys.for_other_keys
+        and {*backup.recipients}.isdisjoint(keys.recipients)
+    ]
+    if names and not keys.misfit:
         yield Reason(
             f"backup.age.identity cannot read {count(len(names), 'backup')}, the newest"
             f" {names[0]}, so nothing old is deleted",

@@ -25,6 +25,7 @@ from etcdops.config.types import Name
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.verify import RecordedMember, SnapshotInfo
 from etcdops.output import format_duration
+from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.remote.cluster.compare_data import DataByMember, compare
 
@@ -90,6 +91,7 @@ class Manifest(BaseModel):
     times: tuple[str, ...] = ()
     scheduled: bool = False  # the member's host made backups by itself then
     retention: RetentionSettings | None = None  # of the folder that stored it
+    trust: HostTrust | None = None  # what the hosts enforced; None without TLS
     # What the store had said of its timeline right before: whether that may be backed
     # up, and its highest revision. No clock is needed to compare with that.
     accepted: bool | None = None
@@ -178,7 +180,7 @@ class Manifest(BaseModel):
         left_out = {
             key for key in ("compressed", "recipients") if not getattr(self, key)
         }
-        optional = ("retention", "accepted", "stored_revision")
+        optional = ("retention", "trust", "accepted", "stored_revision")
         left_out |= {key for key in optional if getattr(self, key) is None}
         values = self.model_dump(mode="json", exclude=left_out)
         return json.dumps(values, indent=2).encode() + b"\n"

@@ -152,6 +152,7 @@ def push(
     names = [name for name, of_host in changes.items() if of_host]
     if not names:
         return
+    run.sync.checkpoint()  # no host may depend on a key that only this machine has
     archives = fetch_archives(run, facts, changes)
     version = "" if conf_is_tested else run.config.cluster.version
     with run.ui.transfer("send to") as progress:

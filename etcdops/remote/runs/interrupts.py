@@ -39,6 +39,7 @@ class Interrupts:
         self.planned = False
         self.touched = False  # a command has run on a host since then
         self.is_terminated = False  # by another signal than that of Ctrl-C
+        self.was_signalled = False
         self._asking = False
         self._deferred = 0
         self._requested = False
@@ -141,6 +142,7 @@ class Interrupts:
         )
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
+        self.was_signalled = True
         self.is_terminated |= number != signal.SIGINT
         if number == signal.SIGHUP:
             _leave_terminal()

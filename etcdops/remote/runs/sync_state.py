@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from etcdops.errors import Reason
+from etcdops.errors import Reason, Refused
 
 
 @dataclass
@@ -19,6 +19,8 @@ class SyncState:
         has_removed_recipient: The store's newer copy no longer lists an age recipient
             of this directory, so nothing may be encrypted with its settings.
         is_unverified: The store could not be read.
+        issued: The names of the applications by the serial numbers that any directory
+            has issued to them, or None if the store does not tell.
         refresh: Compares again, and updates the directory if it is behind.
         on_lock: Called when the run has taken the cluster lock.
         checkpoint: Stores what the task has changed in the directory so far.
@@ -27,6 +29,22 @@ class SyncState:
     stale: Reason | None = None
     has_removed_recipient: bool = False
     is_unverified: bool = False
+    issued: Mapping[int, str] | None = None
     refresh: Callable[[], object] = lambda: None
     on_lock: Callable[[], object] = lambda: None
     checkpoint: Callable[[], object] = lambda: None
+
+    def require_current(self) -> None:
+        """Raise ``Refused`` if the directory is stale."""
+        if stale := self.stale:
+            raise Refused(stale.message, hint=stale.hint, kind="stale-directory")
+
+    def require_recipients(self) -> None:
+        """Raise ``Refused`` if a removed key could read what we would store."""
+        if self.stale and self.has_removed_recipient:
+            raise Refused(
+                "nothing is stored, because backup.age.recipients has changed:"
+                f" {self.stale.message}",
+                hint=self.stale.hint,
+                kind="stale-directory",
+            )

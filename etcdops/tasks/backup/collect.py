@@ -13,6 +13,7 @@ from etcdops.recovery.repository.seen_here import (
 )
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts
+from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store import workspace
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
@@ -39,6 +40,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                 added = {
                     "entry": last_entry_in(path),  # which a host cannot read
                     "retention": RetentionSettings.of(run.config),
+                    "trust": read_trust(run, [name]),
                 }
                 manifest = manifest.model_copy(update=added)
                 stored = repository.add(path, manifest, progress)

@@ -42,7 +42,6 @@ from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.tasks.backup import store_folder
 from etcdops.tasks.certificates import given_ca
 from etcdops.tasks.certificates.rotate_certs import look_at_cluster, send_certificates
 from etcdops.tasks.deploy import deploy
@@ -87,8 +86,6 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     rotation = Rotation(run, given_ca.read(run, ca_cert, ca_key))
     facts = look_at_cluster(run)
     rotation.check(facts)
-    if run.config.backup.include_folder:
-        store_folder.warn_of_newer_copy(run)
     by_hand = host_changes.made_by_hand(run, facts)
     host_changes.warn_of_hand_edits(run, {}, by_hand)
     host_changes.confirm_lock_out(run, by_hand)

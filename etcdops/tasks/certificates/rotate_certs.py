@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
 from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd.cluster_health import check_health
@@ -21,7 +22,7 @@ from etcdops.remote.hosts import desired, refusals
 from etcdops.remote.hosts.facts import Facts, views_of
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import deploy, trust_changes
 
 
 def rotate_certs(run: Run) -> None:
@@ -36,7 +37,7 @@ def rotate_certs(run: Run) -> None:
     now = run.now()
     keystore = run.keystore.for_rotation(now)
     run.keystore = keystore
-    plan = deploy.decide(run, facts, desired.distribute)
+    plan = _plan(run, facts)
     refusals.refuse(tls_checks.hosts_without_forwarding(run))
     run.announce(OnClients.INTERRUPTION)
     deploy.record_plan(run, plan)
@@ -44,7 +45,7 @@ def rotate_certs(run: Run) -> None:
         return
     keystore.begin_rotation(now)
     certificates.issue(run, facts)
-    send_certificates(run, facts, deploy.decide(run, facts, desired.distribute).changes)
+    send_certificates(run, facts, _plan(run, facts).changes)
     keystore.end_rotation()
     without_hosts.remind(run)
     seconds = time.monotonic() - began
@@ -54,6 +55,13 @@ def rotate_certs(run: Run) -> None:
     )
     if any((keystore.folder / CLIENTS).glob("*")):
         run.ui.line("applications keep theirs: inv client.renew")
+
+
+def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
+    """A stale directory may replace expired certificates, but not the trusted CAs."""
+    plan = deploy.decide(run, facts, desired.distribute)
+    hosts = trust_changes.hosts_with(plan.changes, facts) if run.sync.stale else []
+    return replace(plan, changes=trust_changes.without(plan.changes, hosts))
 
 
 def look_at_cluster(run: Run) -> Facts:

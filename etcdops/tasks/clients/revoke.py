@@ -34,7 +34,9 @@ def revoke(run: Run, name: str) -> None:
     certificates.require_tls(run)
     keystore = run.keystore
     _refuse_user_of_other_copy(run, name)
-    own = _serials(keystore, name) - revocation.in_use(keystore.folder)
+    issued = run.sync.issued or {}
+    elsewhere = {serial for serial in issued if issued[serial] == name}
+    own = (_serials(keystore, name) | elsewhere) - revocation.in_use(keystore.folder)
     for_members = keystore.members_let_clients_in
     plan = deploy.decide(run, deploy.look_and_check(run))
     # An earlier run may have written the list, and this one sends the rest.
@@ -81,11 +83,11 @@ def revoke(run: Run, name: str) -> None:
         effects.append(Revoked(name, client.prefix))
     if carry_out(run, steps, ask, effects=effects) is None:
         return
-    if not known_access.on:
+    if run.sync.issued is None:
         run.ui.result(
             f"if another copy of {run.config.pki.dir} has renewed its certificate, the"
-            " new one still gives access: run the same command there, too; if that copy"
-            f" is lost, {revoke_member.NEW_CAS}"
+            " new one is not revoked: run the same command there, too; if that copy is"
+            f" lost, {revoke_member.NEW_CAS}"
         )
     if not restarts:
         run.ui.result(

@@ -62,11 +62,12 @@ def copy_commands(old: Config, new: Config) -> list[str]:
 
 
 def _place(config: Config) -> object:
-    """Where the files are. Another login or region does not move them."""
+    """Where the files are. A relative SFTP path starts in the user's home directory."""
     if s3 := config.backup.s3:
         return s3.endpoint, s3.bucket, s3.prefix
     if sftp := config.backup.sftp:
-        return sftp.host, sftp.path.rstrip("/")
+        user = "" if sftp.path.startswith("/") else with_login(sftp, config.ssh).user
+        return sftp.host, user, sftp.path.rstrip("/")
     return config.resolve(config.backup.dir).resolve()
 
 

@@ -49,7 +49,7 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, do_all, host_lines, lines_of
-from etcdops.tasks.deploy import unused_settings
+from etcdops.tasks.deploy import trust_changes, unused_settings
 
 # applies config.yaml to a timer on these hosts
 TimerUpdate = Callable[[Run, Sequence[str]], Step]
@@ -475,6 +475,8 @@ def change_hosts(run: Run, plan: DeployPlan) -> None:
     etcd tests its new configuration before any host is changed. Where the release is
     not installed yet, that is possible only after the first changes.
     """
+    if run.sync.is_unverified and not run.can_confirm:
+        trust_changes.refuse_unverified(plan.changes, plan.facts)
     tested = _test_config(run, plan)
     plan.firewall.add.do()
     run.ui.changes("Change", plan.host_lines())
@@ -606,20 +608,35 @@ def change_files(
     """install, distribute or configure: change files on every host, and restart no
     member.
 
-    ``unattended``: leave out hosts that do not answer, and files that somebody else has
-    changed.
+    ``unattended``: skip hosts that do not respond, files that were edited by hand, and
+    changes of trust that need the operator's decision.
     """
+    if unattended:
+        run.sync.require_current()
     began = time.monotonic()
     facts = look_and_check(run, skip_silent=unattended)
     plan = decide(run, facts, group)
     if group is desired.distribute:
         plan = issue_certificates(run, plan, group)
+    withheld = []
     if unattended:
         plan = plan.sparing_hand_made()
+        if run.sync.is_unverified or trust_changes.is_new_decision(
+            plan.changes, plan.facts
+        ):
+            withheld = trust_changes.hosts_with(plan.changes, plan.facts)
+            plan = replace(plan, changes=trust_changes.without(plan.changes, withheld))
     record_plan(run, plan)
     if run.dry_run:
         return
     change_hosts(run, plan)
+    if withheld:
+        raise Unhealthy(
+            f"{run.config.pki.dir} has different CAs or revocations than"
+            f" {', '.join(withheld)}, and an unattended run does not decide whom the"
+            " hosts trust",
+            hint="if this directory is current: inv deploy",
+        )
     report(run, plan, began, is_checked=False)
     if group is not desired.configure:
         return

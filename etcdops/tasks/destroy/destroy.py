@@ -6,6 +6,7 @@ interrupted. config.yaml and pki.dir stay, and nothing is deleted from the store
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -25,8 +26,8 @@ from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.deploy.start_stop_restart import stopping
 from etcdops.tasks.destroy import host_remains
+from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.destroy.host_remains import Remains
-from etcdops.tasks.destroy.last_backup import FinalBackup
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 from etcdops.tasks.restore.restore_refusals import running_members_not_in_config
@@ -52,20 +53,24 @@ class Destruction:
         facts = run.fleet.try_all(read_facts)
         facts.raise_errors(LOST_HOSTS)
         remains = run.fleet.all(partial(host_remains.read, run.config))
-        return cls(run, OldCluster(facts), remains, deletes_data, FinalBackup(run))
+        old = OldCluster(facts)
+        return cls(run, old, remains, deletes_data, FinalBackup(run, old, deletes_data))
 
     def steps(self) -> list[Step]:
         run = self.run
         facts = self.old.facts
         here = ["here"] if self.old.with_quorum else []
+        has_data = any(
+            fact.has_data and clean_host.is_installed(fact) for fact in facts.values()
+        )
         steps = [
-            Step.on(here, "store a last backup", self.backup.store),
+            Step.on(here, "store a last backup", self.backup.store_running),
             _removing_upkeep(run),
             stopping(run, self.old.running, facts),
             Step.on(
-                here,
-                "store a rescue backup, if writes came after the last backup",
-                self.backup.add_later_writes,
+                ["here"] if has_data else [],
+                "store a backup of the stopped members, if they have later writes",
+                self.backup.store_stopped,
             ),
         ]
         for name, fact in facts.items():
@@ -125,18 +130,14 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
         return
     if old.running:
         run.ui.line(connected_clients.describe(run.fleet))
-    if not old.with_quorum and any(fact.has_data for fact in old.facts.values()):
-        run.ui.warn(
-            "the cluster does not serve, so there is no last backup; the hosts may have"
-            " writes that the store lacks"
-        )
     effects = [OnClients.OUTAGE] if old.running else []
     if carry_out(run, steps, lambda: destruction.ask(steps), effects=effects) is None:
         return
     _show_what_stays(run, _require_nothing_left(run, delete_data))
     run.ui.result(
-        f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
-        f" {destruction.backup.way_back}; for an empty cluster: inv deploy"
+        f"{run.config.cluster.name} is removed from its hosts; to bring it back: inv"
+        f" restore {shlex.quote(destruction.backup.restore_by)}; for an empty cluster:"
+        " inv deploy"
     )
 
 
@@ -205,6 +206,10 @@ def _show_what_stays(run: Run, remains_by_host: Mapping[str, Remains]) -> None:
     for name, remains in remains_by_host.items():
         if remains.other:
             run.ui.line(f"{name}: {remains.other} stays, with the files of others")
+        for path in remains.of_others:
+            run.ui.line(
+                f"{name}: {path} stays, with data of a store or another cluster"
+            )
         if remains.with_data:
             run.ui.line(f"{name}: the data stays in {', '.join(remains.with_data)}")
     if any(remains.with_data for remains in remains_by_host.values()):

@@ -17,6 +17,7 @@ class Remains:
     installed: tuple[str, ...] = ()
     data: tuple[str, ...] = ()  # that was set aside
     backups: str = ""  # the folder, if it has scheduled backups of this cluster
+    of_others: tuple[str, ...] = ()  # with data of a store or of another cluster
     other: str = ""  # /etc/etcd; it stays if it has files of others
     account: str = ""  # its name, if etcdops has made it
 
@@ -32,6 +33,7 @@ def read(config: Config, host: Host) -> Remains:
         installed=tuple(path for (path,) in report.of_kind("installed")),
         data=tuple(path for (path,) in report.of_kind("data")),
         backups=report.get("backups", ""),
+        of_others=tuple(path for (path,) in report.of_kind("foreign")),
         other=report.get("other", ""),
         account=report.get("account", ""),
     )
@@ -52,4 +54,9 @@ def _run(config: Config, host: Host, step: str) -> str:
         host.member.data_folder,
         config.backup.schedule.dir,
         config.cluster.name,
+        "\n".join(
+            place.url("")
+            for member in config.members
+            for place in (member.for_peers, member.for_clients)
+        ),
     ).stdout

@@ -32,9 +32,9 @@ from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import FileAction
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.lost_writes.rollback import ClusterRollback
+from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.repository.stored_folder import look_at_folder
 from etcdops.recovery.store.manifest import Manifest, is_ahead
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.cluster.handshake import (
@@ -383,7 +383,7 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         state = with_store(repository, state)
         missing = rollback.find(repository, state.answers, [*state.stored.values()])
         if state.stored:
-            _, warning = look_at_folder(run.config, repository.store)
+            _, warning = check_project_dir(run.config, repository.store)
             state = replace(state, folder_warning=warning)
     timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [

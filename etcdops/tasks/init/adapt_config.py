@@ -71,23 +71,11 @@ class ConfigText:
             return self
         return self.with_path("backup.age.identity", age.identity, identity)
 
-    def on_machine_of(self, present: Config | None) -> ConfigText:
-        """pki.dir and the way to log in stay as they are in the ``present`` file.
-        Without one, pki.dir is below the folder."""
-        config = self.config
-        parts = PurePath(config.pki.dir).parts
+    def with_pki_inside(self) -> ConfigText:
+        """Keep a stored pki.dir from leading out of the new directory."""
+        parts = PurePath(self.config.pki.dir).parts
         leaves = not parts or any(part[0] in "./~" for part in parts)
-        wanted = {"pki.dir": "pki"} if leaves else {}
-        if present:
-            wanted = {"pki.dir": present.pki.dir}
-            for key in {"user", "key", "known_hosts"} & present.ssh.model_fields_set:
-                wanted[f"ssh.{key}"] = getattr(present.ssh, key)
-        new = self
-        for name, value in sorted(wanted.items()):
-            section, key = name.split(".")
-            if getattr(getattr(config, section), key) != value:
-                new = new.with_value(name, value)
-        return new
+        return self.with_value("pki.dir", "pki") if leaves else self
 
     def with_hosts(self, logins: Sequence[str]) -> ConfigText:
         """``logins``: the members' hosts, as ADDRESS or USER@ADDRESS."""

@@ -15,6 +15,7 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import (
     LISTEN_SETTINGS,
     LOOPBACK,
+    PLAIN_UNIT_KEYS,
     ClusterSection,
     Config,
     Member,
@@ -38,12 +39,6 @@ INHERITED = {
     "pki": {"key"},
     "backup": {"compress", "age"},
 }
-# The keys of cluster.unit that come along: limits, rights and the order of the start.
-# Others can run a command, start another unit, or name an address.
-INHERITED_OF_UNIT = re.compile(
-    "(Memory|Limit|CPU|IO|OOM|Tasks|Timeout|Restart|Protect).*|Nice"
-    "|User|Group|.*Capabilit.*|.*Paths|.*Directory|After|Before|RequiresMountsFor"
-)
 # The flags of etcd that name other machines, or make it send something to them
 WITH_ADDRESSES = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
 
@@ -123,7 +118,7 @@ def left_out(cluster: ClusterSection) -> list[tuple[str, ...]]:
         if _names_other_host(name, str(value)):
             keys.append(("settings", name))
     for section, lines in cluster.unit.items():
-        others = (key for key in lines if not INHERITED_OF_UNIT.fullmatch(key))
+        others = (key for key in lines if not PLAIN_UNIT_KEYS.fullmatch(key))
         keys += [("unit", section, key) for key in others]
     return keys
 

@@ -1,26 +1,31 @@
-"""init --from: writes the folder of a cluster from its store, or brings one up to date.
-Nothing is lost: what it replaces is set aside first."""
+"""init --from: writes a project directory from the store, or reconciles the two.
+
+The changes of both sides are kept. If both changed the same thing, the operator is
+asked before the store's version replaces the local one, which is set aside.
+"""
 
 from __future__ import annotations
 
 import glob
-import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
-from datetime import UTC, datetime
+from dataclasses import replace
 from pathlib import Path
 
 from etcdops import atomic_file, file_encoding
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
-from etcdops.errors import NeedsCare, Refused
+from etcdops.errors import NeedsCare, OpsError, Refused
 from etcdops.output import count
-from etcdops.pki import revocation
-from etcdops.pki.folder import CLIENTS, REVOKED, PkiFolder
-from etcdops.pki.public_facts import PublicFacts
-from etcdops.recovery.repository.folder_files import Origin, fetched_config, read_files
-from etcdops.recovery.store.folder_record import CONFIG, PKI, Files, Seal, digests
+from etcdops.recovery.project_dir import git, settings
+from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import CONFIG
+from etcdops.recovery.project_dir.sync import Syncer, one_at_a_time
+from etcdops.recovery.project_dir.three_way import describe
+from etcdops.recovery.project_dir.update import Update
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.folder_script import missing_script
@@ -28,151 +33,91 @@ from etcdops.tasks.init.from_store import FoundFolder, present_config, read_sour
 from etcdops.tasks.init.new_config import logins_in
 
 
-def fetch_folder(
+def fetch_directory(
     run: Run, address: str, identity: str, hosts: str, name: str
 ) -> FoundFolder:
-    """``hosts``: as for ``write_new``. ``name``: of the cluster, if it is known."""
+    """Write or update the directory of ``run``.
+
+    Args:
+        hosts: New addresses for the members, separated by commas.
+        name: The name of the cluster, if it is known.
+    """
     present = present_config(run.path)
     if present and name not in ("", present.cluster.name):
         raise _exists(run, f"describes the cluster {present.cluster.name}")
     source = read_source(run, address, identity, name)
     if present and not source.record:
-        raise _exists(run, "exists already, and the store has no copy of the folder")
-    logins = logins_in(hosts)
+        raise _exists(run, "exists already, and the store has no copy of the directory")
 
-    def adapted(text: str) -> ConfigText:
-        new = ConfigText(text, run.path).on_machine_of(present)
-        return new.with_store(source.store).with_identity(source.identity)
+    def adapted(content: bytes) -> bytes:
+        text = ConfigText(file_encoding.decode(content), run.path)
+        text = text if present else text.with_pki_inside()
+        text = text.with_store(source.store).with_identity(source.identity)
+        return file_encoding.encode(text.with_hosts(logins_in(hosts)).text, content)
 
-    stored = adapted(source.text)
-    config = present or stored.config
-    pki = config.resolve(config.pki.dir)
-    origin = Origin.read(pki)
-    _refuse_older_copy(source, origin)
-    own = read_files(config) if present else _only_pki(read_files(config))
-    fetched = {**source.files, CONFIG: stored.text.encode()}
-    files = merge(own, fetched, origin.files)
-    files |= _with_newer_passwords(own, pki, source)
-    keeps_config = files[CONFIG] != fetched[CONFIG]
-    chosen = adapted(file_encoding.decode(files[CONFIG])).with_hosts(logins)
-    files[CONFIG] = file_encoding.encode(chosen.text, files[CONFIG])
-
-    if replaced := [name for name in own if files.get(name) != own[name]]:
-        _set_aside(run, own, replaced)
-    if keeps_config:
-        _show_stored_config(run, fetched[CONFIG])
-    _write(run.path, pki, own, files)
-    if source.record:
-        # what was passed over must not count as a newer copy later
-        later = [stored.number + 1 for stored in source.passed_over]
-        number = max([source.record.number, *later])
-        is_edited = origin.files and digests(own).get(CONFIG) != origin.kept_config
-        kept = digests(files)[CONFIG] if keeps_config and not is_edited else ""
-        path = source.record.path
-        Origin(
-            path=path, number=number, files=digests(fetched), kept_config=kept
-        ).write(pki)
+    if not source.record:
+        config = NewFile(run.path, adapted(source.files[CONFIG]), 0o644)
+        atomic_file.write([*missing_script(run.path), config])
+        return source
+    directory = Directory(
+        present or ConfigText(source.text, run.path).with_pki_inside().config
+    )
+    update = Update.plan(directory, source.history, source.record, source.keys)
+    if not present:  # the file may be the unchanged example
+        update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
+    update = _with_ancestor_from_git(update)
+    merged = adapted(update.files[CONFIG])
+    _confirm(run, update)
+    with one_at_a_time(run.path):
+        number = max(source.passed_over, default=-1) + 1
+        aside = update.apply(run.path.parent, merged, number)
+    atomic_file.write(missing_script(run.path))
+    if aside:
+        run.ui.step(f"Keep the directory as it was in {aside}")
+    if present and update.incoming:
+        run.ui.line(f"from the store: {describe(update.incoming)}")
+    if kept := update.own_changes - update.incoming:
+        run.ui.line(f"your changes stay: {describe(kept)}")
+    if present and not hosts and not source.passed_over:
+        Syncer(run, Sync.LOCAL, is_attended=True).push()
     return source
 
 
-def _with_newer_passwords(own: Files, pki: Path, source: FoundFolder) -> Files:
-    """The files of the applications that have got their last password here."""
-    copied = source.record and source.record.record
-    if not copied:
-        return {}
-    names = copied.facts.lacks_passwords_of(PublicFacts.of(PkiFolder(pki)))
-    folders = tuple(f"{PKI}{CLIENTS}/{name}/" for name in names)
-    return {name: own[name] for name in own if name.startswith(folders)}
+def _with_ancestor_from_git(update: Update) -> Update:
+    """Use the stored config.yaml as the ancestor if ours is a later commit of it."""
+    path = update.directory.config.path
+    if update.base_config is not None or not update.is_config_tracked:
+        return update
+    stored = settings.shared(update.stored[CONFIG], path)
+    for content in git.earlier_versions(path):
+        with suppress(OpsError):  # an old commit may not be valid YAML
+            if settings.shared(content, path) == stored:
+                return replace(update, base_config=content)
+    return update
 
 
-def _exists(run: Run, why: str) -> Refused:
-    hint = "run the same command in an empty folder"
-    return Refused(f"{run.path} {why}", hint=hint, kind="config-exists")
-
-
-def _refuse_older_copy(source: FoundFolder, origin: Origin) -> None:
-    record = source.record
-    if record and record.path != origin.path and record.number < origin.number:
-        raise Refused(
-            f"the store has only {record.path}, and this folder comes from the newer"
-            f" {origin.path}: somebody has deleted or damaged that",
-            hint="inv backup stores this folder again",
-            kind="older-pki",
+def _confirm(run: Run, update: Update) -> None:
+    """Ask before a local change is overridden, or a file that git tracks is changed."""
+    effects = []
+    if update.conflicts:
+        effects.append(f"replaces your version of {describe(update.conflicts)}")
+    if update.incoming_settings and update.is_config_tracked:
+        changed = describe(update.incoming_settings)
+        effects.append(f"changes {changed} in {run.path.name}, which git tracks")
+    if effects:
+        run.confirm(
+            f"The store's copy {', and '.join(effects)}; your files are kept in"
+            " replaced-TIME, from where you can put a change back"
         )
 
 
-def _only_pki(files: Files) -> Files:
-    return {name: content for name, content in files.items() if name != CONFIG}
-
-
-def merge(own: Files, stored: Files, origin: Mapping[str, str]) -> dict[str, bytes]:
-    """The ``stored`` files, with the changes that only this folder has.
-
-    ``origin``: the digests of the files that both come from. If that is not known, or
-    both have changed a file, the stored one counts. config.yaml is the exception: git
-    may have a newer one than the store.
-    """
-    files = dict(stored)
-    here = digests(own)
-    there = digests(stored)
-    for name in {*own, *origin}:
-        is_changed_here = here.get(name) != origin.get(name)
-        is_as_before_there = bool(origin) and there.get(name) == origin.get(name)
-        if name in own and is_changed_here and (is_as_before_there or name == CONFIG):
-            files[name] = own[name]
-    listed = f"{PKI}{REVOKED}"
-    if listed in own:
-        files[listed] = revocation.union(files.get(listed), own[listed])
-    return files
-
-
-def _set_aside(run: Run, own: Files, replaced: list[str]) -> None:
-    """Copy the whole folder: a certificate is of no use without its key and its CA."""
-    aside = run.path.with_name(f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S%fZ}")
-    atomic_file.secret_folder(aside)
-    atomic_file.write([NewFile(aside / name, own[name], 0o600) for name in own])
-    run.ui.step(f"Keep the folder as it was in {aside}, and replace or remove")
-    for name in sorted({"/".join(name.split("/")[:3]) for name in replaced}):
-        run.ui.line(name)
-
-
-def _show_stored_config(run: Run, content: bytes) -> None:
-    path = fetched_config(run.path)
-    atomic_file.secret_folder(path.parent)
-    atomic_file.write([NewFile(path, content, 0o600)])
-    compare = shlex.join(["diff", str(run.path), str(path)])
-    run.ui.warn(
-        f"{run.path.name} stays, but the store has another one: {compare}; if yours is"
-        " right, apply and store it: inv deploy"
-    )
-
-
-def _write(config: Path, pki: Path, own: Files, files: Files) -> None:
-    """config.yaml comes last, so that no task runs with half of pki.dir."""
-
-    def path_of(name: str) -> Path:
-        return pki / name.removeprefix(PKI)
-
-    if keys := _only_pki(files):
-        atomic_file.secret_folder(pki)
-        with atomic_file.locked(pki):
-            new = [NewFile(path_of(name), keys[name], _mode(name)) for name in keys]
-            atomic_file.write(atomic_file.outdated(new))
-            for path in map(path_of, own.keys() - files.keys()):
-                atomic_file.remove(path)
-                with suppress(OSError):  # it has other files
-                    os.removedirs(path.parent)
-    text = NewFile(config.resolve(), files[CONFIG], 0o644)
-    atomic_file.write([*missing_script(config), *atomic_file.outdated([text])])
-
-
-def _mode(name: str) -> int:
-    is_public = name.endswith((".pem", ".crl")) and not name.endswith("-key.pem")
-    return 0o644 if is_public and name.count("/") == 1 else 0o600
+def _exists(run: Run, why: str) -> Refused:
+    hint = "run the same command in an empty directory"
+    return Refused(f"{run.path} {why}", hint=hint, kind="config-exists")
 
 
 def report(run: Run, source: FoundFolder) -> None:
-    """Say what was written, what is missing, and what to do next."""
+    """Report what was written, what is missing, and what to do next."""
     config = run.config
     warn_of_missing_files(run)
     hosts = ", ".join(f"{one.name} at {one.address}" for one in config.members)
@@ -189,19 +134,19 @@ def report(run: Run, source: FoundFolder) -> None:
             " say: check the hosts and the retention, and add your other settings;"
             f" without your {config.pki.dir}, all clients need new certificates"
         )
-    if any(stored.seal is Seal.BROKEN for stored in source.passed_over):
+    if source.passed_over:
         raise NeedsCare(
             f"wrote {what}, but a newer copy may be among those that were not used",
             hint="if the cluster is lost: inv restore latest",
         )
     own = PublicFacts.of(run.keystore)
-    lacks = " and ".join(own.outdated_parts(source.newest_facts))
-    if lacks and own.is_related_to(source.newest_facts):
+    lacks = " and ".join(own.outdated_parts(source.history.facts_for(own)))
+    if lacks and own.cas:
         raise NeedsCare(
             f"wrote {what}, but that copy {lacks}",
             hint=(
-                "where that was changed, run the same command and then inv backup; if"
-                " that folder and the cluster are lost: inv restore latest"
+                "run the same command where that was changed; if that directory and the"
+                " cluster are lost: inv restore latest"
             ),
         )
     run.ui.result(f"wrote {what}; if the cluster is lost: inv restore latest")

@@ -14,15 +14,19 @@ from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST
-from etcdops.pki.other_cas import certificates_in
-from etcdops.pki.pem_file import readable
-from etcdops.pki.public_facts import PublicFacts, fingerprint
-from etcdops.recovery.repository.stored_folder import NO_FACTS
-from etcdops.recovery.store import folder_record
+from etcdops.pki.other_cas import fingerprints_in
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.directory import Directory, Origin
+from etcdops.recovery.project_dir.history import History
+from etcdops.recovery.project_dir.records import (
+    CONFIG,
+    BrokenRecord,
+    Files,
+    StoredRecord,
+)
 from etcdops.recovery.store.address import FORMS, settings_of
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.choose import open_store
-from etcdops.recovery.store.folder_record import CONFIG, Files, Seal, StoredRecord
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
@@ -37,18 +41,23 @@ NOT_TRUSTED = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
 class FoundFolder:
     """What a store has of a cluster's folder.
 
-    ``store``: the keys of ``backup`` that lead there. ``files``: config.yaml, and those
-    of pki.dir. ``record``: where they come from; None if config.yaml was made from the
-    manifests. ``passed_over``: newer records that were damaged, or not accepted.
-    ``newest_facts``: those of a later record without files, if there is one.
+    Attributes:
+        store: The keys of the section ``backup`` that lead there.
+        files: config.yaml and the files of pki.dir.
+        record: Where they come from; None if config.yaml was made from the manifests.
+        passed_over: The numbers of newer records that are damaged or were rejected.
     """
 
     store: Mapping[str, Any]
     identity: Path | None
     files: Files = field(default_factory=dict)
     record: StoredRecord | None = None
-    passed_over: Sequence[StoredRecord] = ()
-    newest_facts: PublicFacts = NO_FACTS
+    passed_over: Sequence[int] = ()
+    history: History = field(default_factory=History)
+
+    @property
+    def keys(self) -> AgeKeys:
+        return _keys(self.identity)
 
     @property
     def text(self) -> str:
@@ -69,18 +78,26 @@ def read_source(
             try:
                 backups = store.manifests()
             except OpsError as error:
-                # there is no config.yaml yet
-                error.hint = error.hint.replace("backup.sftp in config.yaml", "--from")
+                error.hint = _without_config(error.hint)
                 failure = error
                 continue
             names = {backup.cluster for backup in backups}
-            if names := names | folder_record.clusters_in(store):
+            if names := names | records.clusters_in(store):
                 name = _choose(names, cluster or _own_name(run.path), address, flag)
                 own = [backup for backup in backups if backup.cluster == name]
                 return _read(
                     run, store, keys, name, own, FoundFolder(settings, key_file)
                 )
     raise failure
+
+
+def _without_config(hint: str) -> str:
+    """Reword a hint about settings, because there is no config.yaml yet."""
+    hint = hint.replace("backup.sftp in config.yaml", "--from")
+    return hint.replace(
+        "check ssh.user and ssh.key in config.yaml",
+        "if your SSH key has a custom name, load it first: ssh-add FILE",
+    )
 
 
 def _keys(identity: Path | None) -> AgeKeys:
@@ -143,23 +160,28 @@ def _read(
     backups: Sequence[Manifest],
     source: FoundFolder,
 ) -> FoundFolder:
-    """The newest copy that is genuine, or that the operator accepts."""
-    passed_over: list[StoredRecord] = []
-    for stored in folder_record.read_records(store, cluster, keys):
-        if stored.record and not stored.record.encrypted:
-            if source.newest_facts == NO_FACTS:
-                source = replace(source, newest_facts=stored.record.facts)
-            continue
-        if stored.record:
-            _require_identity(source)
-        files = _files_of(run, stored, keys)
-        if files and (stored.seal is Seal.GENUINE or _is_accepted(run, stored, files)):
-            return replace(source, files=files, record=stored, passed_over=passed_over)
-        passed_over.append(stored if files else replace(stored, seal=Seal.BROKEN))
-    if any(stored.seal is Seal.MISSING for stored in passed_over):
+    """Find the newest copy that is authentic, or that the operator accepts."""
+    history = History.of(records.read_records(store, cluster, keys))
+    present = present_config(run.path)
+    origin = Directory(present).origin if present else Origin()
+    authentic = _authentic(history, present, origin, keys)
+    source = replace(source, history=history)
+    passed_over: list[int] = []
+    is_rejected = False
+    for stored in _candidates(history, origin):
+        if isinstance(stored, BrokenRecord):
+            run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
+        elif files := _files_of(run, stored, source):
+            if stored.path in authentic or _is_accepted(run, stored, files):
+                return replace(
+                    source, files=files, record=stored, passed_over=passed_over
+                )
+            is_rejected = True
+        passed_over.append(stored.number)
+    if is_rejected:
         raise Refused(
-            "no copy of the folder was accepted, so nothing was written",
-            hint=f"to do without one, move {folder_record.FOLDER}/ out of the store",
+            "no copy of the directory was accepted, so nothing was written",
+            hint=f"to do without one, move {records.FOLDER}/ out of the store",
             kind="not-confirmed",
         )
     if not backups:
@@ -175,6 +197,35 @@ def _read(
     return replace(source, files=files, passed_over=passed_over)
 
 
+def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenRecord]:
+    """Return the copies and the broken records that count, newest first."""
+    records: list[StoredRecord | BrokenRecord] = [*history.broken, *history.copies]
+    unseen = [
+        one for one in records if one.number >= origin.number or one.path == origin.path
+    ]
+    if not unseen and history.copies:
+        raise Refused(
+            f"the store has only {history.copies[0].path}, and this directory comes"
+            f" from the newer {origin.path}, which was deleted",
+            hint="inv backup stores this directory again",
+            kind="older-pki",
+        )
+    return sorted(unseen, key=lambda one: (one.number, one.path), reverse=True)
+
+
+def _authentic(
+    history: History, present: Config | None, origin: Origin, keys: AgeKeys
+) -> set[str]:
+    """Return the paths of the records that need no check by the operator."""
+    age = present.backup.age if present and origin.path else None
+    if not age or keys.own_keys.isdisjoint(age.recipients):
+        return history.authentic_for_new_machine(keys.own_keys)
+    base = history.find(origin.path)
+    return history.authentic_since(
+        base.number if base else origin.number, age.recipients
+    )
+
+
 def _require_identity(source: FoundFolder) -> None:
     if source.identity is None:
         raise UsageError(
@@ -183,15 +234,12 @@ def _require_identity(source: FoundFolder) -> None:
         )
 
 
-def _files_of(run: Run, stored: StoredRecord, keys: AgeKeys) -> Files | None:
-    """None if the record is damaged."""
-    if stored.record is None:
-        run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
-        return None
+def _files_of(run: Run, stored: StoredRecord, source: FoundFolder) -> Files | None:
+    """Return the files of a copy, or None if they are unusable."""
+    _require_identity(source)
     try:
-        files = folder_record.decrypt(stored.path, stored.record.encrypted, keys)
-        if stored.seal is not Seal.GENUINE:  # a forged one must not end the search
-            parse_config(file_encoding.decode(files[CONFIG]), run.path)
+        files = records.decrypt(stored, source.keys)
+        parse_config(file_encoding.decode(files[CONFIG]), run.path)
     except ConfigError:
         run.ui.warn(f"{stored.path}: its {CONFIG} has mistakes; it is not used")
     except OpsError as error:
@@ -202,10 +250,10 @@ def _files_of(run: Run, stored: StoredRecord, keys: AgeKeys) -> Files | None:
 
 
 def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:
-    """Only a person can tell whether a copy without a seal is the right one."""
+    """Ask the operator to check a copy that is not authentic."""
     run.ui.warn(
-        f"{stored.path} was stored without this secret key, so anybody who can write"
-        " to the store may have made it"
+        f"{stored.path} is not sealed with a key that this machine trusts, so anyone"
+        " who can write to the store may have created it"
     )
     run.ui.step("The hosts will trust these CAs (SHA-256)")
     for line in _cas(files):
@@ -229,8 +277,8 @@ def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:
 def _cas(files: Files) -> Iterator[str]:
     for name, content in sorted(files.items()):
         if name != CONFIG and not name.startswith(NOT_TRUSTED):
-            for ca in certificates_in(readable(content)):
-                yield f"{json.dumps(name)} {fingerprint(ca)}"
+            for ca in sorted(fingerprints_in(content)):
+                yield f"{json.dumps(name)} {ca}"
 
 
 def _settings(values: Mapping[str, Any], section: str = "") -> Iterator[str]:

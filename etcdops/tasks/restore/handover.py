@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Self
@@ -37,6 +37,7 @@ class Handover:
     ``is_copy``: the snapshot is of another cluster. Its applications stay with that
     one, so nobody waits for them, and no advice is about them.
     ``old_passwords``: the applications whose password in pki.dir is known to be old.
+    ``failed_users``: the applications that ``finish`` could not give their user again.
     """
 
     run: Run
@@ -47,6 +48,7 @@ class Handover:
     present: KeysByName | None = None
     is_copy: bool = False
     old_passwords: Container[str] = ()
+    failed_users: list[Reason] = field(default_factory=list)
 
     @classmethod
     def plan(
@@ -102,6 +104,16 @@ class Handover:
             if client.name.encode() not in users
         ]
 
+    @property
+    def _to_recreate(self) -> list[Application]:
+        """Evaluated late, because a restore may add revocations to pki.dir."""
+        keystore = self.run.keystore
+        return [
+            client
+            for client in self._without_user
+            if not application.is_revoked(keystore, client.name)
+        ]
+
     def lets_in(self, name: str) -> bool:
         """Whether the snapshot has this user, or needs none."""
         known = snapshots.users_in(self.snapshot.path)
@@ -113,9 +125,10 @@ class Handover:
 
     @property
     def known_passwords(self) -> list[str]:
-        """The applications whose password in the snapshot has been in pki.dir."""
+        """The applications whose password after the restore has been in pki.dir."""
         known = self._passwords
-        return [name for name in known if known[name] is not InSnapshot.UNKNOWN]
+        names = [name for name in known if known[name] is not InSnapshot.UNKNOWN]
+        return names + [client.name for client in self._to_recreate]
 
     @cached_property
     def _with_newer_password(self) -> list[Application]:
@@ -157,6 +170,8 @@ class Handover:
             lines.append("restore Patroni's old keys: it must be stopped on all nodes")
         if self._kubernetes:
             lines.append(f"wait for {self._kubernetes}, which goes back, too")
+        for client in self._to_recreate:
+            lines.append(f"recreate the user and role of {client.name}")
         return lines + [
             f"give {client.name} its present password again"
             for client in self._with_newer_password
@@ -201,12 +216,9 @@ class Handover:
                 what = f"{client.name} has the password of the snapshot"
                 way = f"inv client.renew {client.name} --password"
                 run.go_on_despite(str(error), Reason(what, way))
+        for client in self._to_recreate:
+            self._recreate(run, client)
         to_do = [
-            Reason(f"etcd has no user for {name}", f"inv client.add {name}")
-            for name in (client.name for client in self._without_user)
-            if not application.is_revoked(run.keystore, name)
-        ]
-        to_do += [
             Reason(
                 f"{name} keeps the password of the snapshot, which"
                 f" {run.config.pki.dir} does not have",
@@ -222,3 +234,19 @@ class Handover:
             to_do += watch.show(run, self._kubernetes.wait(run))
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
+
+    def _recreate(self, run: Run, client: Application) -> None:
+        """Repeat what client.add did in etcd after the snapshot was taken."""
+        name = client.name
+        try:
+            member, access = users_and_roles.read(run, [name])
+            for refusal in users_and_roles.reasons_against(client, access):
+                raise refusal
+            commands = users_and_roles.plan(client, access)
+            password = application.password_of(run.keystore, name)
+            users_and_roles.change(run, member, commands, password)
+        except OpsError as error:  # Patroni must be resumed nevertheless
+            missing = Reason(f"etcd has no user for {name}", f"inv client.add {name}")
+            run.go_on_despite(str(error), missing)
+            if not self.lets_in(name):
+                self.failed_users.append(missing)

@@ -241,10 +241,10 @@ class Recovery:
             others = [name for name in hosts.survivors if name not in self.sources]
             for name in others:
                 try:
-                    _save_stopped(self.part, [name], backups)
+                    save_stopped(self.part, [name], backups)
                 except DiskFull as error:
                     _go_on_without(self.part, name, error, backups.work)
-            _, kept, _ = _save_stopped(self.part, self.sources, backups)
+            _, kept, _ = save_stopped(self.part, self.sources, backups)
             return kept
         snapshot = self.from_wals
         if not snapshot:
@@ -516,15 +516,20 @@ def save_survivors(
 
     Returns the newest, and where the WAL of that member ends.
     """
-    name, snapshot, position = _save_stopped(run, names, backups, runtime)
+    name, snapshot, position = save_stopped(run, names, backups, runtime)
     run.ui.line(
         f"{name} has the newest data; only writes that no survivor has are lost"
     )
     return snapshot, position
 
 
-def _save_stopped(
-    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+def save_stopped(
+    run: Run,
+    names: Sequence[str],
+    backups: Backups,
+    runtime: Runtime = OWN,
+    *,
+    stores_rescues: bool = True,
 ) -> tuple[str, Snapshot, wal.Position]:
     """Stop and save members of one cluster. Returns the one that has come furthest,
     with its snapshot and the end of its WAL."""
@@ -578,7 +583,8 @@ def _save_stopped(
                 f"{name}: its WAL lacks its last entries, but its database has them"
             )
         path = work / f"{name}.db"
-        manifest = backups.repository.add_rescue(path, manifest)
+        if stores_rescues:
+            manifest = backups.repository.add_rescue(path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
         position = wals[name][0].position
         run.ui.line(

@@ -65,9 +65,9 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.handover import Handover
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster, only_on_hosts
-from etcdops.tasks.restore.old_folder import OldFolder
 from etcdops.tasks.restore.recover import restart_survivors, save_survivors
 from etcdops.tasks.restore.source import OfMember, Source, parse_source
+from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
 
 PUTTING_BACK = (
@@ -105,7 +105,7 @@ def restore(
     with find.open_backups(run, old.recorded_id) as backups:
         if isinstance(source, Latest) and not (is_copy or finished):
             backups.repository.require_store()  # before anything goes on without it
-        folder = OldFolder.find(backups.repository)
+        stale = StaleDirectory.find(backups.repository)
 
         def plan() -> Handover:
             snapshot = _snapshot_of(backups, old, source, of_cluster)
@@ -115,14 +115,14 @@ def restore(
                 snapshot,
                 as_it_is=as_it_is,
                 is_copy=is_copy,
-                old_passwords=folder.old_passwords,
+                old_passwords=stale.old_passwords,
             )
 
         def replace_data() -> None:
-            _replace_data(backups, plan(), folder, of_cluster)
+            _replace_data(backups, plan(), stale, of_cluster)
 
         if finished:
-            _complete(backups, old, source, plan, folder)
+            _complete(backups, old, source, plan, stale)
         elif isinstance(source, OfMember):
             _after_saving_member(run, old, source.name, replace_data)
         else:
@@ -149,7 +149,7 @@ def _complete(
     old: OldCluster,
     source: Source,
     plan: Callable[[], Handover],
-    folder: OldFolder,
+    stale: StaleDirectory,
 ) -> None:
     """After the interrupted restore was finished by this run. Clients may have written
     to the restored cluster for hours: its data is not replaced before the user knows of
@@ -168,8 +168,8 @@ def _complete(
     finally:  # last, so that `latest` means what it meant to the first run
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         begin_timeline(repository, "restore", *fork)
-    afterwards.catch_up(repository, old.facts, handover.finish, folder.timers)
-    folder.require_access(handover)
+    afterwards.catch_up(repository, old.facts, handover.finish, stale.timers)
+    stale.require_access(handover)
 
 
 def _after_saving_member(
@@ -221,13 +221,14 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
 
 
 def _replace_data(
-    backups: Backups, handover: Handover, folder: OldFolder, of_cluster: str
+    backups: Backups, handover: Handover, stale: StaleDirectory, of_cluster: str
 ) -> None:
     """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
     run = backups.run
     old = handover.old
     snapshot = handover.snapshot
-    folder.warn()
+    stale = stale.with_backup(snapshot.manifest)
+    stale.warn()
     restore_refusals.check(run, old, snapshot, of_cluster)
     refusals.refuse(handover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
@@ -244,11 +245,11 @@ def _replace_data(
         old.facts,
         stored,
         lambda: restoration.handover.finish(),
-        folder.timers,
+        stale.timers,
     )
     steps = [
         firewall.add,
-        folder.revocation(),
+        stale.revocation(),
         *restoration.steps(),
         *later,
         firewall.remove,
@@ -256,7 +257,7 @@ def _replace_data(
     # the handover asks the applications
     carry_out(run, steps, restoration.ask, effects=())
     if not run.dry_run:
-        folder.require_access(restoration.handover)
+        stale.require_access(restoration.handover)
         patroni.require_resumed(run.without_password(), restoration.handover.postgres)
 
 

@@ -60,7 +60,11 @@ def space(run: Run, *, ask: bool = False) -> None:
     names = list(databases)
     first = names[0]
     steps = [
-        Step(["here  inv backup"], lambda: backup(run, any_timeline=True)),
+        Step.on(
+            [] if run.sync.has_removed_recipient else ["here"],
+            "inv backup",
+            lambda: backup(run, any_timeline=True),
+        ),
         Step(
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
         ),

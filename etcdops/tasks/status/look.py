@@ -32,10 +32,10 @@ from etcdops.recovery.plan.catalog import Listing, catalog_of
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.repository.stored_folder import look_at_folder
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
@@ -122,7 +122,7 @@ def look(run: Run) -> Situation:
 def _read_store(repository: Repository) -> tuple[str, Reason | None]:
     config = repository.run.config
     clusters = {backup.cluster for backup in repository.listing().backups}
-    way_back, warning = look_at_folder(config, repository.store)
+    way_back, warning = check_project_dir(config, repository.store)
     return way_back if config.cluster.name in clusters else "", warning
 
 

@@ -447,6 +447,7 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
 
 
 def _delete_old_data(run: Run, state: UpkeepState) -> None:
+    run.sync.require_current()
     for name in old_names(state):
         set_aside.drop(replace(run, yes=True), name)
 

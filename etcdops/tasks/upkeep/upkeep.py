@@ -82,6 +82,10 @@ def upkeep(run: Run) -> None:
         notify(run, "fail", f"{title(run)}\n{error}")
         raise
     with _recorded(run) as results:
+        if stale := run.sync.stale:
+            results.append(
+                JobResult("sync", "", "failed", stale.text, Unhealthy.exit_code)
+            )
         state = read_state(run)
         _plan(run, state)
         # Each job is asked again in its turn: one before it may have made it due, or
@@ -129,6 +133,7 @@ def _wait_for_lock(run: Run) -> None:
             run.ui.line(f"waiting: {error.message}")
             run.close()
             time.sleep(POLL)
+            run.sync.refresh()  # the other run may have stored a change
 
 
 @contextmanager

@@ -65,6 +65,10 @@ SCALAR = (
     "write text, a number, true or false; text with '{' or '[' in it needs single"
     " quotes around it"
 )
+UNREACHABLE = (
+    "cannot be reached from the other members or from clients; use the host's own"
+    " network address, which `hostname -I` shows there"
+)
 NO_ADDRESS = "is neither an IP address nor a DNS name such as etcd1.example.net"
 
 
@@ -340,7 +344,7 @@ MISTAKES = {
     ),
     "a name of the host itself": (
         members("{name: a, address: localhost}"),
-        ["3: members[0].address: 'localhost' cannot be reached from the other members"],
+        [f"3: members[0].address: 'localhost' {UNREACHABLE}"],
     ),
     "address with a port": (
         members("{name: a, address: '192.0.2.1:2379'}"),
@@ -363,10 +367,7 @@ MISTAKES = {
     **{
         f"address {address}": (
             members(f"{{name: a, address: '{address}'}}"),
-            [
-                f"3: members[0].address: '{address}' cannot be reached from the other"
-                " members"
-            ],
+            [f"3: members[0].address: '{address}' {UNREACHABLE}"],
         )
         for address in (
             "127.0.0.1",

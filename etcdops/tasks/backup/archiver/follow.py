@@ -14,6 +14,7 @@ from etcdops.config.load import load_config
 from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import MIB, format_duration, sign_of_life
+from etcdops.recovery.project_dir.polling import Poller
 from etcdops.recovery.repository.store_health import patience
 from etcdops.recovery.store.archive.file_names import ArchiveFile
 from etcdops.recovery.store.choose import open_store
@@ -23,13 +24,11 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.typed_times import show
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.clock import steady
-from etcdops.tasks.backup import store_folder
 from etcdops.tasks.backup.archiver.archiver import NO_AGE, Archiver
 from etcdops.tasks.backup.archiver.new_start import Start
 from etcdops.tasks.backup.archiver.notifications import Notifications
 from etcdops.tasks.backup.archiver.remote_wal import Look
 from etcdops.tasks.backup.archiver.tidy import tidy
-from etcdops.tasks.backup.store_folder import FolderState
 
 TIDY_EVERY = 3600.0  # seconds
 TIDY_SIZE = 64 * MIB  # or after so many bytes
@@ -60,6 +59,7 @@ def follow(run: Run) -> None:
 
 def archive_once(run: Run) -> None:
     """Store what is new in the WAL, for upkeep."""
+    run.sync.require_recipients()
     _warn_without_age(run)
     with (
         open_store(run.config) as store,
@@ -92,14 +92,14 @@ class Loop:
 
     def __init__(self, run: Run, settings: ContinuousSection) -> None:
         self._run = run
+        self._config = run.config  # a sync reloads that of the run
         self._every = settings.every
         self._notifications = Notifications(run, patience(settings))
         self._tidying = Tidying(run, self._notifications)
         # It outlasts an error, or each try might begin with another backup.
         self._archiver: Archiver | None = None
         self._began = 0.0  # the last try
-        self._folder: FolderState | None = None  # as the store has got it
-        self._folder_due = 0.0
+        self._poller = Poller(run)
 
     def until_config_changes(self, start: Start) -> None:
         while True:
@@ -125,11 +125,13 @@ class Loop:
             closing(self._archiver_with(run, store)) as archiver,
         ):
             while True:
+                if not self._sync(store):
+                    return
                 files = archiver.copy()
                 assert archiver.look
                 self._notifications.stored(_how_far(files[-1]))
                 self._tidying.go_on(archiver.look, files)
-                self._store_folder()
+                self._poller.push()
                 if not self._tidying.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 # A failure may mean that an update has moved a script.
@@ -140,15 +142,14 @@ class Loop:
                     return
                 self._began = steady()
 
-    def _store_folder(self) -> None:
-        """Catch up after an edit by hand, or after a task has not reached the store."""
-        state = FolderState.of(self._run.path)
-        if state == self._folder or steady() < self._folder_due:
-            return
-        if store_folder.catch_up(self._run):
-            self._folder = state
-        else:
-            self._folder_due = steady() + TIDY_AGAIN
+    def _sync(self, store: Store) -> bool:
+        """Fetch a newer project directory; return False if config.yaml has changed."""
+        self._poller.pull(store)
+        if _present_config(self._run) != self._config:
+            return False
+        self._notifications.synced(self._run.sync)
+        self._run.sync.require_recipients()
+        return True
 
     def _archiver_with(self, run: Run, store: Store) -> Archiver:
         if self._archiver:
@@ -163,9 +164,11 @@ class Loop:
         """Wait until the last try began so long ago, including the time in which this
         machine has slept. False as soon as config.yaml has changed."""
         while True:
+            if self._run.interrupts.was_signalled:  # Python may swallow the exception
+                raise KeyboardInterrupt
             left = self._began + seconds - steady()
             time.sleep(min(max(left, 0), LONGEST_PAUSE))
-            if _present_config(self._run) != self._run.config:
+            if _present_config(self._run) != self._config:
                 return False
             if left <= LONGEST_PAUSE:
                 return True

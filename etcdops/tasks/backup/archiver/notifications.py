@@ -12,6 +12,7 @@ from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
 
 SUCCESS_EVERY = 60.0  # seconds between two notifications that all is well
@@ -31,6 +32,7 @@ class Notifications:
         self._is_told = False
         self._failed_tidyings = 0  # in a row
         self._may_delete = True
+        self._stale = ""  # why the project directory is stale, as last reported
 
     def stored(self, state: str) -> None:
         """``state`` says how far the store has come."""
@@ -42,7 +44,7 @@ class Notifications:
             self._next_success = 0.0
             self._run.ui.result(f"{state}, and gets the next ones")
         is_due = self._last_good >= self._next_success
-        if is_due and self._failed_tidyings < 2:
+        if is_due and self._failed_tidyings < 2 and not self._stale:
             self._next_success = self._last_good + SUCCESS_EVERY
             in_background(lambda: notify(self._run, "success", state, job="log"))
 
@@ -70,6 +72,17 @@ class Notifications:
         self._run.ui.warn(text)
         if self._failed_tidyings == 2:
             self._tell(text)
+
+    def synced(self, sync: SyncState) -> None:
+        """Report a stale project directory immediately, because it needs a person."""
+        text = ""
+        if sync.stale:
+            state = "not archived" if sync.has_removed_recipient else "still archived"
+            text = f"the WAL is {state}, and nothing is deleted: {sync.stale.text}"
+        if text and text != self._stale:
+            self._run.ui.warn(text)
+            self._tell(text)
+        self._stale = text
 
     def gap(self, text: str) -> None:
         self._run.ui.warn(text)

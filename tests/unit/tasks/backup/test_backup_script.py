@@ -258,7 +258,7 @@ def test_manifest_is_that_of_inv_backup(tmp_path: Path, shell: str) -> None:
     assert db.exists()
     assert {path.stat().st_mode & 0o777 for path in (made, db)} == {0o600}
     of_the_store = {"digits", "entry", "compressed", "accepted", "stored_revision"}
-    fields = set(Manifest.model_fields) - of_the_store
+    fields = set(Manifest.model_fields) - of_the_store - {"trust"}
     assert set(json.loads(made.read_text())) == fields
     assert (manifest.size, manifest.sha256) == (
         len(snapshot()),

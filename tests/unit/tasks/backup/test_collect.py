@@ -28,7 +28,9 @@ GOOD = manifest(DATA)
 def host(name: str) -> Any:
     """The disk of etcd02 has changed a bit of its backup, and etcd03 is down."""
 
-    def run(script: str, path: str, *, relay: Any, **_: Any) -> Completed:
+    def run(script: str, *paths: str, relay: Any = None, **_: Any) -> Completed:
+        if not relay:  # it has no CA files
+            return Completed(0, "", "", 0.1)
         if name == "etcd03":
             raise Unreachable("no answer", host=name)
         relay[0](b"plain %d\n" % len(DATA))

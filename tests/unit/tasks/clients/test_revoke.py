@@ -19,6 +19,7 @@ from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts import backup_units, revision_times
 from etcdops.remote.hosts.resources import Change, File, Reloaded, Resource
 from etcdops.remote.runs.effects import OnClients, Revoked
+from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
 from etcdops.tasks.clients.application import Application
@@ -90,6 +91,7 @@ def planned(
         keystore=store,
         names=NAMES,
         dry_run=True,
+        sync=SyncState(),
         record_plan=lambda planned, document: lines.extend(planned),
         announce=lambda *effects: announced.extend(effects),
         confirm=pytest.fail,

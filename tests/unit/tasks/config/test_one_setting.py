@@ -376,7 +376,10 @@ def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
     user: User,
 ) -> None:
     assert user.types("backup.s3.bucket", "new").err == ""
-    assert user.types("backup.sftp.user", "ada", into=BASE + SFTP).err == ""
+    absolute = BASE + SFTP.replace("prod", "/srv/prod")
+    assert user.types("backup.sftp.user", "ada", into=absolute).err == ""
+    # A relative path starts in the user's home directory.
+    assert "stay behind" in user.types("backup.sftp.user", "ada", into=BASE + SFTP).err
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import UsageError
-from etcdops.recovery.store.folder_record import CONFIG
+from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import copy_config
 from etcdops.tasks.init.adapt_config import ConfigText

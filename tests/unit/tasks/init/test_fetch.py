@@ -14,104 +14,24 @@ import pytest
 from etcdops import atomic_file
 from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.errors import NeedsCare, Refused, Unhealthy, UsageError
-from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.pki import passwords, revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
-from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.plan.timeline_record import TimelineRecord
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import FolderRecord
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.stored_folder import StoredFolder
-from etcdops.recovery.store import folder_record
 from etcdops.recovery.store.address import address_of, settings_of
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.folder import FolderStore
-from etcdops.recovery.store.folder_record import FolderRecord
-from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.store_folder import catch_up, warn_of_newer_copy
 from etcdops.tasks.init.adapt_config import ConfigText
-from etcdops.tasks.init.fetch import fetch_folder, report
+from etcdops.tasks.init.fetch import fetch_directory
 from etcdops.tasks.restore.handover import Handover
-from etcdops.tasks.restore.old_folder import OldFolder
+from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.status.look import _read_store
 from tests.unit import keystore, snapshots
-
-CONFIG = """\
-# a comment
-cluster: {{name: test, version: 3.6.16}}
-members:
-  - {{name: etcd01, address: 192.0.2.1, ssh: old-host}}
-  - {{name: etcd02, address: 192.0.2.2}}
-ssh:
-  key: keys/ssh
-backup:
-  dir: ../store
-  include_folder: true
-  age: {{recipients: [{recipient}], identity: ../age.txt}}
-"""
-
-
-class Machines:
-    """A store with a backup, the secret key, and the folder ``first``."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.store = FolderStore(root / "store")
-        identity = pyrage.x25519.Identity.generate()
-        (root / "age.txt").write_text(f"{identity}\n")
-        self.text = CONFIG.format(recipient=identity.to_public())
-        (root / "first").mkdir()
-        (root / "first/config.yaml").write_text(self.text)
-        first = self.run("first")
-        keystore.make_ca(first.keystore, keystore.NOW)
-        keystore.make_leaves(first.keystore, first.config.members, keystore.NOW)
-        manifest = snapshots.make(
-            root / "a.db",
-            10,
-            cluster="test",
-            cluster_id="a1",
-            members=[RecordedMember("1", "etcd01", ("https://192.0.2.1:2380",))],
-        ).model_copy(
-            update={"encrypted": True, "recipients": (str(identity.to_public()),)}
-        )
-        self.store.add(root / "a.db", manifest, snapshots.no_progress)
-        assert catch_up(first)
-
-    def run(self, name: str) -> Run:
-        return Run(self.root / name / "config.yaml")
-
-    def fetch(self, name: str, hosts: str = "") -> Run:
-        (self.root / name).mkdir(exist_ok=True)
-        run = self.run(name)
-        key = str(self.root / "age.txt")
-        report(run, fetch_folder(run, self.store.where, key, hosts, ""))
-        return run
-
-    def write(self, name: str, text: str) -> None:
-        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
-        (self.root / name).write_text(text)
-
-    def pki(self, name: str) -> dict[str, bytes]:
-        files = keystore.files(self.run(name).keystore)
-        del files["stored.json"]
-        return files
-
-    def stored(self, name: str) -> StoredFolder:
-        return StoredFolder.read(self.run(name).config, self.store)
-
-    @property
-    def records(self) -> list[Path]:
-        return sorted(self.root.glob("store/folder/*"))
-
-    def forge(self, files: dict[str, bytes]) -> None:
-        """As somebody who can write to the store, and knows the public key."""
-        age = self.run("first").config.backup.age.model_copy(update={"identity": ""})
-        keys = AgeKeys(age, Path)
-        encrypted = folder_record.encrypt(files, keys)
-        record = FolderRecord(
-            cluster="test", number=9, facts=PublicFacts(), encrypted=encrypted
-        )
-        folder_record.add_record(self.store, record, keys)
+from tests.unit.machines import Machines, push
 
 
 @pytest.fixture
@@ -125,7 +45,7 @@ def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
     assert machines.pki("new") == machines.pki("first")
     assert (run.keystore.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o600
     assert "ssh.key names" in capsys.readouterr().err
-    assert catch_up(run) and len(machines.records) == 1
+    assert push(run) and len(machines.records) == 1
     assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
 
 
@@ -135,9 +55,9 @@ def test_other_keys_never_go_in(machines: Machines) -> None:
     machines.write("first/pki/id", "-----BEGIN OPENSSH PRIVATE KEY-----")
     machines.write("first/pki/aws", "AWS_SECRET_ACCESS_KEY=1")
     machines.write("first/pki/notes.txt", "mine")
-    assert "is older" in machines.stored("first").why_unstored.message
-    catch_up(machines.run("first"))
-    assert machines.stored("first").why_unstored is None
+    assert "is older" in machines.stored("first").warning.message
+    push(machines.run("first"))
+    assert machines.stored("first").warning is None
     machines.fetch("new")
     assert machines.pki("new") == {**before, "notes.txt": b"mine"}
 
@@ -160,7 +80,7 @@ def test_addresses_replace_those_of_the_members(machines, hosts, members) -> Non
 
 def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
     rehearsal = machines.fetch("new", "192.0.2.7")
-    assert not catch_up(rehearsal)
+    assert not push(rehearsal)
     assert "it has test at 192.0.2.1" in capsys.readouterr().err
     assert len(machines.records) == 1
     assert machines.stored("first").warning is None
@@ -177,7 +97,7 @@ def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
         addresses=("192.0.2.7",),
     )
     machines.store.put(f"timelines/{record.name}", record.model_dump_json().encode())
-    assert catch_up(rehearsal)
+    assert push(rehearsal)
     assert machines.fetch("later").config.peer_hosts == {"192.0.2.7"}
 
 
@@ -199,7 +119,7 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         run = machines.run(name)
         path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
         handover = Handover(run, None, SimpleNamespace(path=path), {}, as_it_is=False)
-        OldFolder(run, machines.stored(name)).require_access(handover)
+        StaleDirectory(run, machines.stored(name)).require_access(handover)
 
     def add(name: str) -> None:
         record = json.dumps({"name": name, "prefix": "/"})
@@ -212,13 +132,13 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
     shutil.copytree(machines.root / "first", machines.root / "old")
     for name in ("shop", "root", "laptop"):
         add(name)
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     machines.write("old/config.yaml", machines.text.replace("true", "false"))
     assert "lacks laptop, root, shop" in machines.stored("old").why_outdated.message
     serials = revocation.serials_in(first.folder / "clients/laptop")
     revocation.add(first.folder, serials, keystore.NOW, for_members=False)
     shutil.rmtree(first.folder / "clients/laptop")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     restore("old", "3.6.16")
     restore("first")
     with pytest.raises(
@@ -229,20 +149,10 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
 
     machines.write("first/pki/clients/root/former-passwords", "one\n")
     machines.write("first/pki/clients/root/password", "two")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     with pytest.raises(Unhealthy):
         restore("old")
     assert "root may be locked out" in capsys.readouterr().err
-
-
-def test_a_copy_that_is_behind_is_warned_before_a_change(machines, capsys) -> None:
-    shutil.copytree(machines.root / "first", machines.root / "old")
-    machines.write("first/pki/clients/shop/password", "new")
-    catch_up(machines.run("first"))
-    warn_of_newer_copy(machines.run("first"))
-    assert capsys.readouterr().err == ""
-    warn_of_newer_copy(machines.run("old"))
-    assert "the store has a newer copy of this folder" in capsys.readouterr().err
 
 
 def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
@@ -252,41 +162,19 @@ def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
     assert PublicFacts(revoked=("B",)).lacks_applications_of(stored) == []
 
 
-def test_the_password_that_was_set_last_is_the_newest(machines: Machines) -> None:
-    def renew(folder: str, password: str) -> None:
-        run = Run(machines.run(folder).path, task="client.renew")
-        before = PublicFacts.of(run.keystore)
-        atomic_file.write([passwords.history(run.keystore.folder, "patroni")])
-        machines.write(f"{folder}/pki/clients/patroni/password", password)
-        catch_up(run, before=before)
+def test_password_set_last_is_the_newest_without_copies(machines: Machines) -> None:
+    def renew(name: str, password: str) -> None:
+        with machines.task(name) as run:
+            atomic_file.write([passwords.history(run.keystore.folder, "patroni")])
+            machines.write(f"{name}/pki/clients/patroni/password", password)
 
-    machines.write("first/pki/clients/patroni/password", "one")
-    catch_up(machines.run("first"))
-    machines.fetch("second")
+    machines.set("first", "backup.include_folder", False)
+    renew("first", "one")
+    machines.copy("second")
     renew("first", "two")
     renew("second", "three")
-    assert "old password of patroni" in machines.stored("first").why_outdated.message
-    with pytest.raises(NeedsCare, match="that copy has an old password of patroni"):
-        machines.fetch("new")
-
-    catch_up(machines.fetch("second"))
-    assert machines.pki(machines.fetch("first").path.parent) == machines.pki("second")
-    assert machines.pki("first")["clients/patroni/password"] == b"three"
-    assert machines.stored("first").warning is None
-
-
-def test_the_config_of_a_clone_is_stored_only_after_a_deploy(machines) -> None:
-    """git may have an older one than the store."""
-    machines.write("clone/config.yaml", f"{machines.text}  compress: true\n")
-    for _ in range(2):
-        clone = machines.fetch("clone")
-        assert machines.stored("clone").warning is None
-    machines.write("clone/pki/notes.txt", "new")
-    catch_up(clone)
-    assert not machines.fetch("new").config.backup.compress
-    assert "notes.txt" in machines.pki("new")
-    catch_up(Run(clone.path, task="deploy"), before=PublicFacts.of(clone.keystore))
-    assert machines.fetch("later").config.backup.compress
+    assert "old password of patroni" in machines.stored("first").warning.message
+    assert machines.stored("second").warning is None
 
 
 def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
@@ -296,15 +184,15 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     machines.write("first/config.yaml", f"{machines.text}  compress: true\n")
     shutil.rmtree(first.keystore.folder / "members/etcd02")
     revocation.add(first.keystore.folder, [1], keystore.NOW, for_members=False)
-    catch_up(first)
+    push(first)
 
     old = machines.run("old")
     machines.write("old/pki/clients/own/client.pem", "only here")
     revocation.add(old.keystore.folder, [2], keystore.NOW, for_members=False)
     before = machines.pki("old")
-    catch_up(old)
+    push(old)
     assert "init --from=" in machines.stored("old").why_outdated.hint
-    assert machines.stored("old").facts.revoked == ("1", "2")
+    assert machines.stored("old").stored_facts.revoked == ("1", "2")
     with pytest.raises(NeedsCare, match="that copy lacks the revocation of 1 cert"):
         machines.fetch("new")
     assert "clients/own/client.pem" not in machines.pki("new")
@@ -318,14 +206,6 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     (aside,) = machines.root.glob("old/replaced-*/pki")
     assert {name: (aside / name).read_bytes() for name in before} == before
     assert machines.stored("old").why_outdated is None
-
-
-def test_a_clone_keeps_its_config_and_stores_nothing(machines: Machines) -> None:
-    machines.write("clone/config.yaml", f"{machines.text}  compress: true\n")
-    catch_up(machines.run("clone"))
-    assert len(machines.records) == 1
-    assert machines.fetch("clone").config.backup.compress
-    assert machines.pki("clone") == machines.pki("first")
 
 
 def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> None:
@@ -342,9 +222,9 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     rollover.trust_only_new_cas()
     rollover.retire_old_cas(keystore.NOW)
     machines.write("first/pki/clients/shop/former-passwords", "older")
-    catch_up(first)
+    push(first)
     for name in ("before", "midway"):
-        catch_up(machines.run(name))
+        push(machines.run(name))
         message = machines.stored(name).why_outdated.message
         assert "lacks the CAs" in message and "old password of shop" in message
     assert machines.stored("first").why_outdated is None
@@ -353,17 +233,17 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
 def test_a_folder_that_was_copied_by_hand_is_no_application(machines) -> None:
     machines.write("first/pki/clients/shop/password", "new")
     machines.write("first/pki/clients/shop (old)/password", "old")
-    assert catch_up(machines.run("first"))
-    assert machines.stored("first").facts.passwords == {"shop": 1}
+    assert push(machines.run("first"))
+    assert machines.stored("first").stored_facts.passwords == {"shop": 1}
 
 
 def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
     machines.write("first/pki/notes.txt", "new")
     first = machines.run("first")
-    assert keystore.killed(1, lambda: catch_up(first), "replace")
-    assert machines.stored("first").why_unstored
-    assert keystore.killed(2, lambda: catch_up(first), "replace")
-    assert catch_up(first)
+    assert keystore.killed(1, lambda: push(first), "replace")
+    assert machines.stored("first").warning
+    assert keystore.killed(2, lambda: push(first), "replace")
+    assert push(first)
     assert [path.suffix for path in machines.records] == [".jsonl", ".jsonl"]
     machines.write("first/pki/notes.txt", "newer")
     assert machines.stored("first").why_outdated is None
@@ -374,15 +254,14 @@ def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
     machines.write("anew/config.yaml", machines.text)
     anew = machines.run("anew")
     keystore.make_ca(anew.keystore, keystore.NOW)
-    catch_up(anew)
-    assert "newer copy" in machines.stored("anew").why_outdated.message
+    push(anew)
+    assert "different CAs" in machines.stored("anew").warning.message
     assert machines.stored("first").warning is None
     machines.fetch("new")
     assert machines.pki("new") == machines.pki("first")
 
-    assert "inv rotate-ca" in machines.stored("anew").why_outdated.hint
-    rotation = Run(anew.path, task="rotate-ca")
-    catch_up(rotation, before=machines.stored("anew").own_facts)
+    assert "inv rotate-ca" in machines.stored("anew").warning.hint
+    machines.sync("anew", Sync.DEPLOYS | Sync.NEW_CAS)
     machines.fetch("later")
     assert machines.pki("later") == machines.pki("anew")
 
@@ -399,11 +278,13 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
 
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("builtins.input", lambda: "no")
-    assert not machines.fetch("new").config.notify
+    with pytest.raises(NeedsCare, match="were not used"):
+        machines.fetch("new")
+    assert not machines.run("new").config.notify
     monkeypatch.setattr("builtins.input", lambda: "yes")
     assert machines.fetch("agreed").config.pki.dir == "pki"
     assert not (machines.root / "out").exists()
-    catch_up(machines.run("new"))
+    push(machines.run("new"))
     assert not machines.fetch("later").config.notify
 
 
@@ -425,9 +306,9 @@ def test_a_forged_config_with_mistakes_does_not_hide_the_folder(machines) -> Non
 
 def test_a_forged_high_number_does_not_hide_later_copies(machines) -> None:
     record = FolderRecord(cluster="test", number=10**18 - 1, facts=PublicFacts())
-    folder_record.add_record(machines.store, record, AgeKeys(None, Path))
+    records.add_record(machines.store, record, AgeKeys(None, Path))
     machines.write("first/pki/notes.txt", "new")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     machines.fetch("new")
     assert machines.pki("new")["notes.txt"] == b"new"
 
@@ -435,11 +316,11 @@ def test_a_forged_high_number_does_not_hide_later_copies(machines) -> None:
 def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
     (old,) = machines.records
     machines.write("first/pki/notes.txt", "new")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     shutil.copy(old, old.with_name(old.name.replace("000001", "000007")))
     line, seals = old.read_bytes().splitlines()
     record = FolderRecord.model_validate({**json.loads(line), "number": 8})
-    path = folder_record.add_record(machines.store, record, AgeKeys(None, Path))
+    path = records.add_record(machines.store, record, AgeKeys(None, Path))
     machines.store.put(path, record.model_dump_json().encode() + b"\n" + seals)
     with pytest.raises(NeedsCare, match="000002"):
         machines.fetch("new")
@@ -448,11 +329,11 @@ def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
 
 def test_an_older_genuine_copy_sets_no_folder_back(machines: Machines) -> None:
     machines.write("first/pki/notes.txt", "new")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     machines.records[-1].unlink()
     with pytest.raises(Refused, match="comes from the newer"):
         machines.fetch("first")
-    catch_up(machines.run("first"))
+    push(machines.run("first"))
     machines.fetch("new")
     assert machines.pki("new")["notes.txt"] == b"new"
 
@@ -484,7 +365,7 @@ def test_wrong_input_is_named(machines: Machines) -> None:
     ]:
         identity = key and str(machines.root / key)
         with pytest.raises(UsageError, match=words):
-            fetch_folder(run, str(machines.root / store), identity, "", "")
+            fetch_directory(run, str(machines.root / store), identity, "", "")
     with pytest.raises(ConfigError, match=r"needs backup\.age"):
         parse_config(machines.text.partition("  age:")[0], run.path)
 

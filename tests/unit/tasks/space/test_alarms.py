@@ -24,6 +24,7 @@ from etcdops.recovery.snapshots import create
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.sync_state import SyncState
 from etcdops.tasks.backup import backup
 from etcdops.tasks.members import add, member_list, move
 from etcdops.tasks.members.join_state import Entry
@@ -419,6 +420,8 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     def take(run, views, path):
         return snapshots.make(path, cluster_id="c1")
 
+    run.sync = SyncState()
+    monkeypatch.setattr(new_backup, "read_trust", lambda *_: None)
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
     run.now = lambda: snapshots.NOW
@@ -436,6 +439,8 @@ def test_a_backup_of_an_unknown_release_advises_an_update(monkeypatch, tmp_path)
     def take(run, views, path):
         return snapshots.make(path, cluster_id="c1", etcd_version="3.99.0")
 
+    run.sync = SyncState()
+    monkeypatch.setattr(new_backup, "read_trust", lambda *_: None)
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     backup.backup(run)
     assert run.ui.said[-1].endswith("; update etcdops")

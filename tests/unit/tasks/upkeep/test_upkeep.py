@@ -10,6 +10,7 @@ import pytest
 
 from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
 from etcdops.output import Reporter
+from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
@@ -21,7 +22,7 @@ from tests.unit.tasks.upkeep.quiet_cluster import look
 class LockedRun:
     """The cluster of this run is locked by another one."""
 
-    ui, tries = Reporter(), 0
+    ui, sync, tries = Reporter(), SyncState(), 0
 
     def connect(self) -> None:
         self.tries += 1

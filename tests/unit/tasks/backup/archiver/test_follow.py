@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+import signal
+from contextlib import nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -29,6 +30,19 @@ def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as refused:
         follow.follow(run)
     assert refused.value.hint == "inv config backup.continuous.keep DURATION"
+
+
+def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
+    tmp_path: Path,
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    run.config = config(tmp_path, continuous={"keep": "7d"})
+    loop = follow.Loop(run, run.config.backup.continuous)
+    assert loop._pause(0)
+    with run.interrupts, suppress(KeyboardInterrupt):
+        signal.raise_signal(signal.SIGTERM)
+    with pytest.raises(KeyboardInterrupt):
+        loop._pause(0)
 
 
 @pytest.fixture

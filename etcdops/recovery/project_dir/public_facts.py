@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Container, Iterator
-from typing import Annotated, Self
+from typing import Self
 
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
+from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
 from etcdops.config.types import Name
 from etcdops.output import count
 from etcdops.pki import passwords, revocation
 from etcdops.pki.folder import APPLICATION, CLIENTS, NEXT, PkiFolder
-from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
-from etcdops.pki.pem_file import readable
-
-# in hexadecimal; a revocation list takes positive numbers of at most 159 bits
-SERIAL = r"^([1-9A-F][0-9A-F]{0,38}|[1-7][0-9A-F]{39})$"
-Serial = Annotated[str, Field(pattern=SERIAL)]
+from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, fingerprints_in
+from etcdops.recovery.store.host_trust import Serial, as_serials
 
 
 class PublicFacts(BaseModel):
@@ -40,7 +33,8 @@ class PublicFacts(BaseModel):
 
     @classmethod
     def of(cls, pki: PkiFolder) -> Self:
-        cas = _fingerprints(pki.read("ca.pem")) | _fingerprints(pki.read("peer-ca.pem"))
+        cas = fingerprints_in(pki.read("ca.pem"))
+        cas |= fingerprints_in(pki.read("peer-ca.pem"))
         former = [
             pki.read(path) or b""
             for path in pki.folder.glob("*/*ca.pem")
@@ -49,8 +43,8 @@ class PublicFacts(BaseModel):
         counts = passwords.counts(pki.folder)
         return cls(
             cas=tuple(sorted(cas)),
-            former_cas=tuple(sorted(_fingerprints(b"\n".join(former)) - cas)),
-            revoked=tuple(sorted(f"{one:X}" for one in revocation.read(pki.folder))),
+            former_cas=tuple(sorted(fingerprints_in(b"\n".join(former)) - cas)),
+            revoked=as_serials(revocation.read(pki.folder)),
             passwords={name: counts[name] for name in counts if _is_name(name)},
             applications=dict(_applications(pki)),
         )
@@ -89,7 +83,7 @@ class PublicFacts(BaseModel):
         return {name for name in last if last[name] not in revoked}
 
     def outdated_parts(self, stored: PublicFacts) -> Iterator[str]:
-        """Each continues the sentence 'This folder ...'."""
+        """Each continues the sentence 'This directory ...'."""
         if self.lacks_cas_of(stored):
             yield "lacks the CAs that the cluster got last"
         if serials := self.lacks_revocations_of(stored):
@@ -112,18 +106,12 @@ class PublicFacts(BaseModel):
         )
 
 
-def fingerprint(certificate: x509.Certificate) -> str:
-    """As `openssl x509 -fingerprint -sha256` prints it."""
-    return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
-
-
 def _applications(pki: PkiFolder) -> Iterator[tuple[str, str]]:
     for record in sorted(pki.folder.glob(f"{CLIENTS}/*/{APPLICATION}")):
         name = record.parent.name
         serials = revocation.serials_of(pki.read(f"{CLIENTS}/{name}/client.pem") or b"")
-        for serial in (f"{serial:X}" for serial in serials):
-            if _is_name(name) and re.fullmatch(SERIAL, serial):
-                yield serial, name
+        for serial in as_serials(serials) if _is_name(name) else ():
+            yield serial, name
 
 
 def _is_name(folder: str) -> bool:
@@ -133,7 +121,3 @@ def _is_name(folder: str) -> bool:
     except ValidationError:
         return False
     return True
-
-
-def _fingerprints(pem: bytes | None) -> set[str]:
-    return {fingerprint(ca) for ca in certificates_in(readable(pem or b""))}

@@ -1,0 +1,349 @@
+"""Compares a project directory with the store, and explains the result.
+
+DESIGN.md has the table of states. Nothing here writes.
+"""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Self
+
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError, Reason
+from etcdops.output import printable
+from etcdops.pki.folder import CLIENTS
+from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.history import History
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import (
+    CONFIG,
+    StoredRecord,
+    digest_of,
+    digests,
+)
+from etcdops.recovery.project_dir.three_way import (
+    UNKNOWN,
+    State,
+    compare,
+    describe,
+    entries_of,
+)
+from etcdops.recovery.project_dir.update import Update
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.store import Store
+
+USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """A directory and the records that the store had when it was read."""
+
+    directory: Directory
+    history: History
+
+    @classmethod
+    def read(cls, config: Config, store: Store) -> Self:
+        directory = Directory(config)
+        return cls(directory, History.read(directory, store))
+
+    # The copy
+
+    @property
+    def copy(self) -> StoredRecord | None:
+        """The newest copy in the store."""
+        return next(iter(self.history.copies), None)
+
+    @cached_property
+    def newer_copy(self) -> StoredRecord | None:
+        """The newest copy, if this directory follows the copies and has not seen it."""
+        copy = self.copy
+        origin = self.directory.origin
+        if not copy or copy.number < origin.number:
+            return None
+        is_included = self.directory.config.backup.include_folder
+        if is_included is None:  # a colleague may have turned it on
+            is_included = copy.record.parent is not None and not self.have_copies_ended
+        is_unsettled = bool(origin.kept_config) and (
+            origin.kept_config == digests(self.directory.files).get(CONFIG)
+        )
+        return (
+            copy if is_included and (copy.path != origin.path or is_unsettled) else None
+        )
+
+    @property
+    def _after_copy(self) -> list[StoredRecord]:
+        number = self.copy.number if self.copy else 0
+        return [stored for stored in self.history.intact if stored.number > number]
+
+    @property
+    def have_copies_ended(self) -> bool:
+        return any(stored.record.ends_copies for stored in self._after_copy)
+
+    @cached_property
+    def update(self) -> Update | None:
+        """The plan that merges ``newer_copy``, or None if that cannot be read."""
+        if self.newer_copy:
+            with suppress(OpsError):
+                directory = self.directory
+                update = Update.plan(
+                    directory, self.history, self.newer_copy, directory.keys
+                )
+                if update.stored_config:  # raises if it is invalid
+                    return update
+        return None
+
+    @cached_property
+    def state(self) -> State:
+        directory = self.directory
+        copy = self.copy
+        if not self.newer_copy and not directory.is_included:
+            return State.SAME  # only the public facts are compared
+        if self.update and directory.lacks_pki:
+            return State.DIVERGED if self.update.incoming_settings else State.SAME
+        if self.update:
+            return self.update.state
+        if directory.lacks_pki or (
+            copy and copy.record.digest == digest_of(directory.files)
+        ):
+            return State.SAME
+        if not copy or not (self.newer_copy or copy.path == directory.origin.path):
+            return State.AHEAD  # the store does not have our origin
+        ours = entries_of(digests(directory.files))
+        base = entries_of(directory.origin.files)
+        theirs = {**base, (CONFIG,): UNKNOWN} if self.newer_copy else base
+        return compare(ours, base, theirs)
+
+    @cached_property
+    def _authentic(self) -> set[str]:
+        directory = self.directory
+        return self.history.authentic_since(
+            directory.origin.number, directory.keys.public_keys
+        )
+
+    @property
+    def is_authentic(self) -> bool:
+        """Whether a current recipient wrote the newest copy."""
+        return bool(self.copy and self.copy.path in self._authentic)
+
+    @property
+    def is_second_machine(self) -> bool:
+        """Whether we have the age key, and the machine that stores the copies does not.
+
+        That machine cannot fetch a copy, so one from here would stop it.
+        """
+        base = self.newer_copy or self.history.find(self.directory.origin.path)
+        return bool(base and base.is_keyless and self.directory.keys.own_keys)
+
+    @property
+    def has_other_cas(self) -> bool:
+        """Whether the directory and the copy have no CA in common."""
+        own = self.directory.facts
+        copied = self.copy.record.facts if self.copy else own
+        return bool(own.cas and copied.cas) and not own.is_related_to(copied)
+
+    @property
+    def has_removed_recipient(self) -> bool:
+        """Whether our settings would let a key read backups that the copy excludes."""
+        theirs = self.newer_copy.record.recipients if self.newer_copy else None
+        base = self.history.find(self.directory.origin.path)
+        if not theirs or (base and base.record.recipients == theirs):
+            return False
+        ours = self.directory.keys.public_keys
+        return not ours or not {*ours} <= {*theirs}
+
+    # Why the directory must not act
+
+    def why_stale(self, *, is_attended: bool) -> Reason | None:
+        """Explain why the directory is out of date and cannot be fast-forwarded."""
+        if reason := self._why_interrupted:
+            return reason
+        try:
+            if self.state in (State.SAME, State.AHEAD):
+                return None
+        except OpsError as error:  # a local file is unreadable
+            if not self.newer_copy:
+                raise
+            message = f"could not update this directory from the store: {error}"
+            return Reason(message, error.hint)
+        assert self.copy
+        newer = f"the store has a newer copy of this directory, {self.copy.path}"
+        update = self.update
+        if self.has_other_cas:
+            return Reason(
+                f"{newer}, with different CAs",
+                f"{self.way_to_newest}; only if those CAs are no longer needed: inv"
+                " rotate-ca, which stores this directory",
+            )
+        if not update:
+            return Reason(
+                f"{newer}, which cannot be read with the age keys on this machine",
+                "copy the directory from the machine that changed it; or get a current"
+                f" secret key, then: inv {init_command(self.directory.config)}",
+            )
+        if not self.is_authentic:
+            return Reason(
+                f"{self.copy.path} is not sealed with the key of a current recipient,"
+                " so it may be forged",
+                f"to check it: inv {init_command(self.directory.config)}",
+            )
+        why = self._why_not_fast_forward(update, is_attended=is_attended)
+        return why and Reason(f"{newer}, {why.message}", why.hint or self.way_to_newest)
+
+    def _why_not_fast_forward(
+        self, update: Update, *, is_attended: bool
+    ) -> Reason | None:
+        config = self.directory.config
+        theirs = update.stored_config.peer_hosts
+        if theirs.isdisjoint(config.peer_hosts):
+            # Following it could turn a task against the hosts of a rehearsal.
+            addresses = " ".join(member.address for member in config.members)
+            return Reason(
+                f"for different hosts ({', '.join(sorted(theirs))})",
+                f"{self.way_to_newest}; to keep your hosts, append {addresses}",
+            )
+        if self.state is State.DIVERGED:
+            keys = (
+                update.incoming_settings
+                if self.directory.lacks_pki
+                else update.own_changes
+            )
+            return Reason(f"and this directory has its own version of {describe(keys)}")
+        if update.incoming_settings and update.is_config_tracked:
+            return Reason(
+                f"which changes {describe(update.incoming_settings)}, but git tracks"
+                f" {config.path.name}",
+                f"pull that change with git; or {self.way_to_newest}",
+            )
+        if update.new_executables and not is_attended:
+            return Reason(
+                f"which sets {describe(update.new_executables)}, and an unattended run"
+                " accepts no new command, program or download"
+            )
+        return None
+
+    @property
+    def _why_interrupted(self) -> Reason | None:
+        """Why the newest copy in this store may not be the last word."""
+        directory = self.directory
+        origin = directory.origin
+        if not directory.is_included:
+            return None
+        since = max(origin.number, self.copy.number if self.copy else 0)
+        for broken in self.history.broken:
+            if self.copy and broken.number >= since:
+                return Reason(
+                    f"{broken.path} is damaged or forged, and may be a newer copy of"
+                    " this directory",
+                    f"to continue without it: inv {init_command(directory.config)}",
+                )
+        for stored in self._after_copy:
+            if stored.path not in self._authentic:
+                continue
+            if address := stored.record.moved_to:
+                command = init_command(directory.config, address)
+                return Reason(
+                    f"the cluster's store has moved to {printable(address)}",
+                    f"to follow it: inv {command}",
+                )
+            if stored.record.ends_copies and not self.newer_copy:
+                return Reason(
+                    "another directory has turned backup.include_folder off",
+                    "to do the same: inv config backup.include_folder false",
+                )
+        return None
+
+    # The public facts, which the store has even without a copy
+
+    @cached_property
+    def stored_facts(self) -> PublicFacts:
+        return self.history.facts_for(self.directory.facts)
+
+    @property
+    def why_outdated(self) -> Reason | None:
+        """What the public facts show to be missing from pki.dir."""
+        directory = self.directory
+        pki = directory.config.pki.dir
+        if directory.lacks_pki:
+            return None
+        if parts := " and ".join(directory.facts.outdated_parts(self.stored_facts)):
+            return Reason(f"{pki} is an old copy: it {parts}", self.way_to_newest)
+        if names := directory.facts.lacks_applications_of(self.stored_facts):
+            return Reason(
+                f"{pki}/{CLIENTS} lacks {', '.join(names)}, so this may be an old copy",
+                f"if you have moved the files, copy them back; else"
+                f" {self.way_to_newest}; if they are lost, inv client.add NAME"
+                " --prefix=PREFIX creates new ones, with a different password",
+            )
+        return None
+
+    # For tasks that only report
+
+    @property
+    def way_to_newest(self) -> str:
+        if not self.copy or (
+            self.copy.path == self.directory.origin.path and not self.newer_copy
+        ):
+            return USE_NEWEST
+        return f"to update this directory: inv {init_command(self.directory.config)}"
+
+    @property
+    def warning(self) -> Reason | None:
+        """What is wrong between the directory and the store."""
+        if stale := self.why_stale(is_attended=True):
+            outdated = self.why_outdated
+            missing = f"{outdated.message}; " if outdated else ""
+            return Reason(missing + stale.message, stale.hint)
+        if self.state is State.BEHIND:
+            return Reason(
+                "the store has a newer copy of this directory, which the next task that"
+                " changes something will fetch",
+                self.way_to_newest,
+            )
+        return self.why_outdated or self._why_unstored
+
+    @property
+    def _why_unstored(self) -> Reason | None:
+        if self.state is not State.AHEAD or not self.directory.is_included:
+            return None
+        origin = self.directory.origin.path
+        what = f"config.yaml and {self.directory.config.pki.dir}"
+        task = "deploy" if self.is_second_machine else "backup"
+        if not self.copy:
+            message = f"the store has no copy of {what}"
+        else:
+            message = f"the store's copy of {what} is older than this directory"
+        if origin and not self.history.find(origin):
+            message = f"{origin} was deleted from the store or damaged, so {message}"
+        return Reason(message, f"inv {task} stores them")
+
+    @property
+    def way_back(self) -> str:
+        """The command that leads from an empty directory to the store."""
+        command = f"etcdops {init_command(self.directory.config)}"
+        if self.copy:
+            return f"if this folder is lost, too: {command}"
+        return f"the store has no copy of this folder; to use it elsewhere: {command}"
+
+
+def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:
+    """Return ``way_back`` and ``warning``, for a task that changes nothing."""
+    try:
+        comparison = Comparison.read(config, store)
+        return comparison.way_back, comparison.warning
+    except (OpsError, OSError) as error:
+        unknown = Reason(f"could not compare this directory with the store: {error}")
+        return "", unknown if config.backup.include_folder else None
+
+
+def init_command(config: Config, address: str = "") -> str:
+    """Return the command that fetches the directory, without the program's name."""
+    command = f"init --from={shlex.quote(address or address_of(config))}"
+    age = config.backup.age
+    identity = config.shown(age.identity) if age and age.identity else "FILE"
+    if identity.startswith("~"):  # no shell expands it after '='
+        identity = str(config.resolve(identity))
+    return f"{command} --identity={shlex.quote(identity)}" if age else command

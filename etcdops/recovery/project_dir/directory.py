@@ -1,0 +1,166 @@
+"""The project directory on this machine: the files that the store keeps, and their
+origin."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Self
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from etcdops import atomic_file
+from etcdops.atomic_file import NewFile, file_errors
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError
+from etcdops.pki.folder import PkiFolder
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import CONFIG, MAX_SIZE, NAME, PKI, Files
+from etcdops.recovery.store.age_keys import AgeKeys
+
+ORIGIN = "stored.json"
+# A thief who has the age key and the store must not get further keys with them.
+OTHER_SECRETS = re.compile(
+    rb"AGE-SECRET-KEY-|OPENSSH PRIVATE KEY|PuTTY-User-Key|(?i:aws_secret_access_key)"
+)
+
+
+class Origin(BaseModel):
+    """The copy that a directory last stored or fetched.
+
+    The file is in pki.dir, so it travels with the keys that it describes.
+
+    Attributes:
+        path: The path of that copy in the store.
+        number: The directory has dealt with all records below this number.
+        files: The digest of each file when it matched the copy.
+        store: The settings that led to the store.
+        kept_config: Written by 0.2.0: the digest of a config.yaml that a fetch left in
+            place without knowing whether it is newer than the copy.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    path: str = ""
+    number: int = 0
+    files: dict[str, str] = {}
+    store: dict[str, Any] = {}
+    kept_config: str = ""
+
+    @classmethod
+    def read(cls, pki: Path) -> Self:
+        try:
+            return cls.model_validate_json((pki / ORIGIN).read_bytes())
+        except (FileNotFoundError, ValidationError):
+            return cls()
+
+    def write(self, pki: Path) -> None:
+        content = f"{self.model_dump_json(indent=2)}\n".encode()
+        atomic_file.secret_folder(pki)
+        with atomic_file.locked(pki):
+            atomic_file.write([NewFile(pki / ORIGIN, content, 0o644)])
+
+
+@dataclass(frozen=True)
+class Directory:
+    """A project directory. Each property is read once, when it is first needed."""
+
+    config: Config
+
+    @property
+    def pki(self) -> Path:
+        return self.config.resolve(self.config.pki.dir)
+
+    @cached_property
+    def files(self) -> Files:
+        return read_files(self.config)
+
+    @cached_property
+    def facts(self) -> PublicFacts:
+        return PublicFacts.of(PkiFolder(self.pki))
+
+    @cached_property
+    def keys(self) -> AgeKeys:
+        return AgeKeys(self.config.backup.age, self.config.resolve)
+
+    @cached_property
+    def origin(self) -> Origin:
+        """An origin does not count without the CAs, or for a renamed cluster."""
+        origin = Origin.read(self.pki)
+        name = NAME.fullmatch(origin.path.rpartition("/")[2])
+        is_ours = name and name["cluster"] == self.config.cluster.name
+        return origin if is_ours and not self.lacks_pki else Origin()
+
+    @property
+    def lacks_pki(self) -> bool:
+        """Whether it has no CAs but needs them, like a fresh clone of a repository."""
+        is_needed = self.config.cluster.tls or not self.config.backup.include_folder
+        return is_needed and not self.facts.cas
+
+    @property
+    def is_included(self) -> bool:
+        """Whether the store is to keep a copy of it."""
+        return bool(self.config.backup.include_folder) and not self.lacks_pki
+
+    def path_of(self, name: str) -> Path:
+        """Return where a file of a copy belongs."""
+        if name == CONFIG:
+            return self.config.path.resolve()
+        return self.pki / name.removeprefix(PKI)
+
+
+def store_settings(config: Config) -> dict[str, Any]:
+    """Return the keys of the section ``backup`` that name the store."""
+    return config.backup.model_dump(include={"dir", "s3", "sftp"}, exclude_unset=True)
+
+
+def read_files(config: Config) -> Files:
+    """Read config.yaml and pki.dir, except for the keys of age, SSH and S3."""
+    pki = config.resolve(config.pki.dir)
+    files = {}
+    with file_errors(config.path, "read"), suppress(FileNotFoundError):
+        files[CONFIG] = config.path.read_bytes()
+    if not pki.is_dir():
+        return files
+    size = 0
+    with file_errors(pki, "read"), atomic_file.locked(pki):
+        for path in _paths_in(pki, config):
+            size += path.stat().st_size
+            if size > MAX_SIZE // 2:  # it is encoded twice
+                raise OpsError(
+                    f"{pki} is too large to be stored",
+                    hint="move everything but certificates to another directory",
+                )
+            content = path.read_bytes()
+            if not OTHER_SECRETS.search(content):
+                files[f"{PKI}{path.relative_to(pki)}"] = content
+    return files
+
+
+def _paths_in(pki: Path, config: Config) -> Iterator[Path]:
+    identity = config.backup.age.identity if config.backup.age else ""
+    names = filter(None, (identity, config.ssh.key, config.backup.dir))
+    others = [*map(config.resolve, names), config.path, pki / ORIGIN]
+    left_out = {path.resolve() for path in others}
+
+    def is_wanted(path: Path) -> bool:
+        is_ssh_key = path.with_name(f"{path.name}.pub").exists()
+        is_hidden = path.name.startswith(".")
+        return not (is_ssh_key or is_hidden or path.resolve() in left_out)
+
+    for folder, below, files in os.walk(pki, onerror=_raise, followlinks=True):
+        below[:] = [name for name in below if is_wanted(Path(folder, name))]
+        for path in filter(is_wanted, (Path(folder, name) for name in files)):
+            path.stat()  # a link to an unmounted disk must not look like a deletion
+            if path.is_file():
+                yield path
+
+
+def _raise(error: OSError) -> None:
+    """Keep an unreadable directory from looking like an empty one."""
+    raise error

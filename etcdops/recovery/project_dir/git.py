@@ -1,0 +1,42 @@
+"""What git knows about config.yaml."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+TIMEOUT = 20  # seconds
+COMMITS = 50  # how far back to look
+NOT_TRACKED = 1  # the exit code of `git ls-files --error-unmatch`
+
+
+def is_tracked(path: Path) -> bool:
+    """Return whether git tracks a file. If git cannot tell, assume that it does."""
+    path = path.resolve()
+    if not any((directory / ".git").exists() for directory in path.parents):
+        return False
+    return _git(path, "ls-files", "--error-unmatch", "--", path.name)[0] != NOT_TRACKED
+
+
+def earlier_versions(path: Path) -> Iterator[bytes]:
+    """Yield the committed contents of a file, newest first."""
+    path = path.resolve()
+    _, commits = _git(path, "rev-list", f"-{COMMITS}", "HEAD", "--", path.name)
+    for commit in commits.decode().split():
+        yield _git(path, "cat-file", "blob", f"{commit}:./{path.name}")[1]
+
+
+def _git(path: Path, *words: str) -> tuple[int | None, bytes]:
+    """Return git's exit code and output; the code is None if git did not run."""
+    try:
+        done = subprocess.run(
+            ["git", "-C", str(path.parent), *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=TIMEOUT,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return None, b""
+    return done.returncode, done.stdout

@@ -1,0 +1,136 @@
+"""The records that the store has for one cluster, and which of them are authentic."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Self
+
+from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import (
+    BrokenRecord,
+    FolderRecord,
+    StoredRecord,
+    read_records,
+)
+from etcdops.recovery.project_dir.seals import Seal, is_between
+from etcdops.recovery.store.store import Store
+
+NO_FACTS = PublicFacts()
+
+
+@dataclass(frozen=True)
+class History:
+    """The newest records of a cluster, newest first."""
+
+    intact: Sequence[StoredRecord] = ()
+    broken: Sequence[BrokenRecord] = ()
+
+    @classmethod
+    def of(cls, records: Iterable[StoredRecord | BrokenRecord]) -> Self:
+        records = list(records)
+        return cls(
+            [stored for stored in records if isinstance(stored, StoredRecord)],
+            [stored for stored in records if isinstance(stored, BrokenRecord)],
+        )
+
+    @classmethod
+    def read(cls, directory: Directory, store: Store) -> Self:
+        """Read back to the newest copy, the directory's origin, and its own facts."""
+        config = directory.config
+        records = []
+        has_facts = has_copy = False
+        has_origin = not directory.origin.path
+        for stored in read_records(store, config.cluster.name, directory.keys):
+            records.append(stored)
+            if isinstance(stored, BrokenRecord):
+                continue
+            record = stored.record
+            has_facts |= _is_about(record, directory.facts)
+            has_origin |= stored.path == directory.origin.path
+            # Records of 0.2.0 do not tell whether there is a copy before them.
+            may_follow_copy = (
+                config.backup.age if record.parent is None else record.parent
+            )
+            has_copy |= bool(record.encrypted) or not may_follow_copy
+            if has_facts and has_copy and has_origin:
+                break
+        return cls.of(records)
+
+    @property
+    def number(self) -> int:
+        """The highest number in use."""
+        numbers = [stored.number for stored in self.intact]
+        return max([0, *numbers, *(stored.number for stored in self.broken)])
+
+    @property
+    def newest(self) -> FolderRecord | None:
+        return self.intact[0].record if self.intact else None
+
+    @property
+    def copies(self) -> list[StoredRecord]:
+        return [stored for stored in self.intact if stored.record.encrypted]
+
+    def find(self, path: str) -> StoredRecord | None:
+        return next((stored for stored in self.intact if stored.path == path), None)
+
+    def facts_for(self, own: PublicFacts) -> PublicFacts:
+        """Return the newest facts that share a CA with ``own``.
+
+        A directory with unrelated CAs, as after a rehearsal, says nothing about ours.
+        """
+        records = (stored.record for stored in self.intact)
+        return next((one.facts for one in records if _is_about(one, own)), NO_FACTS)
+
+    def descends_from(self, path: str) -> bool:
+        """Return whether the newest copy was built on the copy at ``path``.
+
+        This is false if two directories stored a copy at the same time and ours lost.
+        """
+        parent = None  # 0.2.0 noted none, and then the previous copy counts
+        for stored in self.copies:
+            if parent in (None, stored.path):
+                if stored.path == path:
+                    return True
+                parent = stored.record.parent
+        return parent == path
+
+    def authentic_since(self, number: int, trusted: Collection[str]) -> set[str]:
+        """Return the paths of the authentic records from ``number`` on.
+
+        ``trusted`` has the directory's recipients. Each authentic record replaces them
+        with its own, so a key is worthless after the record that removes it.
+        """
+        authentic = set()
+        for stored in reversed(self.intact):
+            if stored.number >= number and is_between(stored.seals, trusted):
+                authentic.add(stored.path)
+                trusted = stored.record.recipients or trusted
+        return authentic
+
+    def authentic_for_new_machine(self, own: set[str]) -> set[str]:
+        """Return the paths of the authentic records, knowing only our secret keys.
+
+        Some of these keys may be retired, and nothing on this machine tells which. So
+        the first record must be sealed with all of them. After it, the keys count that
+        the records list as recipients.
+        """
+        authentic = set()
+        trusted = None
+        for stored in reversed(self.intact):
+            if trusted is None:
+                is_authentic = own and all(
+                    Seal(key, key) in stored.seals for key in own
+                )
+            else:
+                is_authentic = is_between(stored.seals, trusted)
+            if is_authentic:
+                authentic.add(stored.path)
+                if recipients := stored.record.recipients:
+                    trusted = own.intersection(recipients)
+        return authentic
+
+
+def _is_about(record: FolderRecord, own: PublicFacts) -> bool:
+    return not own.cas or own.is_related_to(record.facts)

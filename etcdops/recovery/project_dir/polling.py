@@ -1,0 +1,52 @@
+"""Syncs the project directory for the WAL archiver, which runs for months."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from etcdops.errors import OpsError
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.records import FOLDER
+from etcdops.recovery.project_dir.sync import Fingerprint, Syncer, fingerprint_of
+from etcdops.recovery.store.store import Store
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.clock import steady
+
+PULL_AGAIN = 30.0  # seconds
+PUSH_AGAIN = 300.0
+
+
+class Poller:
+    """Reads records only when their listing or the directory has changed."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._syncer = Syncer(run, Sync.REPORTS_STALE, is_attended=False)
+        self._pulled: object = None
+        self._pull_due = 0.0
+        self._pushed: Fingerprint | None = None
+        self._push_due = 0.0
+
+    def pull(self, store: Store) -> None:
+        """Fast-forward the directory, or note in ``run.sync`` why it is stale."""
+        sync = self._run.sync
+        listing = None
+        with suppress(OpsError):  # the archiver may be able to continue without it
+            listing = store.files(FOLDER)
+        current = listing, fingerprint_of(self._run.path)
+        # The obstacle may be outside the directory, such as a missing secret key.
+        is_retry = (sync.stale or sync.is_unverified) and steady() >= self._pull_due
+        if current != self._pulled or is_retry:
+            self._syncer.pull()
+            self._pulled = current
+            self._pull_due = steady() + PULL_AGAIN
+
+    def push(self) -> None:
+        """Store an edit by hand, or a change of a task that did not reach the store."""
+        current = fingerprint_of(self._run.path)
+        if current == self._pushed or steady() < self._push_due:
+            return
+        if self._syncer.push():
+            self._pushed = current
+        else:
+            self._push_due = steady() + PUSH_AGAIN

@@ -1,0 +1,183 @@
+"""The records of a project directory in the store; docs/store-format.md has the format.
+
+Records are numbered and only ever added, so they work in a bucket that refuses to
+overwrite.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
+
+from etcdops.errors import DamagedData, OpsError
+from etcdops.recovery.project_dir import seals
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.seals import Seal
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.host_trust import HostTrust
+from etcdops.recovery.store.store import Store
+
+FOLDER = "folder"
+NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
+MAX_SIZE = 32 << 20  # bytes
+CONFIG = "config.yaml"
+PKI = "pki/"  # the prefix of all other file names, whatever pki.dir is
+# No part is empty or starts with a dot, so no name leads out of the directory.
+FILE_NAME = re.compile(r"config\.yaml|pki(/[^./\0][^/\0]*)+")
+TEXTS = TypeAdapter(dict[str, str])
+
+Files = Mapping[str, bytes]
+
+
+class FolderRecord(BaseModel):
+    """The first line of a record.
+
+    Attributes:
+        timers: The tasks whose timers the hosts have, or None if unknown.
+        digest: The digest of the files in the copy.
+        encrypted: The copy, or '' if the record has only facts.
+        parent: The copy that this one replaces or accompanies, or '' if there is none.
+            None in records of 0.2.0, as is ``recipients``.
+        recipients: The writer's backup.age.recipients.
+        trust: What the hosts enforced when they were last inspected.
+        trust_after: The name of the newest backup at that time.
+        moved_to: The address of the store that replaces this one.
+        ends_copies: The writer has turned backup.include_folder off.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    format: Literal[1] = 1
+    cluster: str
+    number: int
+    facts: PublicFacts
+    timers: tuple[str, ...] | None = None
+    digest: str = ""
+    encrypted: str = ""
+    parent: str | None = None
+    recipients: tuple[str, ...] | None = None
+    trust: HostTrust | None = None
+    trust_after: str = ""
+    moved_to: str = ""
+    ends_copies: bool = False
+
+
+@dataclass(frozen=True)
+class StoredRecord:
+    """An intact record.
+
+    Attributes:
+        seals: The seals that this machine has verified.
+        is_keyless: The writer had no secret key, so there are no seals for anyone.
+    """
+
+    path: str
+    record: FolderRecord
+    seals: frozenset[Seal] = frozenset()
+    is_keyless: bool = False
+
+    @property
+    def number(self) -> int:
+        return self.record.number
+
+
+@dataclass(frozen=True)
+class BrokenRecord:
+    """A file with the name of a record that is damaged or forged."""
+
+    path: str
+    number: int
+
+
+def clusters_in(store: Store) -> set[str]:
+    names = map(NAME.fullmatch, store.files(FOLDER))
+    return {name["cluster"] for name in names if name}
+
+
+def read_records(
+    store: Store, cluster: str, keys: AgeKeys
+) -> Iterator[StoredRecord | BrokenRecord]:
+    """Yield the records of a cluster, newest first, fetching each on demand."""
+    sizes = store.files(FOLDER)
+    numbered = [
+        (int(parts["number"]), name)
+        for name in sizes
+        if (parts := NAME.fullmatch(name)) and parts["cluster"] == cluster
+    ]
+    for number, name in sorted(numbered, reverse=True):
+        path = f"{FOLDER}/{name}"
+        content = b"".join(store.read(path)) if sizes[name] <= MAX_SIZE else b""
+        yield _parse(path, content, keys) or BrokenRecord(path, number)
+
+
+def _parse(path: str, content: bytes, keys: AgeKeys) -> StoredRecord | None:
+    line, _, rest = content.partition(b"\n")
+    try:
+        record = FolderRecord.model_validate_json(line)
+        given = TEXTS.validate_json(rest)
+    except ValidationError:
+        return None
+    verified = seals.verify(line, given, keys)
+    # The name counts, too: an old record must not pass for a new one.
+    if verified is None or path != _path(record, line):
+        return None
+    return StoredRecord(path, record, verified, is_keyless=not given)
+
+
+def add_record(store: Store, record: FolderRecord, keys: AgeKeys) -> str:
+    """Seal and store a record, and return its path in the store."""
+    line = record.model_dump_json().encode()
+    path = _path(record, line)
+    store.put(path, b"%b\n%b\n" % (line, json.dumps(seals.make(line, keys)).encode()))
+    with suppress(OpsError):  # the login may not be allowed to delete
+        for name in store.files(FOLDER):
+            parts = NAME.match(name)
+            is_own = parts and parts["cluster"] == record.cluster
+            if is_own and name.endswith(".part"):  # left by a killed run
+                store.delete(f"{FOLDER}/{name}")
+    return path
+
+
+def _path(record: FolderRecord, line: bytes) -> str:
+    """Name a record. Two machines may choose the same number, but not the same name."""
+    digest = hashlib.sha256(line).hexdigest()[:8]
+    return f"{FOLDER}/{record.cluster}-{record.number:06}-{digest}.jsonl"
+
+
+def digests(files: Files) -> dict[str, str]:
+    return {name: hashlib.sha256(files[name]).hexdigest() for name in sorted(files)}
+
+
+def digest_of(files: Files) -> str:
+    return hashlib.sha256(json.dumps(digests(files)).encode()).hexdigest()
+
+
+def encrypt(files: Files, keys: AgeKeys) -> str:
+    texts = {name: base64.b64encode(data).decode() for name, data in files.items()}
+    return base64.b64encode(keys.encrypt(json.dumps(texts).encode())).decode()
+
+
+def decrypt(copy: StoredRecord, keys: AgeKeys) -> Files:
+    """Return the files of a copy. Raise ``DamagedData`` if their names are unsafe."""
+    path = copy.path
+    try:
+        content = keys.decrypt(path, base64.b64decode(copy.record.encrypted))
+        texts = TEXTS.validate_json(content)
+        files = {name: base64.b64decode(text) for name, text in texts.items()}
+    except ValueError:
+        raise DamagedData(f"{path}: its files cannot be read") from None
+    for name in files:
+        is_directory_too = any(other.startswith(f"{name}/") for other in files)
+        if is_directory_too or not FILE_NAME.fullmatch(name):
+            raise DamagedData(f"{path}: {name!r} is not a file of a project directory")
+    if CONFIG not in files:
+        raise DamagedData(f"{path}: has no {CONFIG}")
+    return files

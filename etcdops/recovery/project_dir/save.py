@@ -1,0 +1,190 @@
+"""Adds a record to the store if the directory or the hosts have anything new."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from etcdops import paths
+from etcdops.config.settings import BackupSection, Config
+from etcdops.config.types import ON_EVERY_HOST
+from etcdops.errors import OpsError
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.directory import Origin, store_settings
+from etcdops.recovery.project_dir.history import NO_FACTS
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import FolderRecord, digest_of, digests
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots.read_trust import read_trust
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import FILE_NAME
+from etcdops.recovery.store.store import Store
+from etcdops.remote.runs.run import Run
+
+TIMERS = {
+    "snapshot.schedule": paths.BACKUP_TIMER,
+    "export-metrics": paths.METRICS_TIMER,
+}
+EXISTING = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
+# A new record is needed only if one of these fields changes.
+NEWS = {"facts", "timers", "trust"}
+
+
+def has_backup(config: Config, store: Store) -> bool:
+    """Return whether the store exists. Before a backup, its disk may be unmounted."""
+    names = filter(None, map(FILE_NAME.fullmatch, store.files()))
+    return any(name["cluster"] == config.cluster.name for name in names)
+
+
+def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
+    """Return the fields of a record that describe the hosts, as far as they respond."""
+    locked = run.operation.lock.hosts if run.operation else run.names
+    names = [name for name in run.names if name in locked and name in config.names]
+    observed: dict[str, Any] = {}
+    if trust := read_trust(run, names):
+        observed["trust"] = trust
+    if config.backup.include_folder:
+        markers = (paths.IDENTITY, paths.ADOPTED)
+        answers = run.fleet.try_all(
+            lambda host: host.run(EXISTING, *markers, *TIMERS.values()).stdout, names
+        )
+        present = "".join(answers.values()).split()
+        if any(path in present for path in markers):  # not so after destroy
+            observed["timers"] = tuple(
+                task for task in TIMERS if TIMERS[task] in present
+            )
+    return observed
+
+
+def save(
+    repository: Repository,
+    comparison: Comparison,
+    observed: Mapping[str, Any],
+    *,
+    with_copy: bool,
+    replaces_cas: bool = False,
+) -> None:
+    """Store the public facts, and the files if ``with_copy``.
+
+    Args:
+        observed: The result of ``observe_hosts``.
+        replaces_cas: The hosts have just received their CAs from this directory, so
+            these are the newest, whatever the store knows.
+    """
+    directory = comparison.directory
+    config = directory.config
+    known = comparison.stored_facts
+    if replaces_cas and directory.facts.lacks_cas_of(known):
+        known = NO_FACTS
+    previous = _successor(comparison)
+    record = previous.model_copy(update=observed)
+    revoked = record.trust.revoked if "trust" in observed and record.trust else ()
+    facts = directory.facts.added_to(known).added_to(PublicFacts(revoked=revoked))
+    record = record.model_copy(update={"facts": facts})
+    with_copy &= directory.is_included and not directory.facts.lacks_cas_of(known)
+    is_turned_off = _has_turned_copies_off(comparison)
+    ends_copies = is_turned_off and not comparison.have_copies_ended
+    if is_turned_off and directory.origin.number <= comparison.history.number:
+        # Skip the notice, which must not keep us from turning them on again.
+        number = record.number + 1 if ends_copies else record.number
+        directory.origin.model_copy(update={"number": number}).write(directory.pki)
+    is_news = record.model_dump(include=NEWS) != previous.model_dump(include=NEWS)
+    if not (with_copy or ends_copies or is_news):
+        return
+
+    catalog = repository.catalog()
+    _require_stored_hosts(config, catalog)
+    fields: dict[str, Any] = {"ends_copies": ends_copies}
+    if "trust" in observed:
+        backups = (
+            backup for backup in catalog.own_backups if backup.purpose == "backup"
+        )
+        fields["trust_after"] = next((backup.name for backup in backups), "")
+    if with_copy:
+        fields["digest"] = digest_of(directory.files)
+        fields["encrypted"] = records.encrypt(directory.files, directory.keys)
+    record = record.model_copy(update=fields)
+    path = records.add_record(repository.store, record, directory.keys)
+    if with_copy:
+        note_origin(comparison, path, record.number)
+        _announce_move(comparison, path)
+
+
+def note_origin(comparison: Comparison, path: str, number: int) -> None:
+    """Record that the directory now matches the copy at ``path``."""
+    directory = comparison.directory
+    Origin(
+        path=path,
+        number=number,
+        files=digests(directory.files),
+        store=store_settings(directory.config),
+    ).write(directory.pki)
+
+
+def _successor(comparison: Comparison) -> FolderRecord:
+    """Return the next record as it would be if nothing had changed."""
+    directory = comparison.directory
+    newest = comparison.history.newest
+    return FolderRecord(
+        cluster=directory.config.cluster.name,
+        number=max(comparison.history.number, directory.origin.number) + 1,
+        facts=comparison.stored_facts,
+        parent=_parent(comparison),
+        recipients=directory.keys.public_keys,
+        timers=newest.timers if newest else None,
+        trust=newest.trust if newest else None,
+        trust_after=newest.trust_after if newest else "",
+    )
+
+
+def _parent(comparison: Comparison) -> str:
+    """Return the newest copy that the operator has not rejected."""
+    if comparison.newer_copy:
+        return comparison.newer_copy.path
+    newest = comparison.copy.path if comparison.copy else ""
+    return comparison.directory.origin.path or newest
+
+
+def _has_turned_copies_off(comparison: Comparison) -> bool:
+    directory = comparison.directory
+    copy = comparison.copy
+    if directory.config.backup.include_folder:
+        return False
+    return bool(copy and copy.path == directory.origin.path and copy.record.recipients)
+
+
+def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
+    """Keep the directory of a rehearsal from replacing that of the real cluster."""
+    chosen = catalog.history.chosen
+    addresses = {address for id_ in chosen for address in catalog.addresses_of(id_)}
+    addresses -= {*ON_EVERY_HOST}  # an adopted single member may have such a peer URL
+    if addresses and addresses.isdisjoint(config.peer_hosts):
+        raise OpsError(
+            f"it has {config.cluster.name} at {', '.join(sorted(addresses))}, and takes"
+            " a directory with different hosts only after a restore there, or a backup"
+            " from there"
+        )
+
+
+def _announce_move(comparison: Comparison, path: str) -> None:
+    """Tell the directories that still use the previous store about the new one."""
+    directory = comparison.directory
+    config = directory.config
+    origin = directory.origin
+    if not origin.path or origin.store == store_settings(config):
+        return
+    place = dict(BackupSection.model_validate(origin.store))
+    backup = config.backup.model_copy(
+        update={key: place[key] for key in ("dir", "s3", "sftp")}
+    )
+    old_config = config.model_copy(update={"backup": backup})
+    with suppress(OpsError), open_store(old_config) as store:  # it may be gone
+        old = Comparison.read(old_config, store)
+        # A different mount point or login may lead to the same store.
+        if old.history.find(origin.path) and not old.history.find(path):
+            notice = _successor(old).model_copy(update={"moved_to": address_of(config)})
+            records.add_record(store, notice, directory.keys)

@@ -1,0 +1,96 @@
+"""The settings of config.yaml as entries of a ``Version``, and which are shared."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ruamel.yaml.error import YAMLError
+
+from etcdops import file_encoding
+from etcdops.config import edit_config, yaml_edit
+from etcdops.config.load import ConfigError, parse_config, values_in
+from etcdops.config.settings import PLAIN_UNIT_KEYS
+from etcdops.config.values import Values, is_within
+from etcdops.recovery.project_dir.records import CONFIG
+from etcdops.recovery.project_dir.three_way import Key, Version
+
+# These describe one machine, so a sync never changes them.
+PER_MACHINE = (
+    "pki.dir",
+    "ssh.user",
+    "ssh.key",
+    "ssh.known_hosts",
+    "backup.dir",
+    "backup.s3",
+    "backup.sftp",
+    "backup.age.identity",
+)
+IDENTITY = (CONFIG, "backup", "age", "identity")
+RECIPIENTS = (CONFIG, "backup", "age", "recipients")
+
+
+def is_per_machine(setting: str) -> bool:
+    return any(is_within(setting, section) for section in PER_MACHINE)
+
+
+def is_executable(key: Key) -> bool:
+    """Return whether an entry can name a command, a program or a download."""
+    if key[:3] == (CONFIG, "cluster", "unit"):
+        return not PLAIN_UNIT_KEYS.fullmatch(key[-1])
+    return key[:2] == (CONFIG, "release") or key == (CONFIG, "notify", "command")
+
+
+def shared(content: bytes, path: Path) -> dict[Key, str]:
+    """Return the settings in a config.yaml that all directories have in common."""
+    entries = _flatten(values_in(file_encoding.decode(content), path))
+    return {key: value for key, value in entries if not _is_own(key)}
+
+
+def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> bytes:
+    """Edit ``template`` to have these shared settings and the other ones of ``own``.
+
+    Raises:
+        UsageError: The result would be invalid, or the text cannot be edited.
+    """
+    own_entries = _flatten(values_in(file_encoding.decode(own), path))
+    entries = {**settings, **{key: value for key, value in own_entries if _is_own(key)}}
+    if RECIPIENTS not in entries:
+        entries.pop(IDENTITY, None)
+    text = file_encoding.decode(template)
+    try:
+        text = yaml_edit.rewrite(text, values_in(text, path), _nest(entries))
+        parse_config(text, path)
+    except ConfigError as error:
+        why = error.problems[0].text
+    except (LookupError, ValueError, YAMLError):
+        why = edit_config.UNUSUAL
+    else:
+        if dict(_flatten(values_in(text, path))) == entries:
+            return file_encoding.encode(text, template)
+        why = edit_config.SIDE_EFFECT
+    raise edit_config.cannot(path, "add the settings from the store", why)
+
+
+def _is_own(key: Key) -> bool:
+    return is_per_machine(".".join(key[1:]))
+
+
+def _flatten(values: Values, section: Key = (CONFIG,)) -> Iterator[tuple[Key, str]]:
+    for name, value in values.items():
+        # release.sha256 is either one digest or a mapping, so it stays in one piece.
+        if isinstance(value, dict) and name != "sha256":
+            yield from _flatten(value, (*section, name))
+        elif value is not None:
+            yield (*section, name), json.dumps(value)
+
+
+def _nest(entries: Mapping[Key, str]) -> Values:
+    values: Values = {}
+    for (_, *sections, name), value in entries.items():
+        section = values
+        for part in sections:
+            section = section.setdefault(part, {})
+        section[name] = json.loads(value)
+    return values

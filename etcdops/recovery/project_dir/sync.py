@@ -1,0 +1,364 @@
+"""Syncs the project directory with the store before and after a task.
+
+Before the task, a directory that is only behind is fast-forwarded, and one that is
+stale in any other way stops the task. The comparison is repeated under the cluster
+lock. Afterwards the task's changes are stored, which never fails the task.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from etcdops import atomic_file
+from etcdops.config.load import load_config
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError, Reason, Refused, UsageError
+from etcdops.pki import passwords
+from etcdops.recovery.project_dir import save
+from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import digest_of
+from etcdops.recovery.project_dir.three_way import UNKNOWN, State, describe
+from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.store.choose import open_store
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.background import in_background
+
+PATIENCE = 20.0  # seconds; an unresponsive store must not hold up a repair for long
+LOCAL = ".etcdops"
+
+
+class Fingerprint(NamedTuple):
+    facts: PublicFacts
+    digest: str  # of the files, or '' if the store keeps no copy of them
+
+
+@contextmanager
+def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
+    """Run the block as a task with this policy. A dry run only compares and warns."""
+    syncer = Syncer(run, policy, is_attended=sys.stdin.isatty(), is_dry=is_dry)
+    run.sync.refresh = syncer.pull
+    run.sync.on_lock = syncer.check_under_lock
+    run.sync.checkpoint = syncer.checkpoint
+    if syncer.is_worth_comparing:
+        syncer.pull()
+    try:
+        yield
+    except BaseException as error:
+        stale = run.sync.stale
+        if stale and Sync.REPORTS_STALE in policy and stale.message not in str(error):
+            run.ui.warn(stale.text)  # it may be why the task failed
+        # Such a task fails whenever it has something to report.
+        has_worked = Sync.OBSERVES in policy and not isinstance(
+            error, Refused | UsageError | KeyboardInterrupt
+        )
+        if has_worked or run.interrupts.touched or syncer.has_changed:
+            syncer.push(observes=has_worked)
+        raise
+    if syncer.has_changed or syncer.has_compared:
+        observes = Sync.OBSERVES in policy or run.interrupts.touched
+        syncer.push(observes=observes, has_succeeded=True)
+
+
+@contextmanager
+def one_at_a_time(config: Path) -> Iterator[None]:
+    """Keep the archiver and a task from syncing the same directory at once."""
+    lock = config.absolute().parent / LOCAL / "sync.lock"
+    with ExitStack() as stack:
+        with suppress(OpsError, OSError):  # the directory may be read-only
+            atomic_file.secret_folder(lock.parent)
+            stack.enter_context(atomic_file.file_lock(lock, 3 * PATIENCE, ""))
+        yield
+
+
+def fingerprint_of(path: Path) -> Fingerprint | None:
+    """Summarize all that the store gets from a directory; None if it is invalid."""
+    with suppress(OpsError, OSError):
+        directory = Directory(load_config(path))
+        if not (directory.config.backup.include_folder or directory.origin.path):
+            return Fingerprint(directory.facts, "")
+        with suppress(OpsError):
+            return Fingerprint(directory.facts, digest_of(directory.files))
+        return Fingerprint(directory.facts, UNKNOWN)  # the comparison reports why
+    return None
+
+
+class Syncer:
+    """Syncs the directory of one run, and keeps ``run.sync`` current."""
+
+    def __init__(
+        self, run: Run, policy: Sync, *, is_attended: bool, is_dry: bool = False
+    ) -> None:
+        self._is_dry = is_dry
+        self._run = run
+        self._policy = policy
+        self._is_attended = is_attended
+        self._at_start = self._synced = fingerprint_of(run.path)
+        self._warned: set[str] = set()
+        self._is_unreachable = False
+        self._is_checked_under_lock = False
+        self.has_compared = False
+
+    @property
+    def is_worth_comparing(self) -> bool:
+        """Whether to use the store before the task has even checked its arguments."""
+        if not self._synced:
+            return False  # the task reports or repairs the error
+        facts, digest = self._synced
+        is_deployed = bool(facts.cas) and Sync.LOCAL not in self._policy
+        return bool(digest) or is_deployed or Sync.OBSERVES in self._policy
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the directory has changed since it was last synced."""
+        return fingerprint_of(self._run.path) != self._synced
+
+    # From the store
+
+    def pull(self) -> None:
+        """Fast-forward the directory if it is behind, or else apply the policy."""
+        with self._one_at_a_time():
+            comparison = self._compare()
+            if not comparison:
+                return
+            stale = self._why_stale(comparison)
+            if not stale and self._is_dry and comparison.state is State.BEHIND:
+                self._warn(
+                    "this plan may be outdated: the store has a newer copy of this"
+                    " directory, which the real run fetches;"
+                    f" {comparison.way_to_newest}"
+                )
+                return
+            if not stale and not self._is_dry and comparison.newer_copy:
+                try:
+                    comparison = self._fast_forward(comparison)
+                except (OpsError, OSError) as error:
+                    message = f"could not update this directory from the store: {error}"
+                    stale = Reason(message, comparison.way_to_newest)
+        self._conclude(comparison, stale)
+
+    def check_under_lock(self) -> None:
+        """Compare again: another run may have stored a change since ``pull``."""
+        has_copies = self._synced and self._synced.digest
+        is_needed = has_copies or not self.has_compared
+        if self._is_checked_under_lock or self._is_unreachable or not is_needed:
+            return
+        with self._one_at_a_time():
+            comparison = self._compare()
+        if comparison:
+            stale = self._why_stale(comparison)
+            if not stale and comparison.state is State.BEHIND:
+                # The task has read the directory by now, so it is too late to update.
+                stale = self._run.sync.stale or Reason(
+                    "the store received a newer copy of this directory while this run"
+                    " waited for the lock",
+                    "run the same command again",
+                )
+            self._conclude(comparison, stale)
+        self._is_checked_under_lock = True
+
+    def _compare(self) -> Comparison | None:
+        """Compare with the store, or warn and return None if that is not possible."""
+        try:
+            config = load_config(self._run.path)
+        except OpsError:
+            return None  # the task reports or repairs the error
+        has_copies = bool(config.backup.include_folder)
+        try:
+            comparison = in_background(lambda: _read(config)).result(PATIENCE)
+        except (OpsError, OSError) as error:  # TimeoutError is an OSError
+            why = str(error) or f"no response within {PATIENCE:.0f} s"
+            self._warn(f"could not compare this directory with the store: {why}")
+            self._is_unreachable = True
+            self._run.sync.is_unverified = has_copies
+            return None
+        self.has_compared = True
+        self._is_unreachable = False
+        is_empty = has_copies and not comparison.history.number
+        self._run.sync.is_unverified = is_empty and bool(
+            comparison.directory.origin.path
+        )
+        if self._run.sync.is_unverified:
+            self._warn(
+                "could not compare this directory with the store, which has no record"
+                " of it; its disk may not be mounted"
+            )
+        return comparison
+
+    def _why_stale(self, comparison: Comparison) -> Reason | None:
+        if Sync.LOCAL in self._policy and comparison.is_second_machine:
+            return None
+        if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
+            return None
+        return comparison.why_stale(is_attended=self._is_attended)
+
+    def _fast_forward(self, comparison: Comparison) -> Comparison:
+        """Make the store's newer copy the origin, and return the new comparison."""
+        run = self._run
+        directory = comparison.directory
+        copy = comparison.newer_copy
+        update = comparison.update
+        state = comparison.state
+        assert copy
+        if directory.lacks_pki or state not in (State.SAME, State.BEHIND):
+            return comparison
+        if not update or not comparison.is_authentic:
+            if state is State.SAME:
+                save.note_origin(comparison, copy.path, copy.number)
+            return comparison
+        if state is State.BEHIND and comparison.why_stale(
+            is_attended=self._is_attended
+        ):
+            return comparison  # the policy lets the task run without this copy
+        aside = update.apply(directory.config.resolve(LOCAL))
+        if state is State.BEHIND:
+            kept = f"; the previous files are in {aside}" if aside else ""
+            run.ui.line(
+                f"updated this directory from the store's {copy.path}:"
+                f" {describe(update.incoming)}{kept}"
+            )
+        run.reload_config()
+        self._at_start = self._synced = fingerprint_of(run.path)
+        return Comparison(Directory(run.config), comparison.history)
+
+    def _conclude(self, comparison: Comparison, stale: Reason | None) -> None:
+        run = self._run
+        run.sync.stale = stale
+        run.sync.has_removed_recipient = (
+            bool(stale) and comparison.has_removed_recipient
+        )
+        if comparison.history.intact:
+            issued = comparison.stored_facts.applications
+            run.sync.issued = {int(serial, 16): issued[serial] for serial in issued}
+        if stale and (Sync.NEVER_BLOCKED in self._policy or self._is_dry):
+            self._warn(stale.text)
+        elif Sync.REPORTS_STALE not in self._policy:
+            run.sync.require_current()
+        if outdated := comparison.why_outdated:
+            self._warn(outdated.message if stale else outdated.text)
+
+    # To the store
+
+    def checkpoint(self) -> None:
+        """Store the task's changes before they reach a host, in case it is killed."""
+        if not self._is_unreachable and self.has_changed:
+            self.push()
+
+    def push(self, *, observes: bool = False, has_succeeded: bool = False) -> bool:
+        """Store what is new, and return False if that remains to be done.
+
+        Args:
+            observes: Also record the hosts' timers, CAs and revocations.
+            has_succeeded: The task is complete.
+        """
+        run = self._run
+        if self._is_dry:
+            return False
+        try:
+            config = load_config(run.path)  # the task may have changed it
+            with open_repository(run.anew(config)) as repository:
+                if not save.has_backup(config, repository.store):
+                    return False
+                observed = self._observe(config) if observes else {}
+                with self._one_at_a_time():
+                    comparison = Comparison.read(config, repository.store)
+                    if has_succeeded and self._count_new_passwords(comparison):
+                        comparison = Comparison(Directory(config), comparison.history)
+                    if comparison.directory.lacks_pki:
+                        return True
+                    replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
+                    save.save(
+                        repository,
+                        comparison,
+                        observed,
+                        with_copy=self._may_store_copy(comparison, replaces_cas),
+                        replaces_cas=replaces_cas,
+                    )
+        except (OpsError, OSError) as error:
+            self._is_unreachable = True
+            self._warn(
+                f"the store does not know this directory as it is now: {error}; to try"
+                " again: inv backup"
+            )
+            return False
+        self._synced = fingerprint_of(run.path)
+        return True
+
+    def _observe(self, config: Config) -> dict[str, Any]:
+        run = self._run
+        if run.operation and not run.operation.lock.hosts:
+            return {}
+        return save.observe_hosts(run, config)
+
+    def _may_store_copy(self, comparison: Comparison, replaces_cas: bool) -> bool:
+        if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
+            return replaces_cas
+        has_changed = fingerprint_of(self._run.path) != self._at_start
+        if comparison.is_second_machine:
+            has_changed_cluster = has_changed and self._run.interrupts.touched
+            if not (has_changed_cluster or Sync.DEPLOYS in self._policy):
+                if has_changed:
+                    self._run.ui.line(
+                        "this change stays on this machine, because the one that stores"
+                        " the directory has no age key to fetch it with"
+                    )
+                return False
+        if stale := comparison.why_stale(is_attended=True):
+            if has_changed:
+                self._warn(f"this change is not stored yet: {stale.text}")
+            return False
+        return comparison.state is State.AHEAD
+
+    def _has_chosen_cas(self, comparison: Comparison) -> bool:
+        """Return whether the CAs that the task has put on the hosts are meant to stay.
+
+        The operator may have renewed a CA by hand before a deploy. But an old copy
+        stays one, and substitutes for lost CAs must not hide a copy of those.
+        """
+        if Sync.NEW_CAS in self._policy:
+            return True
+        own = comparison.directory.facts
+        is_old = (
+            own.trusts_retired_cas_of(comparison.stored_facts) or comparison.newer_copy
+        )
+        return Sync.DEPLOYS in self._policy and not is_old
+
+    def _count_new_passwords(self, comparison: Comparison) -> bool:
+        """Make a password that the task has set count as newer than all in the store.
+
+        Without copies, another directory may have set passwords that we never had.
+        """
+        before = self._at_start.facts.passwords if self._at_start else {}
+        current = comparison.directory.facts.passwords
+        names = [name for name in current if current[name] != before.get(name)]
+        for name in names:
+            known = comparison.stored_facts.passwords.get(name, 0)
+            passwords.put_after(comparison.directory.pki, name, known)
+        return bool(names)
+
+    def _one_at_a_time(self) -> AbstractContextManager[None]:
+        return nullcontext() if self._is_dry else one_at_a_time(self._run.path)
+
+    def _warn(self, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            self._run.ui.warn(text)
+
+
+def _read(config: Config) -> Comparison:
+    with open_store(config) as store:
+        comparison = Comparison.read(config, store)
+    comparison.why_stale(is_attended=True)  # reads the local files, which may fail too
+    return comparison

@@ -1,0 +1,47 @@
+"""Reads the trusted CAs and the revocation list from the members' hosts."""
+
+from __future__ import annotations
+
+import base64
+from collections import Counter
+from collections.abc import Sequence
+
+from etcdops import paths, programs
+from etcdops.pki import revocation
+from etcdops.pki.other_cas import fingerprints_in
+from etcdops.recovery.store.host_trust import HostTrust, as_serials
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+
+# An adopted etcd keeps its files elsewhere until the first deploy.
+READ_FILES = programs.COMMON.then(
+    f"[ -e {paths.IDENTITY} ] && [ ! -e {paths.ADOPTED} ] || exit 0\n"
+    'for path; do [ ! -s "$path" ] || report "$path" "$(base64 -w0 "$path")"; done'
+)
+CA_FILES = (paths.CLIENT_CA, paths.PEER_CA)
+
+
+def read_trust(run: Run, names: Sequence[str]) -> HostTrust | None:
+    """Return what these hosts enforce, or None if none of them reports it."""
+    if not run.config.cluster.tls:
+        return None
+    answers = run.fleet.try_all(
+        lambda host: Report(host.run(READ_FILES, *CA_FILES, paths.REVOKED).stdout),
+        names,
+    )
+    return combine([report for report in answers.values() if report])
+
+
+def combine(reports: Sequence[Report]) -> HostTrust | None:
+    """Combine the files of several hosts, of which some may have missed a change.
+
+    A revocation counts if any host has it, and a CA if at least half of them do.
+    """
+    cas = Counter[str]()
+    revoked: set[int] = set()
+    for report in reports:
+        files = {path: base64.b64decode(content) for path, content in report.items()}
+        revoked |= revocation.not_revoked(files.pop(paths.REVOKED, b""), None)
+        cas.update(fingerprints_in(b"\n".join(files.values())))
+    trusted = sorted(ca for ca, hosts in cas.items() if 2 * hosts >= len(reports))
+    return HostTrust(cas=tuple(trusted), revoked=as_serials(revoked)) if cas else None

@@ -1,0 +1,62 @@
+"""The changes of a plan that alter whom the hosts trust: CAs and revocations.
+
+An unattended run makes them only if it can tell that they are wanted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from etcdops import paths
+from etcdops.errors import Refused
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.resources import Change, written_paths
+
+CA_FILES = {paths.CLIENT_CA, paths.PEER_CA}
+TRUST_FILES = {*CA_FILES, paths.TRUST, paths.REVOKED}
+
+ChangesByHost = Mapping[str, Sequence[Change]]
+
+
+def hosts_with(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> list[str]:
+    """Return the members whose CAs or revocation list would be replaced."""
+    return [name for name in changes if _replaced(changes[name], facts[name])]
+
+
+def is_new_decision(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> bool:
+    """Return whether the CAs change on more hosts than a minority that missed a deploy.
+
+    The hosts may have received theirs from a directory that did not reach the store.
+    """
+    changed = [
+        name for name in changes if _replaced(changes[name], facts[name]) & CA_FILES
+    ]
+    return bool(changed) and 2 * len(changed) >= len(facts)
+
+
+def without(changes: ChangesByHost, hosts: Collection[str]) -> dict[str, list[Change]]:
+    """Return the changes that leave the trust of these hosts as it is."""
+    return {
+        name: [
+            change
+            for change in of_host
+            if name not in hosts or change.resource.path not in TRUST_FILES
+        ]
+        for name, of_host in changes.items()
+    }
+
+
+def refuse_unverified(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> None:
+    if hosts := hosts_with(changes, facts):
+        raise Refused(
+            f"this changes the CAs or revocations on {', '.join(hosts)}, but the store"
+            " cannot confirm that this directory is current",
+            hint="run the same command in a terminal, or add --yes",
+            kind="no-terminal",
+        )
+
+
+def _replaced(changes: Sequence[Change], facts: HostFacts) -> set[str]:
+    """Return the CA files and revocation lists whose content changes."""
+    changed = [change for change in changes if change.why.startswith("changed")]
+    return {*CA_FILES, paths.REVOKED} & {*written_paths(changed)} & facts.paths.keys()

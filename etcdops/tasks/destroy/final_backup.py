@@ -1,0 +1,176 @@
+"""The final backup of a cluster that is destroyed.
+
+It is stored before any data is set aside, so a run that is interrupted at any point
+leaves either the backup or the members' data in place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from etcdops import paths
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.formats.etcd.quorum_and_leader import cluster_id_of, quorum
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.output import count
+from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.repository.new_backup import add_backup, backup_without_pruning
+from etcdops.recovery.repository.timeline_switch import send_records
+from etcdops.recovery.snapshots.create import snapshot_cluster
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.recover import save_stopped
+
+KEEP_DATA = "inv destroy without --delete-data leaves the data on the hosts"
+
+
+@dataclass
+class FinalBackup:
+    """Stores the cluster while it serves, and again after it has stopped.
+
+    Attributes:
+        restore_by: What to pass to `inv restore`. Data that the store does not follow,
+            such as that of a rehearsal, must not change what `latest` means.
+    """
+
+    run: Run
+    old: OldCluster
+    deletes_data: bool
+    restore_by: str = "latest"
+    _while_serving: Manifest | None = None
+
+    def store_running(self) -> None:
+        """Back up the serving cluster, so that a failing store changes nothing."""
+        try:
+            with open_backups(self.run) as backups:
+                self._while_serving = self._store_snapshot(backups)
+        except OpsError as error:
+            way = "to keep the data on this machine instead: inv stop, then inv destroy"
+            error.hint = "; ".join(filter(None, [error.hint, way]))
+            raise
+
+    def _store_snapshot(self, backups: Backups) -> Manifest:
+        run = self.run
+        repository = backups.repository
+        repository.require_store()
+        views = ask_members(run)
+        id_ = cluster_id_of(views)
+        if repository.catalog(id_).history.accepts(id_):
+            manifest = backup_without_pruning(run, views, repository)
+            run.ui.line(manifest.file)
+            send_records(repository)
+            return manifest
+        path = backups.work / "last-snapshot.db"
+        manifest = repository.add_rescue(path, snapshot_cluster(run, views, path))
+        if manifest not in repository.manifests():
+            raise OpsError("the store has not taken the last backup")
+        self.restore_by = manifest.name
+        return manifest
+
+    def store_stopped(self) -> None:
+        """Store whatever the stopped members have that the store does not."""
+        if self._is_complete():
+            return
+        with open_backups(self.run) as backups:
+            for names in self._clusters():
+                if snapshot := self._read(backups, names):
+                    self._store(backups, snapshot, names)
+
+    def _is_complete(self) -> bool:
+        """Return whether no write came after the backup of the serving cluster."""
+        if not self._while_serving:
+            return False
+        reached = self.run.fleet.try_all(rollback.data_of, self.old.survivors)
+        revisions = [data.revision for data in reached.values() if data]
+        if len(revisions) < len(self.old.survivors):
+            return False
+        later = max(revisions, default=0) - self._while_serving.revision
+        if later > 0:
+            self.run.ui.line(f"{count(later, 'write')} came after the last backup")
+        return later <= 0
+
+    def _clusters(self) -> list[list[str]]:
+        """Group the members with readable data, whose WALs compare only in a group."""
+        old = self.old
+        if old.damaged and len(old.survivors) < quorum(len(old.facts)):
+            self._go_on_without(
+                f"the data of {', '.join(old.damaged)} is damaged",
+                "inv recover saves what its WAL has",
+            )
+        groups: dict[object, list[str]] = {}
+        for name in old.survivors:
+            # After a restore by hand, separate clusters record the same id.
+            id_ = name if old.split else old.facts[name].identity.get("cluster_id")
+            groups.setdefault(id_, []).append(name)
+        return list(groups.values())
+
+    def _read(self, backups: Backups, names: Sequence[str]) -> Snapshot | None:
+        try:
+            return save_stopped(self.run, names, backups, stores_rescues=False)[1]
+        except HostsFailed as error:
+            if any(type(failure) is not HostError for failure in error.failures):
+                raise  # such as a lost connection, which the next try may not have
+            self._go_on_without(error.summary, "correct that")
+            return None
+
+    def _store(
+        self, backups: Backups, snapshot: Snapshot, names: Sequence[str]
+    ) -> None:
+        repository = backups.repository
+        assert snapshot.manifest
+        manifest = self._with_members(snapshot.manifest)
+        id_ = manifest.cluster_id
+        catalog = repository.catalog(id_)
+        # After an interrupted run, the members that are left may be behind the store.
+        is_behind = manifest.revision < catalog.timeline(id_).stored_revision
+        if catalog.history.accepts(id_) and not (is_behind or self.old.split):
+            try:
+                repository.refuse_other_store()
+                stored = add_backup(repository, snapshot.path, manifest, names)
+            except OpsError as error:
+                self.run.ui.warn(f"could not store the final backup: {error}")
+            else:
+                self.run.ui.line(stored.file)
+                send_records(repository)
+                return
+        rescue = repository.add_rescue(snapshot.path, manifest)
+        if rescue in repository.manifests():
+            self.restore_by = self.restore_by if is_behind else rescue.name
+            return
+        self._go_on_without("the store has not taken it", "repair the store")
+        here = repository.rescues_here()
+        self.restore_by = next(
+            (path for path in here if here[path] == rescue), "latest"
+        )
+
+    def _with_members(self, manifest: Manifest) -> Manifest:
+        """Describe the real cluster: a stopped member is read as a cluster of one."""
+        config = self.run.config
+        scheme = "https" if config.cluster.tls else "http"
+        facts = self.old.facts
+        members = tuple(
+            RecordedMember(
+                str(facts[member.name].identity.get("member_id", "")),
+                member.name,
+                (member.for_peers.url(scheme),),
+                (member.for_clients.url(scheme),),
+            )
+            for member in config.members
+        )
+        scheduled = any(paths.BACKUP_TIMER in fact.paths for fact in facts.values())
+        return manifest.model_copy(update={"members": members, "scheduled": scheduled})
+
+    def _go_on_without(self, why: str, repair: str) -> None:
+        """Continue without a complete backup only if the data stays on the hosts."""
+        message = f"the final backup may be missing writes: {why}"
+        if self.deletes_data:
+            raise OpsError(
+                f"etcd is stopped, but nothing was removed, because {message}",
+                hint="; ".join(filter(None, [repair, KEEP_DATA])),
+            )
+        self.run.ui.warn(f"{message}; the data stays on the hosts")

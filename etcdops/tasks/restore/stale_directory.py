@@ -1,0 +1,187 @@
+"""Keeps a restore from a stale project directory from doing harm unnoticed.
+
+A restore is never blocked, and new hosts cannot tell that pki.dir is old. The store
+can, and so can the snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Self
+
+from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
+from etcdops.output import count
+from etcdops.pki import revocation
+from etcdops.pki.folder import REVOKED
+from etcdops.recovery.project_dir import enforced
+from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.enforced import Enforced
+from etcdops.recovery.project_dir.history import History
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+from etcdops.tasks.clients.application import PROGRAMS
+from etcdops.tasks.restore.handover import Handover
+
+OLD_COPY = "docs/restore.md#an-old-copy-of-the-folder"
+OTHER_CAS = Reason(
+    "applications are locked out, because the cluster does not have the CAs of their"
+    " certificates",
+    OLD_COPY,
+)
+
+
+@dataclass(frozen=True)
+class StaleDirectory:
+    """What pki.dir was missing before the restore: nothing, if it is current."""
+
+    run: Run
+    comparison: Comparison
+    enforced: Enforced = field(default_factory=Enforced)
+
+    @classmethod
+    def find(cls, repository: Repository) -> Self:
+        run = repository.run
+        stale = cls(run, Comparison(Directory(run.config), History()))
+        try:
+            # A store that fails has no backups, and is reported there.
+            if repository.manifests():
+                stale = cls(run, Comparison.read(run.config, repository.store))
+        except (OpsError, OSError) as error:
+            run.ui.warn(f"it is not known whether this directory is current: {error}")
+        if not repository.manifests() or not stale._own.cas:
+            return stale
+        checked = enforced.check(stale.comparison, repository.catalog())
+        return replace(stale, enforced=checked)
+
+    def with_backup(self, backup: Manifest | None) -> Self:
+        """Add the revocations of the restored backup, which may not be in the store."""
+        if not backup or not backup.trust or backup.cluster != self.run.cluster_name:
+            return self
+        revoked = self.enforced.revoked.union(backup.trust.revoked)
+        return replace(self, enforced=replace(self.enforced, revoked=revoked))
+
+    @property
+    def _own(self) -> PublicFacts:
+        return self.comparison.directory.facts
+
+    @property
+    def _stored(self) -> PublicFacts:
+        return self.comparison.stored_facts
+
+    def warn(self) -> None:
+        """Warn before the question, so that the operator can update the directory."""
+        ui = self.run.ui
+        pki = self.run.config.pki.dir
+        if self._lacks_cas:
+            ui.warn(
+                f"with this {pki}, no application can connect with the certificate that"
+                f" it has now; {self.comparison.way_to_newest}"
+            )
+        elif self._is_unrelated:
+            ui.warn(
+                "the store has last seen this cluster with other CAs than those in"
+                f" {pki}: their certificates will be refused"
+            )
+        for reason in self._wrong_trust():
+            ui.warn(reason.text)
+
+    @property
+    def timers(self) -> tuple[str, ...]:
+        newest = self.comparison.history.newest
+        return (newest and newest.timers) or ()
+
+    @property
+    def old_passwords(self) -> list[str]:
+        """The applications whose current password is not in this directory."""
+        return self._own.lacks_passwords_of(self._stored)
+
+    def revocation(self) -> Step:
+        """Add the revocations that the store knows to the list that the hosts get."""
+        run = self.run
+        known = PublicFacts(revoked=(*self._stored.revoked, *self.enforced.revoked))
+        serials = self._own.lacks_revocations_of(known) if self._own.cas else set()
+        return Step.on(
+            ["here"] if serials else [],
+            f"add {count(len(serials), 'revoked certificate')} from the store to"
+            f" {run.config.pki.dir}/{REVOKED}",
+            lambda: revocation.add(
+                run.keystore.folder, serials, run.now(), for_members=True
+            ),
+        )
+
+    def require_access(self, handover: Handover) -> None:
+        """Raise ``Unhealthy`` if the restored cluster admits the wrong clients."""
+        for name in filter(handover.lets_in, self._added_elsewhere):
+            if self._stored.passwords.get(name, 0) > 1:
+                self.run.ui.warn(
+                    f"{name} may be locked out: it has had several passwords, and this"
+                    " directory cannot tell whether the snapshot has the last one; if"
+                    f" it cannot log in: inv etcdctl user passwd {name}"
+                )
+        if reasons := [*self._lock_outs(handover), *self._wrong_trust()]:
+            raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
+
+    def _wrong_trust(self) -> Iterator[Reason]:
+        pki = self.run.config.pki.dir
+        if not self.run.config.cluster.tls or self._lacks_cas:
+            return
+        if missing := sorted(self.enforced.missing_cas):
+            yield Reason(
+                f"{pki} is missing {count(len(missing), 'CA')} that the hosts trusted,"
+                f" which locks out the clients of {', '.join(missing)}",
+                OLD_COPY,
+            )
+        if dropped := sorted(self.enforced.dropped_cas):
+            yield Reason(
+                f"{pki} trusts {count(len(dropped), 'CA')} that the hosts had stopped"
+                f" trusting: {', '.join(dropped)}",
+                f"delete the file from {pki}/trusted or {pki}/trusted-peers, then inv"
+                " deploy",
+            )
+
+    def _lock_outs(self, handover: Handover) -> Iterator[Reason]:
+        if self._lacks_cas:
+            yield OTHER_CAS
+        yield from handover.failed_users
+        for name in sorted({*self.old_passwords} & {*handover.known_passwords}):
+            yield Reason(
+                f"{name} is locked out, because neither the snapshot nor this directory"
+                " has its current password",
+                f"inv client.renew {name} --password creates a new one",
+            )
+        for name in self._added_elsewhere:
+            if not handover.lets_in(name):
+                prefix = "" if name in PROGRAMS else " --prefix=PREFIX"
+                yield Reason(
+                    f"{name} is locked out, because it was added after both the"
+                    " snapshot and this directory",
+                    f"inv client.add {name}{prefix}",
+                )
+
+    @property
+    def _added_elsewhere(self) -> list[str]:
+        # Without any CA, all applications need new files.
+        return self._own.lacks_applications_of(self._stored) if self._own.cas else []
+
+    @cached_property
+    def _lacks_cas(self) -> bool:
+        """Without any pki.dir, new CAs are expected, unless the store has the old."""
+        comparison = self.comparison
+        copy = comparison.copy
+        is_avoidable = bool(self._own.cas or copy)
+        lacks = self._own.lacks_cas_of(self._stored)
+        if copy and copy.path != comparison.directory.origin.path:
+            lacks |= self._own.lacks_cas_of(copy.record.facts)
+        return self.run.config.cluster.tls and lacks and is_avoidable
+
+    @property
+    def _is_unrelated(self) -> bool:
+        newest = self.comparison.history.newest
+        last = newest.facts if newest else self._own
+        return bool(self._own.cas and last.cas) and not self._own.is_related_to(last)

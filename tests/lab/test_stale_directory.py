@@ -1,0 +1,422 @@
+"""A stale project directory never acts: real tasks, two laptops and a server."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pyrage
+import pytest
+
+from etcdops import paths
+from etcdops.cli.tasks import ns
+from etcdops.config.settings import PkiSection
+from etcdops.pki.ca import LeafRequest
+from etcdops.pki.keystore import Keystore
+from etcdops.recovery.project_dir.policy import Sync
+from tests.hosts import BARE, VERSION, Hosts, Project, members
+from tests.lab import kept
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess, hinted
+from tests.lab.conftest import NewProject
+from tests.lab.directories import (
+    HOST,
+    elsewhere,
+    gets_in,
+    keep_files,
+    run_all,
+    stored_in,
+    way_back,
+)
+from tests.lab.members import address
+from tests.lab.notifications import Listener
+from tests.lab.operators_host import OPERATOR, install_program, send
+from tests.unit import keystore
+
+pytestmark = pytest.mark.slow
+
+QUOTA = "cluster.settings.quota-backend-bytes"
+# Every task that syncs, in an order in which each one can run, with its exit code.
+TASKS = {
+    "deploy": 0,
+    "install": 0,
+    "distribute": 0,
+    "configure": 0,
+    "gen-ca": 0,
+    "gen-server-cert": 0,
+    "monitoring": 0,
+    "restart": 0,
+    "stop --yes": 0,
+    "start": 0,
+    "reboot --if-needed": 0,
+    "rotate-certs": 0,
+    "client.add extra /extra/": 0,
+    "client.renew extra": 0,
+    "client.revoke extra --yes": 0,
+    "trust-ca etcd01": 0,
+    "auth-enable --yes": 0,
+    "auth-disable --yes": 0,
+    "config backup.compress true": 0,
+    "backup": 0,
+    "upkeep": 0,
+    "snapshot.prune": 0,
+    "snapshot.schedule": 0,
+    "snapshot.unschedule": 0,
+    "snapshot.drop none --yes": 2,
+    "export-metrics --remove": 0,
+    "upkeep.unschedule": 0,
+    "compact": 0,
+    "defrag": 0,
+    "space": 0,
+    "restore-keys /kept/ --yes": 0,
+    "restore-undo --yes": 3,
+    "recover --yes": 3,
+    f"upgrade --to={VERSION}": 0,
+    f"downgrade --to={VERSION}": 0,
+    "enable-tls --yes": 0,
+    "adopt": 0,
+    f"add-member etcd02 {address('etcd02')} --yes": 0,
+    f"add-member etcd03 {address('etcd03')} --yes": 0,
+    "move-leader": 0,
+    "move-member etcd02 --yes": 0,
+    "replace-member etcd03 --yes": 0,
+    "remove-member etcd03 --yes": 0,
+    "remove-member etcd02 --yes": 0,
+    "destroy --yes": 0,
+    "restore latest --yes": 0,
+}
+# These lock the probes out on purpose, or install units on the test machine. They sync
+# in the other tests of this file, and in test_stored_folder.py.
+NOT_IN_MATRIX = {"rotate-ca", "disable-tls", "upkeep.schedule"}
+
+
+@pytest.fixture
+def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A place that outlasts the control machine, for the store and the key."""
+    return tmp_path_factory.mktemp("safe")
+
+
+def foreign_ca(project: Project, safe: Path, name: str) -> Path:
+    """Create the CA of another organization, and give its client ``name`` files."""
+    other = Keystore(safe / name, PkiSection())
+    keystore.make_ca(other, keystore.NOW, name)
+    other.update(keystore.NOW, {"client": LeafRequest("client", "root")})
+    files = {file: other.folder / file for file in ("client.pem", "client-key.pem")}
+    for file, path in {**files, "ca.pem": project.folder / "pki/ca.pem"}.items():
+        project.hosts.put(HOST, f"/root/{name}/{file}", path.read_text())
+    return other.folder / "ca.pem"
+
+
+def admitted(project: Project, *names: str) -> set[str]:
+    return {name for name in names if gets_in(project, name)}
+
+
+def quota(project: Project) -> str:
+    return project.hosts.sh(
+        HOST, f"sed -n 's/^ETCD_QUOTA_BACKEND_BYTES=//p' {paths.CONF}"
+    )
+
+
+@contextmanager
+def store_away(safe: Path) -> Iterator[None]:
+    (safe / "store").rename(safe / "away")
+    try:
+        yield
+    finally:
+        (safe / "away").rename(safe / "store")
+
+
+def test_matrix_has_every_task_that_syncs() -> None:
+    syncing = {name for name in ns.task_names if ns[name].sync is not None}
+    assert syncing - {task.split()[0] for task in TASKS} == NOT_IN_MATRIX
+
+
+@pytest.mark.timeout(2400)
+def test_every_task_from_a_stale_directory(project: NewProject, safe: Path) -> None:
+    """Each task runs in a copy from before a colleague's changes and all later ones."""
+    ours = project(members=members(HOST), backup=stored_in(safe))
+    run_all(ours, "deploy", "put /kept/a 1", "backup")
+    run_all(ours, "client.add shop /shop/", "client.add gone /gone/")
+    run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}", "deploy --yes")
+    keep_files(ours, "gone")
+    probes = ("shop", "gone", "dropped", "added", "late")
+    elsewhere(ours, safe / "snapshot", copied=True)
+
+    shutil.rmtree(ours.folder / "pki/trusted")
+    run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'added')}", f"config {QUOTA} 3GiB")
+    run_all(ours, "deploy --yes", "client.revoke gone --yes", "client.renew shop")
+    run_all(ours, "client.add late /late/")
+    for name in ("shop", "late"):
+        keep_files(ours, name)
+    wanted = quota(ours)
+    assert wanted
+
+    codes = {}
+    for number, task in enumerate(TASKS):
+        stale = elsewhere(ours, safe / f"stale-{number}")
+        shutil.copytree(safe / "snapshot", stale.folder, dirs_exist_ok=True)
+        done = stale.start(*task.split()).end(400)
+        codes[task] = done.code
+        assert "updated this directory" in done.stderr, done
+        if not task.startswith(("stop", "destroy")):
+            assert admitted(ours, *probes) == {"shop", "added", "late"}, done
+            assert quota(ours) == wanted, done
+    assert codes == TASKS
+    run_all(ours, "deploy")
+    assert admitted(ours, *probes) == {"shop", "added", "late"}
+    assert ours.inv("config", QUOTA).ok().lines == ["3GiB"]
+
+
+@pytest.mark.timeout(1200)
+def test_diverged_directory_only_repairs(project: NewProject, safe: Path) -> None:
+    ours = project(members=members(HOST), backup=stored_in(safe))
+    run_all(ours, "deploy", "backup")
+    run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}", "deploy --yes")
+    stale = elsewhere(ours, safe / "stale", copied=True)
+    with store_away(safe):
+        run_all(stale, "config backup.keep.last 3")
+    shutil.rmtree(ours.folder / "pki/trusted")
+    run_all(ours, f"config {QUOTA} 3GiB", "deploy --yes")
+    wanted = quota(ours)
+
+    goes_on = Sync.NEVER_BLOCKED | Sync.REPORTS_STALE
+    for task in (*TASKS, *NOT_IN_MATRIX):
+        policy = ns[task.split()[0]].sync
+        if policy is not None and not policy & goes_on:
+            stale.refuses(3, task=task.split(), kind="stale-directory")
+    stale.inv("config", "backup.compress", "true").failed(3)
+    stale.inv("backup").failed(5, "the backup is complete")
+    run_all(stale, "rotate-certs", "restart", "defrag")
+    assert not gets_in(ours, "dropped") and quota(ours) == wanted
+
+    command = hinted(stale.inv("deploy").failed(3).stderr, "init")
+    run_all(stale, shlex.join(command), "deploy")
+    run_all(ours, "deploy")
+    assert not gets_in(ours, "dropped") and quota(ours) == wanted
+    assert ours.inv("config", "backup.keep.last").ok().lines == ["3"]
+
+
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_revocation_includes_a_colleagues_renewal(
+    project: NewProject, safe: Path, has_copies: bool
+) -> None:
+    backup = stored_in(safe, include_folder=has_copies)
+    ours = project(members=members(HOST), backup=backup)
+    run_all(ours, "deploy", "backup", "client.add shop /shop/", "auth-enable --yes")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    run_all(theirs, "client.renew shop")
+    keep_files(theirs, "shop")
+    assert gets_in(ours, "shop")
+    run_all(ours, "client.revoke shop --yes", "client.add shop /shop/")
+    assert not gets_in(ours, "shop")
+
+
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_restore_knows_what_a_lost_laptop_did_during_an_outage(
+    project: NewProject, safe: Path, has_copies: bool
+) -> None:
+    server = project(
+        members=members(HOST), backup=stored_in(safe, include_folder=has_copies)
+    )
+    run_all(server, "deploy", "client.add gone /gone/")
+    run_all(server, f"trust-ca {foreign_ca(server, safe, 'dropped')}", "deploy --yes")
+    run_all(server, "put /a 1", "backup")
+    keep_files(server, "gone")
+    laptop = elsewhere(server, safe / "laptop", copied=True)
+    with store_away(safe):
+        shutil.rmtree(laptop.folder / "pki/trusted")
+        if has_copies:
+            laptop.refuses(3, task=["deploy"], kind="no-terminal")
+        run_all(laptop, "deploy --yes")
+    server.inv("upkeep").failed(5, "whom the hosts trust")
+    server.inv("restart").ok()
+    assert admitted(server, "gone", "dropped") == {"gone"}
+    with store_away(safe):
+        run_all(laptop, "client.revoke gone --yes")
+    manifest = server.inv("backup", "--json").ok().json()
+    assert (len(manifest["trust"]["revoked"]), len(manifest["trust"]["cas"])) == (1, 2)
+    for record in sorted(safe.glob("store/folder/*"))[1:]:
+        record.unlink()  # the backup alone must be enough
+
+    server.hosts.bare()
+    done = server.inv("restore", "latest", "--yes").failed(5, "had stopped trusting")
+    assert not gets_in(server, "gone") and "client.add gone" not in done.stderr
+
+
+def test_restore_to_before_client_add_recreates_its_user(
+    project: NewProject, safe: Path
+) -> None:
+    ours = project(members=members(HOST), backup=stored_in(safe))
+    run_all(ours, "deploy", "auth-enable --yes", "put /a 1", "backup")
+    run_all(ours, "client.add shop /shop/", "client.add apisix")
+    keep_files(ours, "shop")
+    ours.as_planned("restore", "latest", "--yes")
+    assert gets_in(ours, "shop")
+    password = (ours.folder / "pki/clients/apisix/password").read_text().strip()
+    assert ours.etcdctl(HOST, f"--user=apisix:{password} put /apisix/a 1") == "OK"
+
+
+def test_interrupted_rotation_has_stored_its_cas(
+    project: NewProject, safe: Path
+) -> None:
+    ours = project(members=members(HOST), backup=stored_in(safe))
+    run_all(ours, "deploy", "backup")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    held = ours.hosts.hold(
+        HOST, "systemctl", '[ "$1" = restart ] || [ "$2" = restart ]'
+    )
+    rotation = ours.start("rotate-ca", "--yes")
+    held.reached()
+    rotation.signal(9)
+    rotation.end()
+    held.release()
+    new_key = (ours.folder / "pki/next/ca-key.pem").read_bytes()
+    run_all(theirs, "rotate-ca --yes")
+    assert (theirs.folder / "pki/ca-key.pem").read_bytes() == new_key
+
+
+def test_archiver_never_encrypts_for_a_removed_key(
+    project: NewProject, safe: Path, listener: Listener
+) -> None:
+    server = project(
+        members=members(HOST),
+        backup=stored_in(safe, continuous=CONTINUOUS),
+        notify={"url": f"{listener.url}/{{job}}"},
+    )
+    run_all(server, "deploy", "backup")
+    laptop = elsewhere(server, safe / "laptop", copied=True)
+    (old,) = server.config["backup"]["age"]["recipients"]
+
+    def failures() -> str:
+        return " ".join(body for path, body in listener.calls if path == "/log/fail")
+
+    with ArchiverProcess(server, safe / "store") as archiver:
+        archiver.catches_up()
+        laptop.inv("config", "notify.command", f"touch {safe}/ran").ok()
+        server.hosts.eventually(lambda: "still archived" in failures())
+        archiver.catches_up()
+        server.inv("upkeep").failed(5, "sync")
+        assert not (safe / "ran").exists()
+        run_all(laptop, "config --unset notify.command")
+
+        new = pyrage.x25519.Identity.generate()
+        (safe / "both.txt").write_text(f"{(safe / 'age.txt').read_text()}{new}\n")
+        run_all(laptop, f"config backup.age.identity {safe}/both.txt")
+        run_all(laptop, f"config backup.age.recipients [{new.to_public()}]")
+        server.hosts.eventually(lambda: "not archived" in failures())
+        stored = {*safe.glob("store/**/*.age")}
+        kept.fill(server, "after-the-rotation")
+        server.inv("backup").failed(3, "recipients has changed")
+        done = server.inv("upkeep").failed(5, "sync")
+        assert {*safe.glob("store/**/*.age")} == stored
+
+        shutil.copy(safe / "both.txt", safe / "age.txt")
+        archiver.says("updated this directory")
+        archiver.catches_up()
+    assert old not in (server.folder / "config.yaml").read_text(), done
+
+
+@pytest.mark.timeout(1800)
+def test_team_with_a_server_survives_a_total_loss(
+    project: NewProject, hosts: Hosts, safe: Path
+) -> None:
+    """The server runs the units of upkeep.schedule, and nobody updates by hand."""
+    sshd = "/etc/ssh/sshd_config"
+    hosts.sh(
+        "etcd03",
+        f"sed -i.old -e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp' {sshd};"
+        " systemctl reload ssh",
+    )
+    try:
+        with hosts.more(4):
+            _work_as_a_team(project, hosts, safe)
+    finally:
+        hosts.sh("etcd03", f"rm -rf /var/tmp/store; mv {sshd}.old {sshd}")
+
+
+def _new_laptop(of: Project, safe: Path, name: str, command: list[str]) -> Project:
+    laptop = elsewhere(of, safe / name)
+    ssh = safe / f"{name}-home/.ssh"
+    ssh.mkdir(parents=True)
+    laptop.env = {"HOME": str(ssh.parent)}
+    laptop.inv(*command).failed(4, "ssh-add FILE")
+    shutil.copy(of.hosts.folder / "lab/id_ed25519", ssh)
+    laptop.inv(*command).ok()
+    return laptop
+
+
+def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
+    backup = stored_in(safe, continuous=CONTINUOUS)
+    del backup["dir"]
+    backup["sftp"] = {"host": address("etcd03"), "path": "/var/tmp/store"}
+    alice = project(members=members(HOST), backup=backup)
+    run_all(alice, "deploy", "backup", "client.add gone /gone/", "auth-enable --yes")
+    command = way_back(alice)
+    bob = _new_laptop(alice, safe, "bob", command)
+
+    def on_server(script: str) -> str:
+        return hosts.sh(OPERATOR, f"export HOME=/root; cd /srv/prod; {script}")
+
+    def upkeep() -> None:
+        on_server("systemctl start $(systemctl show -P Unit 'etcdops-upkeep-*.timer')")
+        assert json.loads(on_server("cat .etcdops/upkeep-test.json"))["exit_code"] == 0
+
+    def server_has(text: str, file: str) -> None:
+        hosts.eventually(lambda: text in on_server(f"cat {file} || :"), 90)
+
+    install_program(hosts, "/srv/etcdops")
+    hosts.sh(OPERATOR, "mkdir -p /srv/prod /root/.ssh")
+    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], "/root/.ssh")
+    send(hosts, safe, ["age.txt"], "/root")
+    on_server(
+        f"/srv/etcdops/inv -f config.yaml {shlex.join(command[:2])} --identity=/root/age.txt"
+    )
+    on_server("./inv config --unset ssh.key; ./inv config --unset ssh.known_hosts")
+    on_server("./inv upkeep.schedule")
+
+    run_all(bob, "client.renew gone", f"config {QUOTA} 3GiB", "deploy")
+    keep_files(bob, "gone")
+    run_all(alice, "client.revoke gone --yes", "client.add gone /gone/", "deploy")
+    assert not gets_in(alice, "gone")
+    server_has("3GiB", "config.yaml")
+    upkeep()
+    on_server("./inv client.add shop /shop/; ./inv config backup.keep.last 5")
+    run_all(bob, "rotate-certs")
+    keep_files(bob, "shop")
+
+    new = pyrage.x25519.Identity.generate()
+    with (safe / "age.txt").open("a") as file:
+        file.write(f"{new}\n")
+    send(hosts, safe, ["age.txt"], "/root")
+    run_all(alice, f"config backup.age.recipients [{new.to_public()}]")
+    server_has(str(new.to_public()), "config.yaml")
+    upkeep()
+    kept.fill(alice, "last")
+    revision = kept.revision(alice)
+    hosts.eventually(
+        lambda: (
+            revision
+            == (bob.inv("status", "--json").json()["recovery_point"] or {}).get(
+                "revision"
+            )
+        ),
+        90,
+    )
+    keys = kept.keys(alice)
+    settings = quota(alice)
+
+    on_server("./inv upkeep.unschedule; rm -rf /srv/prod")
+    hosts.sh(HOST, BARE)
+    for laptop in (alice, bob):
+        shutil.rmtree(laptop.folder)
+    (safe / "age.txt").write_text(f"{new}\n")
+    carol = _new_laptop(alice, safe, "carol", command)
+    carol.inv("config", "ssh.key", str(hosts.folder / "lab/id_ed25519")).ok()
+    run_all(carol, "restore latest --yes")
+    assert kept.keys(carol) == keys
+    assert admitted(carol, "shop", "gone") == {"shop"}
+    assert quota(carol) == settings != ""
+    assert carol.inv("config", "backup.keep.last").ok().lines == ["5"]

@@ -1,0 +1,141 @@
+"""Several project directories of one cluster that share a store, without hosts."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pyrage
+
+from etcdops.config.draft import Draft
+from etcdops.config.settings import AgeSection
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.records import FolderRecord
+from etcdops.recovery.project_dir.sync import Syncer, syncing
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.init.fetch import fetch_directory, report
+from tests.unit import keystore, snapshots
+
+CONFIG = """\
+# a comment
+cluster: {{name: test, version: 3.6.16}}
+members:
+  - {{name: etcd01, address: 192.0.2.1, ssh: old-host}}
+  - {{name: etcd02, address: 192.0.2.2}}
+ssh:
+  key: keys/ssh
+backup:
+  dir: ../store
+  include_folder: true
+  age: {{recipients: [{recipient}], identity: ../age.txt}}
+"""
+
+
+def push(run: Run) -> bool:
+    """Store the directory as a task does at its end."""
+    return Syncer(run, Sync.DEFAULT, is_attended=True).push()
+
+
+class Machines:
+    """A store with a backup, the key ``age.txt``, and the directory ``first``."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.store = FolderStore(root / "store")
+        if (root / "first").exists():  # a copy of a prepared one
+            self.text = (root / "first/config.yaml").read_text()
+            return
+        recipient = self.new_key("age.txt")
+        self.text = CONFIG.format(recipient=recipient)
+        self.write("first/config.yaml", self.text)
+        first = self.run("first")
+        keystore.make_ca(first.keystore, keystore.NOW)
+        keystore.make_leaves(first.keystore, first.config.members, keystore.NOW)
+        manifest = snapshots.make(
+            root / "a.db",
+            10,
+            cluster="test",
+            cluster_id="a1",
+            members=[RecordedMember("1", "etcd01", ("https://192.0.2.1:2380",))],
+        ).model_copy(update={"encrypted": True, "recipients": (recipient,)})
+        self.store.add(root / "a.db", manifest, snapshots.no_progress)
+        assert push(first)
+
+    def new_key(self, *files: str) -> str:
+        """Append a new secret key to these files, and return its public key."""
+        identity = pyrage.x25519.Identity.generate()
+        for name in files:
+            with (self.root / name).open("a") as file:
+                file.write(f"{identity}\n")
+        return str(identity.to_public())
+
+    def run(self, name: str) -> Run:
+        return Run(self.root / name / "config.yaml")
+
+    @contextmanager
+    def task(self, name: str, policy: Sync = Sync.DEFAULT) -> Iterator[Run]:
+        """Run the block as a task in this directory, without a terminal."""
+        run = self.run(name)
+        with syncing(run, policy & ~Sync.OBSERVES):  # there are no hosts to observe
+            yield run
+
+    def sync(self, name: str, policy: Sync = Sync.DEFAULT) -> Run:
+        with self.task(name, policy) as run:
+            return run
+
+    def fetch(
+        self, name: str, hosts: str = "", *, yes: bool = False, key: str = "age.txt"
+    ) -> Run:
+        (self.root / name).mkdir(exist_ok=True)
+        run = self.run(name)
+        run.yes = yes
+        identity = str(self.root / key)
+        report(run, fetch_directory(run, self.store.where, identity, hosts, ""))
+        return run
+
+    def copy(self, name: str, of: str = "first") -> None:
+        shutil.copytree(self.root / of, self.root / name)
+
+    def write(self, name: str, text: str) -> None:
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def set(self, name: str, key: str, value: object) -> None:
+        """Edit config.yaml without syncing. None removes the setting."""
+        draft = Draft.read(self.run(name).path)
+        new = draft.without(key) if value is None else draft.with_value(key, value)
+        new.write(f"set {key}")
+
+    def pki(self, name: str) -> dict[str, bytes]:
+        files = keystore.files(self.run(name).keystore)
+        files.pop("stored.json", None)
+        return files
+
+    def stored(self, name: str) -> Comparison:
+        return Comparison.read(self.run(name).config, self.store)
+
+    @property
+    def records(self) -> list[Path]:
+        return sorted(self.root.glob("store/folder/*"))
+
+    def forge(self, files: dict[str, bytes], key: str = "", number: int = 9) -> None:
+        """Add a copy as an outsider can, who knows the public keys and ``key``."""
+        recipients = self.run("first").config.backup.age.recipients
+        age = AgeSection(recipients=recipients, identity=key and str(self.root / key))
+        keys = AgeKeys(age, Path)
+        record = FolderRecord(
+            cluster="test",
+            number=number,
+            facts=PublicFacts(),
+            encrypted=records.encrypt(files, keys),
+            recipients=tuple(keys.own_keys) or None,
+        )
+        records.add_record(self.store, record, keys)

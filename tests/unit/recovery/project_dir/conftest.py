@@ -1,0 +1,15 @@
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.unit.machines import Machines
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Machines:
+    """The directories ``first`` and ``second``, both current."""
+    machines = Machines(tmp_path)
+    machines.copy("second")
+    return machines

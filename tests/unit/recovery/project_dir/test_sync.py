@@ -1,0 +1,363 @@
+"""What a task does when its directory and the store differ."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import NeedsCare, Refused, UsageError
+from etcdops.pki import revocation
+from etcdops.pki.ca import LeafRequest
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.sync import syncing
+from etcdops.recovery.project_dir.three_way import State
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.unreadable_files import unreadable_reasons
+from tests.unit import keystore, snapshots
+from tests.unit.machines import Machines, push
+
+RECIPIENTS = "backup.age.recipients"
+
+
+def change(machines: Machines, name: str, key: str, value: object) -> None:
+    with machines.task(name):
+        machines.set(name, key, value)
+
+
+def refusal(machines: Machines, name: str) -> Refused:
+    before = machines.pki(name), machines.run(name).path.read_bytes()
+    with pytest.raises(Refused) as refused, machines.task(name):
+        pytest.fail("the task must not start")
+    assert refused.value.kind == "stale-directory"
+    assert (machines.pki(name), machines.run(name).path.read_bytes()) == before
+    return refused.value
+
+
+def git(directory: Path, *words: str) -> None:
+    user = ["-c", "user.name=a", "-c", "user.email=a@example.net"]
+    subprocess.run(["git", "-C", directory, *user, *words], check=True, timeout=20)
+
+
+def commit(directory: Path) -> None:
+    git(directory, "init", "-q")
+    git(directory, "add", "config.yaml")
+    git(directory, "commit", "-qm", "change")
+
+
+def test_fast_forward_keeps_the_previous_files(machines: Machines, capsys) -> None:
+    before = machines.pki("second")
+    machines.run("second").path.chmod(0o600)
+    with machines.task("first") as run:
+        (run.keystore.folder / "ca-key.pem").unlink()
+        machines.write("first/config.yaml", f"{machines.text}  compress: true # why\n")
+    run = machines.sync("second")
+    assert "backup.compress, pki/*ca*.pem" in capsys.readouterr().err
+    assert run.path.read_text().endswith("# why\n")
+    assert run.path.stat().st_mode & 0o777 == 0o600
+    (aside,) = machines.root.glob("second/.etcdops/replaced-*/pki")
+    assert {name: (aside / name).read_bytes() for name in before} == before
+
+
+def test_file_that_is_never_stored_is_kept_too(machines: Machines) -> None:
+    machines.write("second/pki/notes", "-----BEGIN OPENSSH PRIVATE KEY-----")
+    with machines.task("first"):
+        machines.write("first/pki/notes", "theirs")
+    machines.sync("second")
+    (kept,) = machines.root.glob("second/.etcdops/replaced-*/pki/notes")
+    assert "OPENSSH" in kept.read_text()
+
+
+def test_dangling_link_is_not_stored_as_a_deletion(machines: Machines) -> None:
+    key = machines.root / "first/pki/ca-key.pem"
+    key.unlink()
+    key.symlink_to("/not/mounted")
+    assert machines.sync("first").sync.is_unverified
+    assert len(machines.records) == 1
+    change(machines, "second", "backup.compress", True)
+    assert "could not update" in refusal(machines, "first").message
+
+
+def test_settings_of_one_machine_stay_there(machines: Machines) -> None:
+    machines.set("second", "ssh.key", None)
+    machines.set("second", "ssh.user", "bob")
+    change(machines, "first", "ssh.key", "keys/other")
+    change(machines, "first", "backup.compress", True)
+    config = machines.sync("second").config
+    assert (config.ssh.key, config.ssh.user, config.backup.compress) == (
+        "",
+        "bob",
+        True,
+    )
+
+
+def test_dry_run_only_warns(machines: Machines, capsys) -> None:
+    change(machines, "first", "backup.compress", True)
+    run = machines.run("second")
+    with syncing(run, Sync.DEFAULT, is_dry=True):
+        assert not run.config.backup.compress
+    assert "this plan may be outdated" in capsys.readouterr().err
+
+
+def test_change_while_waiting_for_the_lock_is_refused(machines: Machines) -> None:
+    with (
+        pytest.raises(Refused, match="waited for the lock"),
+        machines.task("second") as run,
+    ):
+        change(machines, "first", "backup.compress", True)
+        run.sync.on_lock()
+    assert machines.sync("second").config.backup.compress
+
+
+@pytest.mark.parametrize("step", range(1, 6))
+def test_killed_fast_forward_is_repeated(machines: Machines, step: int) -> None:
+    with machines.task("first") as run:
+        run.keystore.update(
+            keystore.NOW, {"clients/a/client": LeafRequest("client", "a")}
+        )
+        machines.set("first", "backup.compress", True)
+    files = len(machines.pki("second")) + 2  # these are set aside first
+    keystore.killed(files + step, lambda: machines.sync("second"), "replace")
+    assert machines.sync("second").config.backup.compress
+    assert machines.pki("second") == machines.pki("first")
+
+
+def test_interrupted_task_stores_its_changes(machines: Machines) -> None:
+    with pytest.raises(KeyboardInterrupt), machines.task("first"):
+        machines.write("first/pki/next/ca-key.pem", "new")
+        raise KeyboardInterrupt
+    machines.sync("second")
+    assert "next/ca-key.pem" in machines.pki("second")
+
+
+def test_diverged_directory_keeps_both_changes(machines: Machines) -> None:
+    machines.set("second", "backup.keep.last", 3)
+    shutil.rmtree(machines.root / "second/pki/members/etcd02")
+    revocation.add(machines.root / "second/pki", [2], keystore.NOW, for_members=False)
+    with machines.task("first") as run:
+        machines.set("first", "backup.compress", True)
+        revocation.add(run.keystore.folder, [1], keystore.NOW, for_members=False)
+    assert "inv init --from=" in refusal(machines, "second").hint
+    assert machines.sync("second", Sync.NEVER_BLOCKED).sync.stale
+
+    machines.fetch("second")
+    run = machines.sync("first")
+    assert (run.config.backup.keep.last, run.config.backup.compress) == (3, True)
+    assert revocation.read(run.keystore.folder) == {1, 2}
+    assert not (run.keystore.folder / "members/etcd02").exists()
+    assert machines.pki("first") == machines.pki("second")
+
+
+def test_conflict_is_resolved_only_after_asking(machines: Machines) -> None:
+    machines.set("second", "backup.keep.last", 3)
+    change(machines, "first", "backup.keep.last", 4)
+    with pytest.raises(Refused, match=r"replaces your version of backup\.keep\.last"):
+        machines.fetch("second")
+    assert machines.fetch("second", yes=True).config.backup.keep.last == 4
+    (kept,) = machines.root.glob("second/replaced-*/config.yaml")
+    assert "last: 3" in kept.read_text()
+
+
+@pytest.mark.parametrize("revoker", ["first", "second"])
+def test_revocation_covers_a_concurrent_renewal(
+    machines: Machines, revoker: str
+) -> None:
+    def issue(name: str) -> frozenset[int]:
+        store = machines.run(name).keystore
+        shop = store.folder / "clients/shop"
+        if shop.exists():
+            revocation.note_serials(shop)
+            (shop / "client.pem").unlink()
+        store.update(
+            keystore.NOW, {"clients/shop/client": LeafRequest("client", "shop")}
+        )
+        return revocation.serials_in(shop)
+
+    with machines.task("first"):
+        original = issue("first")
+    machines.sync("second")
+    renewed = issue("second" if revoker == "first" else "first")
+    pki = machines.root / revoker / "pki"
+    revocation.add(pki, original, keystore.NOW, for_members=False)
+    shutil.rmtree(pki / "clients/shop")
+    push(machines.run("first"))
+    run = machines.fetch("second", yes=True)
+    assert revocation.read(run.keystore.folder) == renewed > original
+
+
+def test_copy_that_lost_a_race_is_not_dropped(machines: Machines) -> None:
+    """Two runs of `config` hold no lock, and can store the same number."""
+    change(machines, "first", "backup.keep.last", 3)
+    hidden = machines.records[-1].rename(machines.root / machines.records[-1].name)
+    change(machines, "second", "backup.compress", True)
+    change(machines, "second", "backup.keep.daily", 2)
+    hidden.rename(machines.root / "store/folder" / hidden.name)
+    assert "backup.keep.last" in refusal(machines, "first").message
+
+
+def test_tracked_config_is_not_overwritten(machines: Machines) -> None:
+    commit(machines.root / "second")
+    with machines.task("first"):
+        machines.write("first/pki/notes", "new")
+    machines.sync("second")
+    assert "notes" in machines.pki("second")
+
+    change(machines, "first", "backup.compress", True)
+    assert "git tracks" in refusal(machines, "second").message
+    with pytest.raises(Refused, match="which git tracks"):
+        machines.fetch("second")
+    shutil.copy(machines.run("first").path, machines.run("second").path)  # git pull
+    assert not machines.sync("second").sync.stale
+
+
+def test_clone_keeps_only_a_config_that_git_shows_to_be_newer(machines) -> None:
+    for name, texts in {"older": [], "newer": [machines.text]}.items():
+        for text in (*texts, f"{machines.text}  compress: true\n"):
+            machines.write(f"{name}/config.yaml", text)
+            commit(machines.root / name)
+    assert "backup.compress" in refusal(machines, "older").message
+    with pytest.raises(Refused, match=r"backup\.compress"):
+        machines.fetch("older")
+    assert machines.fetch("newer").config.backup.compress
+    assert machines.pki("newer") == machines.pki("first")
+
+
+def test_config_that_0_2_0_kept_is_not_stored(machines: Machines) -> None:
+    machines.set("second", "backup.compress", True)
+    pki = machines.root / "second/pki"
+    kept = records.digests({"": machines.run("second").path.read_bytes()})[""]
+    Origin.read(pki).model_copy(update={"kept_config": kept}).write(pki)
+    assert "backup.compress" in refusal(machines, "second").message
+    assert not machines.fetch("second", yes=True).config.backup.compress
+    assert machines.stored("second").warning is None
+
+
+def test_copy_for_other_hosts_is_not_followed(machines: Machines) -> None:
+    members = [{"name": "etcd01", "address": "192.0.2.7"}]
+    machines.set("first", "members", members)
+    machines.forge(machines.stored("first").directory.files, "age.txt")
+    assert "append 192.0.2.1 192.0.2.2" in refusal(machines, "second").hint
+
+
+def test_unreachable_store_only_warns(machines: Machines, capsys) -> None:
+    (machines.root / "store").rename(machines.root / "unmounted")
+    assert machines.sync("second").sync.is_unverified
+    assert "could not compare" in capsys.readouterr().err
+    assert not (machines.root / "store").exists()
+
+
+def test_move_of_the_store_is_announced_in_the_old_one(machines: Machines) -> None:
+    shutil.copytree(machines.root / "store", machines.root / "new-store")
+    change(machines, "first", "backup.dir", "../new-store")
+    assert "new-store --identity" in refusal(machines, "second").hint
+
+
+def test_other_path_to_the_same_store_is_no_move(machines: Machines) -> None:
+    (machines.root / "mount").symlink_to("store")
+    change(machines, "first", "backup.dir", "../mount")
+    assert machines.sync("second").config.backup.dir == "../store"
+
+
+def test_turning_copies_off_and_on_reaches_other_directories(machines) -> None:
+    change(machines, "first", "backup.include_folder", False)
+    assert "include_folder false" in refusal(machines, "second").hint
+    machines.set("second", "backup.include_folder", None)
+    assert not machines.sync("second").sync.stale
+    change(machines, "first", "backup.include_folder", True)
+    change(machines, "first", "backup.compress", True)
+    assert machines.stored("second").state is not State.SAME
+
+
+def test_forged_or_deleted_record_is_reported(machines: Machines) -> None:
+    change(machines, "first", "backup.compress", True)
+    machines.records[-1].write_text("damaged")
+    assert "damaged or forged" in refusal(machines, "second").message
+    machines.records[-1].unlink()
+    assert "was deleted" in machines.stored("first").warning.message
+    machines.forge({"config.yaml": machines.text.encode(), "pki/trusted/a.pem": b""})
+    assert "may be forged" in machines.stored("second").warning.message
+    assert "may be forged" in refusal(machines, "second").message
+
+
+def test_rejecting_a_forged_copy_unblocks_everyone(machines, monkeypatch) -> None:
+    machines.forge({"config.yaml": machines.text.encode(), "pki/trusted/a.pem": b""})
+    with monkeypatch.context() as patch, pytest.raises(NeedsCare):
+        patch.setattr("sys.stdin.isatty", lambda: True)
+        patch.setattr("builtins.input", lambda: "no")
+        machines.fetch("first")
+    machines.sync("first")
+    assert not machines.sync("second").sync.stale
+    assert "trusted/a.pem" not in machines.pki("second")
+
+
+@pytest.mark.parametrize("name", ["second", "current", "new"])
+def test_retired_key_is_not_trusted(machines: Machines, name: str) -> None:
+    """``second`` has not seen the rotation yet, and ``new`` is an empty directory."""
+    shutil.copy(machines.root / "age.txt", machines.root / "leaked.txt")
+    change(machines, "first", RECIPIENTS, [machines.new_key("age.txt")])
+    machines.copy("current")
+    assert machines.fetch("before-the-forgery").config.backup.age
+    files = {**machines.stored("first").directory.files, "pki/trusted/a.pem": b""}
+    machines.forge(files, "leaked.txt")
+    with pytest.raises(Refused, match="a person must check"):
+        machines.fetch(name)
+    if name != "new":
+        assert "may be forged" in refusal(machines, name).message
+
+
+def test_retired_key_is_not_trusted_after_deleting_the_rotation(machines) -> None:
+    shutil.copy(machines.root / "age.txt", machines.root / "leaked.txt")
+    change(machines, "first", RECIPIENTS, [machines.new_key("age.txt")])
+    machines.records[-1].unlink()
+    machines.forge(machines.stored("second").directory.files, "leaked.txt")
+    with pytest.raises(Refused, match="a person must check"):
+        machines.fetch("new")
+
+
+def test_colleagues_with_their_own_keys_follow_each_other(machines: Machines) -> None:
+    (ours,) = machines.run("first").config.backup.age.recipients
+    theirs = machines.new_key("bob.txt")
+    change(machines, "first", RECIPIENTS, [ours, theirs])
+    machines.sync("second")
+    change(machines, "second", "backup.age.identity", "../bob.txt")
+    change(machines, "second", "backup.compress", True)
+    assert machines.sync("first").config.backup.compress
+    change(machines, "first", "backup.keep.last", 3)
+    run = machines.sync("second")
+    assert run.config.backup.keep.last == 3
+    assert [*unreadable_reasons(Repository(run).catalog())] == []
+
+    change(machines, "first", RECIPIENTS, [ours])
+    assert "cannot be read" in refusal(machines, "second").message
+    machines.forge({"config.yaml": machines.text.encode()}, "bob.txt")
+    assert "may be forged" in refusal(machines, "first").message
+
+
+def test_nothing_is_stored_for_a_removed_recipient(machines: Machines) -> None:
+    change(machines, "first", RECIPIENTS, [machines.new_key("other.txt")])
+    run = machines.sync("second", Sync.REPORTS_STALE)
+    (manifest,) = machines.store.manifests()
+    with pytest.raises(Refused, match="recipients has changed"):
+        Repository(run).add(machines.root / "a.db", manifest, snapshots.no_progress)
+
+
+def test_second_machine_does_not_stop_a_keyless_one(machines: Machines) -> None:
+    """The two setups of docs/security.md: the identity elsewhere, and pruning there."""
+    change(machines, "first", "backup.age.identity", None)
+    for keep in (3, 4):
+        with machines.task("second", Sync.LOCAL):
+            machines.set("second", "backup.keep.last", keep)
+        with machines.task("first"):
+            machines.write("first/pki/notes", str(keep))
+        assert machines.stored("first").warning is None
+    assert not machines.sync("second", Sync.LOCAL).sync.stale
+
+
+@pytest.mark.parametrize("prefix", ["age1yubikey1", "age1pq1"])
+def test_unsupported_recipient_is_not_called_a_typing_mistake(machines, prefix) -> None:
+    with pytest.raises(UsageError, match="are not supported"):
+        machines.set("first", RECIPIENTS, [prefix + "q" * 59])

@@ -1,0 +1,74 @@
+"""The state table of DESIGN.md, and what a merge keeps."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from etcdops.recovery.project_dir.three_way import (
+    UNKNOWN,
+    State,
+    compare,
+    entries_of,
+    group_of,
+    merge,
+)
+
+NAMES = [
+    "config.yaml/backup/compress",
+    "pki/ca.pem",
+    "pki/ca-key.pem",
+    "pki/clients/shop/client.pem",
+    "pki/clients/shop/client-key.pem",
+    "pki/trusted/other.pem",
+]
+VERSIONS = st.dictionaries(st.sampled_from(NAMES), st.sampled_from("12")).map(
+    entries_of
+)
+
+
+@pytest.mark.parametrize(
+    ("ours", "base", "theirs", "state"),
+    [
+        ("1", "1", "1", State.SAME),
+        ("2", "1", "2", State.SAME),
+        ("", "1", "", State.SAME),
+        ("1", UNKNOWN, "1", State.SAME),
+        ("2", "1", "1", State.AHEAD),
+        ("", "1", "1", State.AHEAD),
+        ("1", "", "", State.AHEAD),
+        ("1", "1", "2", State.BEHIND),
+        ("1", "1", "", State.BEHIND),
+        ("", "", "1", State.BEHIND),
+        ("2", "1", "3", State.DIVERGED),
+        ("", "1", "2", State.DIVERGED),
+        ("1", UNKNOWN, "", State.DIVERGED),
+    ],
+)
+def test_state_of_one_entry(ours: str, base: str, theirs: str, state: State) -> None:
+    versions = (
+        {("pki", "a"): value} if value else {} for value in (ours, base, theirs)
+    )
+    assert compare(*versions) is state
+
+
+@settings(derandomize=True, max_examples=200, deadline=None)
+@given(VERSIONS, VERSIONS, VERSIONS)
+def test_merge_drops_no_change_without_naming_a_conflict(ours, base, theirs) -> None:
+    taken, conflicts = merge(ours, base, theirs)
+    for key in {*ours, *base, *theirs}:
+        result = (theirs if key in taken else ours).get(key)
+        if group_of(key) in conflicts or theirs.get(key) != base.get(key):
+            assert result == theirs.get(key)
+        else:
+            assert result == ours.get(key)
+    if compare(ours, base, theirs) is not State.DIVERGED:
+        assert not conflicts
+
+
+def test_certificate_and_key_are_not_taken_from_different_sides() -> None:
+    base = entries_of({"pki/ca.pem": "1", "pki/ca-key.pem": "1"})
+    ours = base | entries_of({"pki/ca.pem": "2"})
+    theirs = base | entries_of({"pki/ca-key.pem": "2"})
+    assert merge(ours, base, theirs) == ({*base}, {("pki", "*ca*.pem")})
