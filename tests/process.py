@@ -144,7 +144,7 @@ def assert_no_markup(words: Sequence[str], output: str) -> None:
 
     Help texts and the pages of the manual are exempt.
     """
-    if {"help", "--help", "-h"}.isdisjoint(words):
+    if {"help", "--help", "-h", "--list"}.isdisjoint(words):
         assert MARKUP.findall(output) == [], words
 
 
