@@ -157,7 +157,7 @@ def test_what_forbids_it_and_a_run_that_is_killed(
         new.refuses(3, task=DESTROY, kind="other-cluster")
     new.config["backup"] = {}
     with new.changed("backup", dir="config.yaml/no-folder"):
-        new.refuses(1, "inv stop, then inv destroy", task=DESTROY)
+        new.refuses(1, "inv stop; then inv destroy", task=DESTROY)
 
     held = hosts.hold(FIRST, "rm", '[ "$3" = /etc/systemd/system/etcd.service ]')
     run = new.start(*DESTROY)

@@ -175,20 +175,20 @@ class Comparison:
         if self.has_other_cas:
             return Reason(
                 f"{newer}, with different CAs",
-                f"{self.way_to_newest}; only if those CAs are no longer needed: inv"
-                " rotate-ca, which stores this directory",
+                f"{self.way_to_newest}; only if those CAs are no longer needed,"
+                " replace them and store this directory: `inv rotate-ca`",
             )
         if not update:
             return Reason(
                 f"{newer}, which cannot be read with the age keys on this machine",
                 "copy the directory from the machine that changed it; or get a current"
-                f" secret key, then: inv {init_command(self.directory.config)}",
+                f" secret key, then: `inv {init_command(self.directory.config)}`",
             )
         if not self.is_authentic:
             return Reason(
                 f"{self.copy.path} is not sealed with the key of a current recipient,"
                 " so it may be forged",
-                f"to check it: inv {init_command(self.directory.config)}",
+                f"to check it: `inv {init_command(self.directory.config)}`",
             )
         why = self._why_not_fast_forward(update, is_attended=is_attended)
         return why and Reason(f"{newer}, {why.message}", why.hint or self.way_to_newest)
@@ -238,7 +238,7 @@ class Comparison:
                 return Reason(
                     f"{broken.path} is damaged or forged, and may be a newer copy of"
                     " this directory",
-                    f"to continue without it: inv {init_command(directory.config)}",
+                    f"to continue without it: `inv {init_command(directory.config)}`",
                 )
         for stored in self._after_copy:
             if stored.path not in self._authentic:
@@ -247,12 +247,12 @@ class Comparison:
                 command = init_command(directory.config, address)
                 return Reason(
                     f"the cluster's store has moved to {printable(address)}",
-                    f"to follow it: inv {command}",
+                    f"to follow it: `inv {command}`",
                 )
             if stored.record.ends_copies and not self.newer_copy:
                 return Reason(
                     "another directory has turned backup.include_folder off",
-                    "to do the same: inv config backup.include_folder false",
+                    "to do the same: `inv config backup.include_folder false`",
                 )
         return None
 
@@ -274,9 +274,9 @@ class Comparison:
         if names := directory.facts.lacks_applications_of(self.stored_facts):
             return Reason(
                 f"{pki}/{CLIENTS} lacks {', '.join(names)}, so this may be an old copy",
-                f"if you have moved the files, copy them back; else"
-                f" {self.way_to_newest}; if they are lost, inv client.add NAME"
-                " --prefix=PREFIX creates new ones, with a different password",
+                "if you have moved the files, copy them back; else"
+                f" {self.way_to_newest}; if they are lost, create new ones, with a"
+                " different password: `inv client.add NAME --prefix=PREFIX`",
             )
         return None
 
@@ -288,7 +288,7 @@ class Comparison:
             self.copy.path == self.directory.origin.path and not self.newer_copy
         ):
             return USE_NEWEST
-        return f"to update this directory: inv {init_command(self.directory.config)}"
+        return f"to update this directory: `inv {init_command(self.directory.config)}`"
 
     @property
     def warning(self) -> Reason | None:
@@ -318,12 +318,12 @@ class Comparison:
             message = f"the store's copy of {what} is older than this directory"
         if origin and not self.history.find(origin):
             message = f"{origin} was deleted from the store or damaged, so {message}"
-        return Reason(message, f"inv {task} stores them")
+        return Reason(message, f"to store them: `inv {task}`")
 
     @property
     def way_back(self) -> str:
         """The command that leads from an empty directory to the store."""
-        command = f"etcdops {init_command(self.directory.config)}"
+        command = f"`etcdops {init_command(self.directory.config)}`"
         if self.copy:
             return f"if this folder is lost, too: {command}"
         return f"the store has no copy of this folder; to use it elsewhere: {command}"

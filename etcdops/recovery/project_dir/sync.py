@@ -289,8 +289,8 @@ class Syncer:
         except (OpsError, OSError) as error:
             self._is_unreachable = True
             self._warn(
-                f"the store does not know this directory as it is now: {error}; to try"
-                " again: inv backup"
+                f"the store does not know this directory as it is now: {error}; try"
+                " again: `inv backup`"
             )
             return False
         self._synced = fingerprint_of(run.path)

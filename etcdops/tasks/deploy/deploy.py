@@ -635,7 +635,7 @@ def change_files(
             f"{run.config.pki.dir} has different CAs or revocations than"
             f" {', '.join(withheld)}, and an unattended run does not decide whom the"
             " hosts trust",
-            hint="if this directory is current: inv deploy",
+            hint="if this directory is current: `inv deploy`",
         )
     report(run, plan, began, is_checked=False)
     if group is not desired.configure:

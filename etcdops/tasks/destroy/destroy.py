@@ -135,9 +135,9 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
         return
     _show_what_stays(run, _require_nothing_left(run, delete_data))
     run.ui.result(
-        f"{run.config.cluster.name} is removed from its hosts; to bring it back: inv"
-        f" restore {shlex.quote(destruction.backup.restore_by)}; for an empty cluster:"
-        " inv deploy"
+        f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
+        f" `inv restore {shlex.quote(destruction.backup.restore_by)}`; for an empty"
+        " cluster: `inv deploy`"
     )
 
 

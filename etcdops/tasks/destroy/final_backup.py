@@ -26,7 +26,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 from etcdops.tasks.restore.recover import save_stopped
 
-KEEP_DATA = "inv destroy without --delete-data leaves the data on the hosts"
+KEEP_DATA = "omit --delete-data to leave the data on the hosts"
 
 
 @dataclass
@@ -50,7 +50,10 @@ class FinalBackup:
             with open_backups(self.run) as backups:
                 self._while_serving = self._store_snapshot(backups)
         except OpsError as error:
-            way = "to keep the data on this machine instead: inv stop, then inv destroy"
+            way = (
+                "to keep the data on this machine instead: `inv stop`; then"
+                " `inv destroy`"
+            )
             error.hint = "; ".join(filter(None, [error.hint, way]))
             raise
 
@@ -100,7 +103,7 @@ class FinalBackup:
         if old.damaged and len(old.survivors) < quorum(len(old.facts)):
             self._go_on_without(
                 f"the data of {', '.join(old.damaged)} is damaged",
-                "inv recover saves what its WAL has",
+                "to save what its WAL has: `inv recover`",
             )
         groups: dict[object, list[str]] = {}
         for name in old.survivors:

@@ -145,8 +145,8 @@ def report(run: Run, source: FoundFolder) -> None:
         raise NeedsCare(
             f"wrote {what}, but that copy {lacks}",
             hint=(
-                "run the same command where that was changed; if that directory and the"
-                " cluster are lost: inv restore latest"
+                "run the same command where that was changed; if that directory and"
+                " the cluster are lost: `inv restore latest`"
             ),
         )
     run.ui.result(f"wrote {what}; if the cluster is lost: `inv restore latest`")

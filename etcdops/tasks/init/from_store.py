@@ -207,7 +207,7 @@ def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenR
         raise Refused(
             f"the store has only {history.copies[0].path}, and this directory comes"
             f" from the newer {origin.path}, which was deleted",
-            hint="inv backup stores this directory again",
+            hint="to store this directory again: `inv backup`",
             kind="older-pki",
         )
     return sorted(unseen, key=lambda one: (one.number, one.path), reverse=True)

@@ -246,7 +246,7 @@ class Handover:
             password = application.password_of(run.keystore, name)
             users_and_roles.change(run, member, commands, password)
         except OpsError as error:  # Patroni must be resumed nevertheless
-            missing = Reason(f"etcd has no user for {name}", f"inv client.add {name}")
+            missing = Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
             run.go_on_despite(str(error), missing)
             if not self.lets_in(name):
                 self.failed_users.append(missing)

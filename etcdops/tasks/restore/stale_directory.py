@@ -122,7 +122,7 @@ class StaleDirectory:
                 self.run.ui.warn(
                     f"{name} may be locked out: it has had several passwords, and this"
                     " directory cannot tell whether the snapshot has the last one; if"
-                    f" it cannot log in: inv etcdctl user passwd {name}"
+                    f" it cannot log in: `inv etcdctl user passwd {name}`"
                 )
         if reasons := [*self._lock_outs(handover), *self._wrong_trust()]:
             raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
@@ -141,8 +141,8 @@ class StaleDirectory:
             yield Reason(
                 f"{pki} trusts {count(len(dropped), 'CA')} that the hosts had stopped"
                 f" trusting: {', '.join(dropped)}",
-                f"delete the file from {pki}/trusted or {pki}/trusted-peers, then inv"
-                " deploy",
+                f"delete the file from {pki}/trusted or {pki}/trusted-peers, then"
+                " `inv deploy`",
             )
 
     def _lock_outs(self, handover: Handover) -> Iterator[Reason]:
@@ -153,7 +153,7 @@ class StaleDirectory:
             yield Reason(
                 f"{name} is locked out, because neither the snapshot nor this directory"
                 " has its current password",
-                f"inv client.renew {name} --password creates a new one",
+                f"to create a new one: `inv client.renew {name} --password`",
             )
         for name in self._added_elsewhere:
             if not handover.lets_in(name):
@@ -161,7 +161,7 @@ class StaleDirectory:
                 yield Reason(
                     f"{name} is locked out, because it was added after both the"
                     " snapshot and this directory",
-                    f"inv client.add {name}{prefix}",
+                    f"`inv client.add {name}{prefix}`",
                 )
 
     @property
