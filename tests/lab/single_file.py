@@ -14,7 +14,7 @@ from ruamel.yaml import YAML
 from dev.bundle import archive
 from etcdops import __version__
 from etcdops.paths import ROOT
-from tests.hosts import Hosts
+from tests.hosts import Hosts, install
 from tests.lab.newcomer import Newcomer, copy_project
 from tests.process import Done, Process
 
@@ -25,6 +25,7 @@ VERSION_LINE = f"etcdops {__version__}\n"
 @functools.cache
 def build(temporary: Path) -> Path:
     """Run the commands of the release workflow in a new copy, and return its dist/."""
+    install(["binutils"])  # GitHub's runner has it
     workflow = YAML(typ="safe").load(ROOT / ".github/workflows/release.yml")
     builder = Newcomer(copy_project(temporary / "release"))
     builder.environment["GITHUB_REF_NAME"] = f"v{__version__}"
