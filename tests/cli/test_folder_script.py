@@ -94,6 +94,21 @@ def test_on_another_machine_it_takes_the_installed_program_or_says_what_to_insta
     assert (checked.returncode, checked.stdout) == (0, "")
 
 
+def test_script_runs_a_single_file_that_is_not_executable(
+    shell: Shell, prod: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The project was created with ``sh FILE init``."""
+    file = tmp_path / "etcdops-linux-x86_64"
+    file.write_text('echo "$0" "$@"\n')
+    monkeypatch.setattr(paths, "IS_INSTALLED", True)
+    monkeypatch.setattr(paths, "IS_BUNDLED", True)
+    monkeypatch.setattr(sys, "argv", [str(file)])
+    leave_script(prod)
+    assert shell("./inv status", prod).stdout == f"{file} status\n"
+    checked = shell(f"{Path(sys.executable).with_name('shellcheck')} inv", prod)
+    assert (checked.returncode, checked.stdout) == (0, "")
+
+
 def test_a_folder_in_the_clone_moves_with_it(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,6 +28,7 @@ def missing_script(config: Path) -> list[NewFile]:
     text = template.render(
         clone="" if paths.IS_INSTALLED else _clone_from(path.parent.resolve()),
         installed=shlex.quote(str(paths.program())),
+        is_bundled=paths.IS_BUNDLED,
         owner=_required_owner(),
     )
     return [NewFile(path, os.fsencode(text), 0o755)]
