@@ -5,6 +5,7 @@ docs/hosts.md lists what is where on a host.
 
 from __future__ import annotations
 
+import os
 import stat
 import sys
 import sysconfig
@@ -138,3 +139,10 @@ def is_program_in_shared_directory() -> bool:
         return False
     directories = {*program().parents, *program().resolve().parents}
     return any(path.stat().st_mode & stat.S_IWOTH for path in directories)
+
+
+def is_program_of_another_user() -> bool:
+    """Return whether a user other than us and root owns part of the program's path."""
+    files = (program(), program().resolve())
+    owners = {path.lstat().st_uid for file in files for path in (file, *file.parents)}
+    return not owners <= {0, os.geteuid()}

@@ -24,7 +24,7 @@ from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.cluster.host_timers import HostTimer
 from etcdops.remote.hosts import backup_units, refusals
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, lines_of
 from etcdops.tasks.backup.first_backup import first_backup
@@ -143,13 +143,13 @@ def unschedule(run: Run) -> None:
 def what_goes_on(config: Config) -> str:
     """What writes to the store without the timers of the hosts, and how to stop it."""
     units = Units.of(config)
-    if config.backup.continuous or units.archiver.exists():
+    if config.backup.continuous or is_installed(units.archiver):
         return (
             "the WAL archiver goes on where it runs; to stop it together with upkeep:"
             " inv upkeep.unschedule; to stop only the archiver: inv config --unset"
             " backup.continuous; then inv upkeep.schedule"
         )
-    if units.timer.exists():
+    if is_installed(units.timer):
         return "upkeep goes on, and makes backups; to stop it: inv upkeep.unschedule"
     return ""
 

@@ -22,7 +22,7 @@ from etcdops.recovery.repository.store_health import patience
 from etcdops.remote.hosts.backup_units import calendar, due_offset
 from etcdops.remote.hosts.render import render
 from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.service_environment import service_environment
 from etcdops.remote.runs.steps import carry_out
@@ -37,7 +37,7 @@ def schedule(run: Run) -> None:
     """Install and start the units, or print the line for cron on a machine without
     systemd."""
     config = run.config
-    _require_lasting_program()
+    _require_installed_file()
     program = [str(paths.program()), "-f", str(config.path)]
     command = [*program, "upkeep"]
     follow = [*program, "backup", "--follow"]
@@ -79,22 +79,30 @@ def schedule(run: Run) -> None:
         _report_archiver(run, units, started)
 
 
-def _require_lasting_program() -> None:
-    """Refuse to schedule a path that other users could take over."""
+def _require_installed_file() -> None:
+    """Refuse a single file that cannot start, or that other users could replace."""
+    if not paths.IS_BUNDLED:
+        return
     if paths.is_program_in_shared_directory():
-        install = ["sudo", "install", str(paths.program()), "/usr/local/bin/etcdops"]
-        raise UsageError(
-            f"cannot schedule {paths.program()}, because it is below a directory that"
-            " every user can write to",
-            hint=f"install the file, and run that copy instead: {shlex.join(install)}",
-        )
+        cause = "it is below a directory that every user can write to"
+    elif paths.is_program_of_another_user():
+        cause = "it or a directory above it belongs to another user"
+    elif not os.access(paths.program(), os.X_OK):
+        cause = "it is not executable, or on a noexec mount"
+    else:
+        return
+    install = ["sudo", "install", str(paths.program()), "/usr/local/bin/etcdops"]
+    raise UsageError(
+        f"cannot schedule {paths.program()}, because {cause}",
+        hint=f"install the file, and run that copy instead: {shlex.join(install)}",
+    )
 
 
 def unschedule(run: Run) -> None:
     """Stop the units and delete their files. An upkeep that is under way comes to its
     end."""
     units = Units.of(run.config)
-    had_archiver = units.archiver.exists()
+    had_archiver = is_installed(units.archiver)
     steps = units.removing_all()
     if carry_out(run, steps, effects=()) is None:
         return

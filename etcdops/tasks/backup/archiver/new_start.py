@@ -85,18 +85,11 @@ def _change_times() -> dict[Path, int]:
     return times
 
 
-def _is_from_another_user() -> bool:
-    """Return whether someone else has put a file in the program's place in /tmp."""
-    if not paths.is_program_in_shared_directory():
-        return False
-    program = paths.program()
-    owners = {path.lstat().st_uid for path in (program, *program.parents)}
-    return not owners <= {0, os.geteuid()}
-
-
 def _works(program: list[str]) -> bool:
     try:
-        if _is_from_another_user():
+        # Someone else may have put a file in the program's place in /tmp.
+        is_shared = paths.is_program_in_shared_directory()
+        if is_shared and paths.is_program_of_another_user():
             return False
         subprocess.run(
             [*program, "config", "backup.continuous.keep"],

@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from etcdops import paths
+from etcdops.errors import UsageError
 from etcdops.remote.runs.local_units import Units
+from etcdops.tasks.backup.schedule import what_goes_on
 from etcdops.tasks.upkeep import schedule
 from etcdops.tasks.upkeep.schedule import cron_line, unit_files
 from tests.unit.build import config
@@ -59,7 +62,36 @@ def test_inaccessible_unit_directory_has_no_units(
         return stat(path, **options)
 
     units = Units(*(tmp_path / name for name in "abc"), ("--user",))
+    run = run_of(FakeFleet())  # type: ignore[arg-type]
+    monkeypatch.setattr(Units, "of", lambda _: units)
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", deny)  # modes do not stop root
         assert units.lingering_is_off() is None
         assert units.removing_all() == []
+        assert what_goes_on(run.config) == ""
+        schedule.unschedule(run)
+
+
+@pytest.mark.parametrize(
+    ("mode", "is_ours", "cause"),
+    [(0o644, True, "it is not executable"), (0o755, False, "belongs to another user")],
+)
+def test_single_file_must_be_installed_to_be_scheduled(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    mode: int,
+    is_ours: bool,
+    cause: str,
+) -> None:
+    file = tmp_path / "etcdops"
+    file.touch(mode)
+    if not is_ours and os.geteuid() == 0:
+        os.chown(file, 1, 1)
+    elif not is_ours:
+        monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(schedule, "SYSTEMD", tmp_path / "none")
+    monkeypatch.setattr(paths, "IS_BUNDLED", True)
+    monkeypatch.setattr(paths, "program", lambda: file)
+    monkeypatch.setattr(paths, "is_program_in_shared_directory", lambda: False)
+    with pytest.raises(UsageError, match=cause):
+        schedule.schedule(run_of(FakeFleet()))  # type: ignore[arg-type]
