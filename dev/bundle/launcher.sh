@@ -5,9 +5,9 @@
 # for the first PARENT that is safe, has enough space and allows programs to run.
 # This needs only coreutils and flock: the bundled Python does the decompression.
 
-# Print the directory that holds the unpacked archive. This is a subshell, so that its
-# variables, PATH and umask do not reach etcdops.
-find_tree() (
+# Print the directory that holds the unpacked archive. Call this only within $(...), so
+# that its variables, PATH and umask do not reach etcdops.
+find_tree() {
     file=$1
     sha256=@SHA256@
     version=@VERSION@
@@ -25,7 +25,7 @@ find_tree() (
 that has $megabytes MB free, allows programs to run, and only you can write to$problems"
     fi
     printf '%s\n' "$base/$version"
-)
+}
 
 fail() {
     printf 'error: %s\n' "$1" >&2
@@ -53,10 +53,10 @@ try_each_parent() {
 }
 
 # Print the directory $1 without symbolic links or a trailing slash. A link could be
-# redirected after it has been checked.
-resolve() (
+# redirected after it has been checked. Call this only within $(...).
+resolve() {
     cd -P -- "$1" 2>/dev/null && printf '%s\n' "${PWD%/}"
-)
+}
 
 # Fail if any user but us and root could alter what the resolved path $1 leads to.
 require_trusted() {
@@ -110,7 +110,7 @@ ${libc:-a different C library}; run it on another machine" ;;
 
 # Like use_tree, but unpack first. The reason for a failure is added to "problems".
 create_tree() {
-    problem=$({ enter_base "$1" && unpack_once && use_tree "$1"; } 2>&1 </dev/null)
+    problem=$({ (enter_base "$1" && unpack_once) && use_tree "$1"; } 2>&1 </dev/null)
     case $? in
     0) use_tree "$1" && return ;;
     65) fail "$file is truncated or corrupt; copy it to this machine again" ;;

@@ -114,6 +114,17 @@ def test_any_file_name_works_and_appears_in_hints(node: Node, shell: str) -> Non
     node.types("""cd /srv/prod; ../-it* init; PATH=/usr/bin:/bin ./inv --list""").ok()
 
 
+def test_hints_and_project_script_work_from_a_noexec_mount(node: Node) -> None:
+    mount(node, "/srv/disk", "noexec")
+    node.types("cp /usr/local/bin/etcdops /srv/disk/rescue; mkdir /srv/prod").ok()
+    start = "cd /srv/prod; PATH=/usr/bin:/bin"
+    init = "sh /srv/disk/rescue init"
+    node.types(f"{start}; sh /srv/disk/rescue status").failed(2, f"; {init} writes")
+    node.types(f"{start}; {init}").ok()
+    assert_runs(node, f"{start}; ./inv")
+    node.types(f"{start}; ./inv upkeep.schedule").failed(2, "on a noexec mount")
+
+
 def test_first_run_ignores_search_paths_and_does_not_read_stdin(node: Node) -> None:
     script = """
     mkdir /srv/prod; cd /srv/prod
@@ -136,6 +147,11 @@ def test_account_without_a_home_directory_uses_var_tmp(
     nobody = "setpriv --reuid=nobody --regid=nogroup --clear-groups env -C / -u HOME"
     assert_runs(node, f"{nobody} etcdops")
     assert trees(node) == [f"/var/tmp/etcdops-65534/{version}"]
+
+
+def test_unpack_dir_may_be_relative(node: Node, version: str) -> None:
+    assert_runs(node, "cd /srv; ETCDOPS_UNPACK_DIR=new etcdops")
+    assert trees(node) == [f"/srv/new/etcdops-0/{version}"]
 
 
 def test_root_does_not_use_the_home_of_another_user(node: Node, version: str) -> None:
