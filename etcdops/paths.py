@@ -126,6 +126,8 @@ def program() -> Path:
         is_own_venv = Path(sys.prefix).resolve() == (ROOT / ".venv").resolve()
         return beside if not is_own_venv and beside.exists() else ROOT / "inv"
     typed = Path(sys.argv[0]).absolute()
+    if ".." in typed.parts:  # the working directory may be moved later
+        typed = typed.parent.resolve() / typed.name
     return typed if IS_BUNDLED or typed.name == program_name.INSTALLED else beside
 
 

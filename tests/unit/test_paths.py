@@ -34,3 +34,15 @@ def test_checkout_keeps_the_environment_it_is_installed_in(
     monkeypatch.setattr(sys, "prefix", str(scripts.parent))
     monkeypatch.setattr(sysconfig, "get_path", lambda _: str(scripts))
     assert paths.program() == tmp_path / expected
+
+
+def test_path_of_the_single_file_does_not_depend_on_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "prod").mkdir()
+    (tmp_path / "current").symlink_to("etcdops-0.2.0")  # an update may redirect it
+    monkeypatch.chdir(tmp_path / "prod")
+    monkeypatch.setattr(paths, "IS_INSTALLED", True)
+    monkeypatch.setattr(paths, "IS_BUNDLED", True)
+    monkeypatch.setattr(sys, "argv", ["../current"])
+    assert paths.program() == tmp_path / "current"
