@@ -5,6 +5,7 @@ docs/hosts.md lists what is where on a host.
 
 from __future__ import annotations
 
+import os
 import stat
 import sys
 import sysconfig
@@ -125,6 +126,8 @@ def program() -> Path:
         is_own_venv = Path(sys.prefix).resolve() == (ROOT / ".venv").resolve()
         return beside if not is_own_venv and beside.exists() else ROOT / "inv"
     typed = Path(sys.argv[0]).absolute()
+    if ".." in typed.parts:  # the working directory may be moved later
+        typed = typed.parent.resolve() / typed.name
     return typed if IS_BUNDLED or typed.name == program_name.INSTALLED else beside
 
 
@@ -138,3 +141,10 @@ def is_program_in_shared_directory() -> bool:
         return False
     directories = {*program().parents, *program().resolve().parents}
     return any(path.stat().st_mode & stat.S_IWOTH for path in directories)
+
+
+def is_program_of_another_user() -> bool:
+    """Return whether a user other than us and root owns part of the program's path."""
+    files = (program(), program().resolve())
+    owners = {path.lstat().st_uid for file in files for path in (file, *file.parents)}
+    return not owners <= {0, os.geteuid()}
