@@ -107,7 +107,7 @@ def _address(value: str) -> str:
 def _unreachable(value: str) -> ValueError:
     return ValueError(
         f"{value!r} cannot be reached from the other members or from clients; use the"
-        " host's own network address, which `hostname -I` shows there"
+        " host's own network address; to see it there: `hostname -I`"
     )
 
 

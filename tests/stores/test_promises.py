@@ -103,7 +103,7 @@ def test_other_recipients_make_a_backup_due(
     archive.back_up(2)
     archive.write(0)
     add_key(archive, change_key(archive))
-    assert "not encrypted for backup.age.recipients; inv backup" in archive.findings()
+    assert "not encrypted for backup.age.recipients; `inv backup`" in archive.findings()
     assert is_backup_due(archive)
     archive.back_up(0)
     assert (archive.findings(), is_backup_due(archive)) == ("", False)

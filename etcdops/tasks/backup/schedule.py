@@ -150,7 +150,7 @@ def what_goes_on(config: Config) -> str:
             " `inv config --unset backup.continuous`; then `inv upkeep.schedule`"
         )
     if is_installed(units.timer):
-        return "upkeep goes on, and makes backups; to stop it: inv upkeep.unschedule"
+        return "upkeep goes on, and makes backups; to stop it: `inv upkeep.unschedule`"
     return ""
 
 

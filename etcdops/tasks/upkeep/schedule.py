@@ -94,7 +94,7 @@ def _require_installed_file() -> None:
     install = ["sudo", "install", str(paths.program()), "/usr/local/bin/etcdops"]
     raise UsageError(
         f"cannot schedule {paths.program()}, because {cause}",
-        hint=f"install the file, and run that copy instead: {shlex.join(install)}",
+        hint=f"install the file, and run that copy instead: `{shlex.join(install)}`",
     )
 
 

@@ -67,7 +67,7 @@ SCALAR = (
 )
 UNREACHABLE = (
     "cannot be reached from the other members or from clients; use the host's own"
-    " network address, which `hostname -I` shows there"
+    " network address; to see it there: `hostname -I`"
 )
 NO_ADDRESS = "is neither an IP address nor a DNS name such as etcd1.example.net"
 

@@ -22,6 +22,10 @@ VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"  # stands for an interpolated value
 NO_MESSAGES = {"completion.py", "markup.py", "message.py", "program_name.py"}
 # Unmarked strings with a command, which are not messages.
 NOT_MESSAGES = {
+    (  # the help text of a shared flag
+        "Leave these members out, because their hosts are away, such as etcd05. They"
+        " get their part from inv deploy when they are back."
+    ),
     "here  inv backup",  # a line of a plan
     "only the backup from before: inv restore",  # the same, and a value in its JSON
     f"{VALUE}inv -f {VALUE} {VALUE}",  # a command that its callers mark
