@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from etcdops.errors import HostsFailed, OpsError, reason_lines
+from etcdops.output.markup import MARKED
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -48,7 +50,9 @@ def error_lines(error: OpsError) -> list[str]:
     errors = [*error.reasons, error]
     if isinstance(error, HostsFailed) and not error.hint:
         errors.pop()  # it says no more than the errors of the hosts
-    lines = "\n".join(reason_lines(errors)).split("\n")
+    # A line break in a quoted argument must not separate a command's backticks.
+    text = "\n".join(reason_lines(errors))
+    lines = re.sub(MARKED, lambda command: one_line(command[0]), text).split("\n")
     return [f"{error.label}: {printable(line)}" for line in lines]
 
 

@@ -193,7 +193,7 @@ def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyV
     hint = f"`inv keys {source.flags}`"
     if namespace:
         what += f" in the namespace {namespace}"
-        hint += f" {_flag('namespace', namespace)}"
+        hint = f"`inv keys {source.flags} {_flag('namespace', namespace)}`"
     if other_namespaces:
         flags = (_flag("namespace", other) for other in other_namespaces[:3])
         hint = f"did you mean {' or '.join(flags)}?"

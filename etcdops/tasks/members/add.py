@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import re
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -155,7 +156,7 @@ def _new_member(
         if not address:
             raise UsageError(
                 f"the address of {name} is missing",
-                hint=f"`inv add-member {name} ADDRESS`",
+                hint=f"`inv add-member {shlex.quote(name)} ADDRESS`",
             )
         if all(member.peer_address for member in run.config.members):
             raise UsageError(

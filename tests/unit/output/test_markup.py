@@ -12,7 +12,8 @@ from itertools import product, takewhile
 import pytest
 
 from etcdops import program_name
-from etcdops.output import markup
+from etcdops.errors import OpsError
+from etcdops.output import error_lines, markup
 from etcdops.output.markup import Clause
 from etcdops.paths import ROOT
 from tests.unit.only_parses import OnlyParses
@@ -83,6 +84,11 @@ def test_quoted_value_keeps_its_backticks(value):
 def test_typed_backtick_does_not_protect_our_markup(monkeypatch):
     monkeypatch.setattr(sys, "argv", ["inv", "get", "`"])
     assert markup.plain("no key `; see `inv keys`") == "no key `; see inv keys"
+
+
+def test_line_break_in_an_argument_does_not_expose_the_markup():
+    (line,) = error_lines(OpsError("no value", hint="`inv put 'a\nb' -`"))
+    assert "`" not in markup.plain(line)
 
 
 def string_literals(node):
