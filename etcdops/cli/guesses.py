@@ -18,7 +18,10 @@ from collections.abc import Collection, Iterable, Mapping
 from etcdops.formats.etcd import flags
 
 NEW_PASSWORD = "`inv client.renew NAME --password`"  # noqa: S105 - a command
-OWN_CA = "`inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
+OWN_CA = (
+    "to replace the CA, after which every client needs new files:"
+    " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
+)
 # What does a job, and the words that people know for it. Words may be joined by any of
 # `.`, `-` and `_`, in any order, with or without an `s` at the end.
 OTHER_WORDS = {
@@ -75,7 +78,7 @@ OTHER_WORDS = {
         "backup-unschedule, unschedule, backup-disable, snapshot-schedule-off, "
         "snapshot-schedule-disable, snapshot-schedule-remove"
     ),
-    "`inv snapshot.prune`": (
+    "to see which backups it would delete: `inv snapshot.prune --dry-run`": (
         "prune, backup-prune, prune-backups, backup-delete, delete-backup, expire, "
         "snapshot-delete, snapshot-remove, backup-remove, backup-clean, retention"
     ),
@@ -124,7 +127,7 @@ OTHER_WORDS = {
         "add, join, scale, scale-up, grow, expand, learner, new-member, promote, "
         "member-promote, member-join"
     ),
-    "`inv remove-member NAME`": (
+    "to remove it from the cluster and set its data aside: `inv remove-member NAME`": (
         "remove, scale-down, shrink-cluster, member-leave, evict, decommission"
     ),
     "`inv replace-member NAME`": "replace, rebuild-member, reinstall-member",
@@ -171,7 +174,10 @@ OTHER_WORDS = {
         "renew, renew-certs, rotate, cert-renew, certs-rotate, rotate-keys, new-certs, "
         "renew-certificates"
     ),
-    "`inv rotate-ca`": "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
+    (
+        "to see the CAs: `inv certs`; to replace them, after which every"
+        " client needs new files: `inv rotate-ca`"
+    ): "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
     "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
     "for an application: `inv client.add NAME PREFIX`; a colleague who runs the"
     " cluster needs config.yaml and pki/": (
@@ -212,13 +218,16 @@ OTHER_WORDS = {
     "`inv keys`": "ls, list, find, scan, list-keys, key-list, tree, key",
     "`inv get KEY`": "cat, read, get-key, value, show-key",
     "`inv put KEY VALUE`": "set, write, put-key, set-key",
-    "`inv del KEY`": "rm, delete, delete-key, unset, del-key",
+    "to delete a key: `inv del KEY`": "rm, delete, delete-key, unset, del-key",
     "`inv etcdctl lease list`": "lease, leases",
     "pass etcdctl's arguments, for example: `inv etcdctl endpoint status`": (
         "txn, transaction, ctl, etcd, elect-key"
     ),
     "`inv adopt ADDRESS`": "takeover, take-over, existing, attach, import-cluster",
-    "`inv recover`": "force-new-cluster, disaster-recovery",
+    (
+        "only if most members are lost for good, with any writes that only"
+        " they had: `inv recover`"
+    ): "force-new-cluster, disaster-recovery",
     (
         "to stop the cluster and keep its data: `inv stop`; to remove the"
         " whole cluster from its hosts: `inv destroy`"
@@ -355,7 +364,9 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "`inv logs --follow`": "live watch",
         "`inv logs --lines=VALUE`": "last limit count",
     },
-    "del": {"`inv del KEY --prefix`": "R rf all"},
+    "del": {
+        ("to delete every key that begins with it: `inv del KEY --prefix`"): "R rf all"
+    },
     "monitoring": {
         (
             "set notify.command, or a URL: `inv config notify.url URL`; then"
@@ -368,8 +379,11 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     "restore": {
         "to restore into another cluster, type this in its folder:"
         " `inv restore BACKUP --of-cluster=NAME`": "to target into host hosts",
-        "`inv restore --at='VALUE'`": "when timestamp until",
-        "`inv restore latest`": "latest last newest",
+        (
+            "to go back to that time, and lose all later writes:"
+            " `inv restore --at='VALUE'`"
+        ): "when timestamp until",
+        "to replace all data with a backup: `inv restore latest`": "latest last newest",
         "write it without a flag: `inv restore VALUE`": "from file backup name",
     },
     "restore-keys": {

@@ -118,10 +118,8 @@ def test_all_hosts_have_new_addresses(
     ):
         ours.inv(*task).failed(
             3,
-            (
-                "the hosts have new addresses; to recreate the cluster from its"
-                " data: inv recover"
-            ),
+            "the hosts have new addresses",
+            "inv recover",
         )
     done = ours.inv("recover", "--yes").ok()
     assert "only writes that no survivor has are lost" in done.stderr

@@ -450,7 +450,7 @@ def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
     keys = ours.etcdctl(SURVIVOR, OWN)
     lose(ours)
     done = recover(ours).failed(4, "etcd02: ", "MiB needed for a copy and a snapshot")
-    assert "has data; inv restore latest" not in done.stderr.splitlines()[-1]
+    assert "can be reached has data" not in done.stderr.splitlines()[-1]
     nothing_left(hosts)
     runs(hosts, SURVIVOR)
     assert rescues(ours) == []

@@ -180,8 +180,8 @@ def test_members_come_and_go_under_a_full_quota(
     )
     new.inv("space").failed(
         3,
-        "if etcd02 is lost, first inv replace-member etcd02; or inv remove-member"
-        " etcd02",
+        "inv replace-member etcd02",
+        "inv remove-member etcd02",
     )
     new.inv("replace-member", "etcd02", "--yes").ok()
     assert (

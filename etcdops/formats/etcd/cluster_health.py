@@ -152,14 +152,17 @@ def unfinished_members(
             urls = ", ".join(member.peer_urls)
             yield Reason(
                 f"member {id_} at {urls} has never started",
-                f"add it again, or remove it: `inv remove-member {id_}`",
+                (
+                    "add it again, or remove it, which loses no data:"
+                    f" `inv remove-member {id_}`"
+                ),
             )
 
 
 def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
     """What ends an `inv add-member` that was interrupted."""
     if not learner.name:
-        return f"`inv remove-member {learner.id:x}`"
+        return f"to remove it, which loses no data: `inv remove-member {learner.id:x}`"
     address = urlsplit(learner.peer_urls[0]).hostname
     flag = "" if learner.name in names else f" --address={address}"
     return f"`inv add-member {learner.name}{flag}`"

@@ -151,7 +151,9 @@ def way_without_majority(views: Views) -> str:
     # one with a damaged database still has its WAL, and the other way round
     has_half = any(view.is_damaged or view.has_lost_wal for view in views.values())
     has_data = len(lost) < len(views) or has_half
-    return "`inv recover`" if has_data else "`inv restore latest`"
+    if has_data:
+        return "`inv recover`; writes that only the lost copies had are gone"
+    return "`inv restore latest`; writes that the store lacks are gone"
 
 
 def too_many_lack_data(total: int, answers: Iterable[View]) -> bool:

@@ -65,7 +65,10 @@ def of_backup(backup: Manifest) -> Reached:
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
-        command=f"`inv restore {backup.name}`",
+        command=(
+            "to bring them back, in place of all writes since the rollback:"
+            f" `inv restore {backup.name}`"
+        ),
         taken=backup.taken,
     )
 
@@ -100,7 +103,13 @@ def of_records(views: Mapping[str, View]) -> list[Reached]:
 
 def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
     return Reached(
-        cluster_id, revision, f"data of {name}", command=f"`inv restore {name}`"
+        cluster_id,
+        revision,
+        f"data of {name}",
+        command=(
+            "to bring them back, in place of all writes since the rollback:"
+            f" `inv restore {name}`"
+        ),
     )
 
 

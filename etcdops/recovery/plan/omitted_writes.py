@@ -85,7 +85,9 @@ def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
         if why.kind != "latest-unknown":
             command = command_for(target)
             return f"not all of them can be restored; the furthest is: {command}"
-    return f"to restore them: {command_for(target)}"
+    return (
+        f"to restore them, in place of the data of this restore: {command_for(target)}"
+    )
 
 
 def command_to_undo(

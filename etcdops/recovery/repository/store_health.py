@@ -49,8 +49,8 @@ def lost_writes(end: End, member: str) -> Reason:
     return Reason(
         f"the cluster has lost writes that the store has, up to {end.record}:"
         " VM snapshots may have been rolled back; no more WAL is archived",
-        "to bring those writes back: `inv restore latest`; to go on without them:"
-        f" `inv restore {member}`",
+        "to bring those writes back, in place of all writes since the rollback:"
+        f" `inv restore latest`; to go on without them: `inv restore {member}`",
     )
 
 
@@ -69,8 +69,8 @@ def lost_cluster(catalog: Catalog) -> Reason | None:
     return Reason(
         f"these hosts are empty, and {catalog.listing.where} has backups of"
         f" {catalog.cluster}",
-        "to bring the cluster back: `inv restore latest`; to make an empty one:"
-        " `inv deploy`",
+        "to bring the cluster back, without any writes that the store lacks:"
+        " `inv restore latest`; to make an empty one: `inv deploy`",
     )
 
 
@@ -81,7 +81,10 @@ def unchosen(catalog: Catalog, id_: str) -> Reason:
     what = "was replaced, and has come back" if was_replaced else "is new"
     stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
     kept = f"timeline {stored}" if stored else "a backup that cannot be read"
-    hint = f"to bring the stored data back: `inv restore latest`; {KEEP_RUNNING}"
+    hint = (
+        "to bring the stored data back, in place of all data of the running cluster:"
+        f" `inv restore latest`; {KEEP_RUNNING}"
+    )
     if was_replaced and (others := catalog.chosen_elsewhere(catalog.addresses_of(id_))):
         what = "was replaced"
         kept += f", which was restored at {' or '.join(others.values())}"
@@ -223,8 +226,8 @@ class StoreHealth:
             yield Reason(
                 f"{name} runs on timeline {id_}, which is not backed up: the store"
                 f" keeps to that of {chosen}",
-                f"to keep it so: `inv add-member {name}`; to go on with the data of"
-                f" {name} instead: `inv restore {name}`",
+                f"to keep it so: `inv add-member {name}`; to replace the data of the"
+                f" others with that of {name}: `inv restore {name}`",
             )
         timeline = self.timeline
         if timeline and timeline.archive_end and self._is_rolled_back(timeline):

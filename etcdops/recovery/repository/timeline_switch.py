@@ -88,7 +88,7 @@ def choose_timeline(repository: Repository, id_: str) -> None:
     for other in sorted(set(before) - {id_}):
         run.ui.line(
             f"timeline {id_} replaces {other}; until retention deletes it, this brings"
-            f" that back: {command_for(Latest(other))}"
+            f" that back, in place of the current data: {command_for(Latest(other))}"
         )
 
 

@@ -46,7 +46,8 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     if not names:
         health = cluster_health.check_health(run.config.names, views)
         hint = health.hint(
-            "`inv status`; if most members are lost for good: `inv recover`"
+            "`inv status`; if most members are lost for good, with any writes that"
+            " only they had: `inv recover`"
         )
         raise Unhealthy(f"no backup: no member can commit: {health}", hint=hint)
     failed: list[OpsError] = []

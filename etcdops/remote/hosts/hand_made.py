@@ -189,7 +189,10 @@ def _certificate(
         reason = Reason(
             f"{path} is of the CA {leaf.issuer.rfc4514_string()}: deploy would replace"
             " it, and lock out those who trust only that CA",
-            "to move to that CA: `inv rotate-ca --ca-cert=FILE --ca-key=FILE`",
+            (
+                "to move to that CA, after which all other clients need new files:"
+                " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
+            ),
             facts.name,
         )
         yield HandMade(path, reason, locks_out=path == paths.SERVER)

@@ -112,7 +112,8 @@ def _host(host: EtcdHost) -> Iterator[Refused]:
             hint=(
                 "adopt cannot take over an etcd that was started by hand; to move its"
                 " data into a new cluster: `etcdctl snapshot save FILE`; stop all old"
-                " members, then `inv restore FILE`; see docs/adopt.md"
+                " members; then, losing any write after that snapshot:"
+                " `inv restore FILE`; see docs/adopt.md"
             ),
             kind="not-a-service",
         )

@@ -100,7 +100,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
             "a cluster of two members cannot serve while one of them restarts",
             hint=(
                 "stop all writers; `inv backup`; change cluster.tls in config.yaml;"
-                " `inv restore latest`"
+                " then, losing any write after that backup: `inv restore latest`"
             ),
             kind="two-members",
         )
@@ -140,8 +140,8 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
             " answer http after some starts",
             hint=(
                 "first upgrade to 3.4.25, 3.5.8 or newer: `inv upgrade`; or stop all"
-                " writers; `inv backup`; change cluster.tls in config.yaml;"
-                " `inv restore latest`"
+                " writers; `inv backup`; change cluster.tls in config.yaml; then,"
+                " losing any write after that backup: `inv restore latest`"
             ),
             kind="http-unreliable",
         )

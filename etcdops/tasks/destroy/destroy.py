@@ -213,4 +213,7 @@ def _show_what_stays(run: Run, remains_by_host: Mapping[str, Remains]) -> None:
         if remains.with_data:
             run.ui.line(f"{name}: the data stays in {', '.join(remains.with_data)}")
     if any(remains.with_data for remains in remains_by_host.values()):
-        run.ui.line("it is not encrypted; to delete it: `inv destroy --delete-data`")
+        run.ui.line(
+            "it is not encrypted; to delete it permanently, together with the"
+            " backups on the hosts: `inv destroy --delete-data`"
+        )

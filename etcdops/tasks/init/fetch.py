@@ -137,7 +137,10 @@ def report(run: Run, source: FoundFolder) -> None:
     if source.passed_over:
         raise NeedsCare(
             f"wrote {what}, but a newer copy may be among those that were not used",
-            hint="if the cluster is lost: `inv restore latest`",
+            hint=(
+                "if the cluster is lost, with any writes that the store lacks:"
+                " `inv restore latest`"
+            ),
         )
     own = PublicFacts.of(run.keystore)
     lacks = " and ".join(own.outdated_parts(source.history.facts_for(own)))
@@ -146,10 +149,14 @@ def report(run: Run, source: FoundFolder) -> None:
             f"wrote {what}, but that copy {lacks}",
             hint=(
                 "run the same command where that was changed; if that directory and"
-                " the cluster are lost: `inv restore latest`"
+                " the cluster are lost, with any writes that the store lacks:"
+                " `inv restore latest`"
             ),
         )
-    run.ui.result(f"wrote {what}; if the cluster is lost: `inv restore latest`")
+    run.ui.result(
+        f"wrote {what}; if the cluster is lost, with any writes that the store"
+        " lacks: `inv restore latest`"
+    )
 
 
 def warn_of_missing_files(run: Run) -> None:

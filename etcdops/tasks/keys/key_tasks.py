@@ -310,7 +310,10 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     if prefix and not key:
         raise UsageError(
             "the prefix is empty, and every key begins so",
-            hint="`inv etcdctl del --prefix ''`",
+            hint=(
+                "check for an unset variable; only to delete every key in the cluster,"
+                " without confirmation: `inv etcdctl del --prefix ''`"
+            ),
         )
     name = parse_name(key, in_hex)
     run.announce(KeyEdit(name, is_prefix=prefix))

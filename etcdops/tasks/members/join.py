@@ -396,8 +396,9 @@ class Join:
             # else config.yaml does not know its name yet
             who = self.member.for_peers.host if self.edit else name
             outcome = (
-                f"{name} is not removed yet: `inv remove-member {who}`; or, to finish"
-                " adding it: the same command"
+                f"{name} is not removed yet; to remove it, which loses no data:"
+                f" `inv remove-member {who}`; or, to finish adding it: the same"
+                " command"
             )
         run.ui.line(outcome)
         return outcome

@@ -78,8 +78,8 @@ def _unfinished(other: ClusterMember) -> Refused:
         " a time",
         hint=(
             f"to finish adding it: `inv add-member {other.name or 'NAME'}"
-            f" --address={next(iter(addresses(other)), 'A')}`; to remove it: `inv"
-            f" remove-member {who}`"
+            f" --address={next(iter(addresses(other)), 'A')}`; to remove it, which"
+            f" loses no data: `inv remove-member {who}`"
         ),
         kind="other-join-unfinished",
     )

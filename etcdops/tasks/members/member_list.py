@@ -160,7 +160,10 @@ def look(run: Run, changed: str) -> Survey:
         health = check_health(run.config.names, survey.views)
         raise Refused(
             f"no other member can commit, so the membership cannot change: {health}",
-            hint="`inv status`; if most members are lost for good: `inv recover`",
+            hint=(
+                "`inv status`; if most members are lost for good, with any writes that"
+                " only they had: `inv recover`"
+            ),
             kind="no-quorum",
         )
     if quorum_and_leader.is_corrupt(views):

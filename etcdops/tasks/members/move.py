@@ -282,7 +282,8 @@ def _find_listed(
     if listed is None or listed.learner:
         raise facts[name].refused(
             "is still a learner" if listed else "has been removed from the cluster",
-            f"`inv remove-member {name}`; then"
+            "to set its data aside, which the others also have:"
+            f" `inv remove-member {name}`; then"
             f" `inv add-member {name} --address={member.address}`",
             kind="not-a-voter",
         )

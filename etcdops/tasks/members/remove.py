@@ -138,8 +138,9 @@ def remove_member(run: Run, name: str) -> None:
             f"no member is called {name}, and one has never started and has no name"
             f" yet: {place}",
             hint=(
-                f"if that is {name}: `inv remove-member {nameless.id:x}`; then run the"
-                " same command again"
+                f"if that is {name}, which has no data yet:"
+                f" `inv remove-member {nameless.id:x}`; then run the same command"
+                " again"
             ),
             kind="nameless-member",
         )

@@ -178,7 +178,11 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
         raise Refused(
             "it is the only member: no other has its data",
             host=old,
-            hint="`inv restore latest`",
+            hint=(
+                "if it still runs, add the new host first:"
+                " `inv add-member NAME ADDRESS`; if its data is lost, with any writes"
+                " that the store lacks: `inv restore latest`"
+            ),
             kind="only-member",
         )
     last_copy.refuse_to_set_aside(run, old)

@@ -197,8 +197,8 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
     if old.with_quorum:
         removals = (f"`inv remove-member {name}`" for name in old.facts.errors)
         return (
-            f"if they are lost for good: {'; then '.join(removals)}; then the same"
-            " command again"
+            "if they are lost for good, remove them, which loses no data:"
+            f" {'; then '.join(removals)}; then the same command again"
         )
     needed = quorum(refusals.member_list.members_at_start(config, old.facts))
     if len(old.facts.errors) >= needed and old.survivors:

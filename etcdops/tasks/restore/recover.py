@@ -169,7 +169,10 @@ class Recovery:
             raise Refused(
                 "no host that can be reached has data, or a WAL that leads on from a"
                 " backup",
-                hint="`inv restore latest`",
+                hint=(
+                    "to restore the store's data, without any later writes:"
+                    " `inv restore latest`"
+                ),
                 kind="no-data",
             )
         refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
@@ -490,7 +493,10 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     if not tokens and not hosts.damaged:
         yield Refused(
             "no host that can be reached has data",
-            hint="`inv restore latest`",
+            hint=(
+                "to restore the store's data, without any later writes:"
+                " `inv restore latest`"
+            ),
             kind="no-data",
         )
     elif len(set(tokens.values())) > 1:
@@ -571,7 +577,8 @@ def save_stopped(
                         f"{name} has the newest data of all survivors: correct the"
                         f" error; or, to go on without its data, take {name} out of"
                         " config.yaml, then repeat: `inv recover`; without any"
-                        " survivor: `inv restore latest`"
+                        " survivor, and without any writes that the store lacks:"
+                        " `inv restore latest`"
                     ),
                 )
             run.ui.warn(str(error))

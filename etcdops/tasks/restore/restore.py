@@ -215,7 +215,8 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
     if newer:
         name = max(newer, key=by_age).name
         backups.run.ui.warn(
-            f"a host has a newer backup than the store; `inv restore {name}`"
+            "a host has a newer backup than the store; to lose fewer writes, restore"
+            f" that one: `inv restore {name}`"
         )
     return snapshot
 

@@ -63,7 +63,8 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
         hint = "`inv status`"
         if 0 < len(lost) < quorum(len(views.names)):
             ways = [
-                f"if {name} is lost, first `inv replace-member {name}`; or"
+                f"if {name} is lost, first `inv replace-member {name}`; or, to"
+                " continue with one copy of the data fewer:"
                 f" `inv remove-member {name}`"
                 for name in lost
             ]

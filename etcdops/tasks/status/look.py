@@ -162,7 +162,10 @@ def _mark_given_up(views: Views) -> None:
     for name, error in views.errors.items():
         if is_no_member(name, serving):
             error.message += ", and it is no member any more"
-            error.hint = f"keep its etcd off; `inv remove-member {name}`"
+            error.hint = (
+                "keep its etcd off; to revoke its keys and set its old data aside:"
+                f" `inv remove-member {name}`"
+            )
 
 
 def _why_not_one_cluster(run: Run, facts: Facts) -> list[Reason]:

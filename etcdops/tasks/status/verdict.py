@@ -163,7 +163,13 @@ def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reas
     With an expired CA, no certificate helps, however long it is valid.
     """
     if expired_ca:
-        yield Reason(f"{expired_ca} has expired", "`inv rotate-ca`")
+        yield Reason(
+            f"{expired_ca} has expired",
+            (
+                "to replace the CA, after which every client needs new files:"
+                " `inv rotate-ca`"
+            ),
+        )
         return
     for row in rows:
         if row.get("certificate_days_left", 0) < 0:
@@ -234,5 +240,10 @@ def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Rea
     """For empty hosts, instead of the advice to deploy."""
     for row in rows:
         if row["member"] in views:
-            row["errors"] = ["nothing is deployed here; `inv restore latest`"]
+            row["errors"] = [
+                (
+                    "nothing is deployed here; to restore what the store has:"
+                    " `inv restore latest`"
+                )
+            ]
     return [lost]

@@ -144,8 +144,8 @@ def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
             " 3.6 would stop them for good",
             host=name,
             hint=(
-                "stop all writers; `inv backup`; then, to write the data anew:"
-                " `inv restore latest`"
+                "stop all writers; `inv backup`; then rewrite the data, losing any"
+                " write after that backup: `inv restore latest`"
             ),
             kind="noted-as-removed",
         )

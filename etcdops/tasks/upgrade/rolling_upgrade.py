@@ -303,7 +303,8 @@ class RollingUpgrade:
                 " entries about it, so the members cannot be upgraded one by one",
                 hint=(
                     "stop all writers; `inv backup`; set cluster.version in"
-                    " config.yaml; `inv restore latest`"
+                    " config.yaml; then, losing any write after that backup:"
+                    " `inv restore latest`"
                 ),
                 kind="auth-blocks-upgrade",
             )

@@ -62,7 +62,10 @@ from etcdops.tasks.upkeep.schedule import needs_archiver
 DAY = timedelta(days=1)
 # Why a job is due that every run does. It is reported only if it fails.
 ROUTINE = "read and check the stored files"
-RENEW_YOURSELF = "for a CA: `inv rotate-ca`; else docs/upkeep.md#jobs"
+RENEW_YOURSELF = (
+    "to replace a CA, after which every client needs new files: `inv rotate-ca`; else"
+    " docs/upkeep.md#jobs"
+)
 
 
 @dataclass(frozen=True)

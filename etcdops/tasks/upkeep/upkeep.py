@@ -104,8 +104,8 @@ def _plan(run: Run, state: UpkeepState) -> None:
         raise Unhealthy(
             "there is no cluster on these hosts",
             hint=(
-                "to bring back a lost one: `inv restore latest`; to make a new, empty"
-                " one: `inv deploy`"
+                "to bring back a lost one, without any writes that the store lacks:"
+                " `inv restore latest`; to make a new, empty one: `inv deploy`"
             ),
         )
     for split in refusals.split.separate_clusters(state.hosts):

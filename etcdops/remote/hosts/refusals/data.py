@@ -150,7 +150,7 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_of_cluster(config, facts) if fact.identity]
     with_data = sum(fact.has_data for fact in facts.values())
-    way = "if most are lost: `inv recover`"
+    way = "if most are lost, with any writes that only they had: `inv recover`"
     if with_data >= quorum(len(config.members)):
         way = "otherwise start the others first: `systemctl start etcd`"
     for name, fact in facts.items():
@@ -225,8 +225,8 @@ def stays_without_quorum(
         return
     hint = (
         "start the others first; if most of them are lost for good, or have new"
-        f" addresses, too: write the new addresses into {config.path.name}, then"
-        " `inv recover`"
+        f" addresses, too: write the new addresses into {config.path.name}; then,"
+        " without any writes that only lost members had: `inv recover`"
     )
     if too_many_have_moved(config, facts):
         hint = way_to_new_addresses(config, facts)

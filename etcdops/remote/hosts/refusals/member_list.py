@@ -125,7 +125,8 @@ def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Re
     )
     if listed.has_default_peer_url:
         hint = (
-            f"it was probably restored by hand; to correct that: `inv restore {name}`"
+            "it was probably restored by hand; to recreate the cluster from this"
+            f" member's data, in place of that of any other: `inv restore {name}`"
         )
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"
@@ -149,7 +150,8 @@ def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
         f"member {listed.name or 'without a name'} ({', '.join(listed.peer_urls)}) is"
         " in the running cluster, but not in config.yaml",
         hint=(
-            f"{add}; or, to remove it for good: `inv remove-member {listed.name_or_id}`"
+            f"{add}; or, to remove it for good, and with it one copy of the data:"
+            f" `inv remove-member {listed.name_or_id}`"
         ),
         kind="not-in-config",
     )
@@ -192,8 +194,8 @@ def way_to_new_addresses(config: Config, facts: Facts) -> str:
     none has."""
     if too_many_have_moved(config, facts):
         return (
-            "the hosts have new addresses; to recreate the cluster from its data:"
-            " `inv recover`"
+            "the hosts have new addresses; to recreate the cluster from the newest"
+            " data on them, with a short outage: `inv recover`"
         )
     steps = [
         f"`inv move-member {name} --address={config.member(name).address}`"

@@ -193,7 +193,10 @@ def _lost_files(name: str, start: NextStart, way: str) -> Iterator[Risk]:
 
 def _way_to_new_files(name: str, intact: int, total: int) -> str:
     if total == 1:
-        return "stop all writers; `inv backup`; then `inv restore latest`"
+        return (
+            "stop all writers; `inv backup`; then, losing any write after that backup:"
+            " `inv restore latest`"
+        )
     if intact < quorum(total):
         return (
             "`inv backup`; then, one member after the other:"

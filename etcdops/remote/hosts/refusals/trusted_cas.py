@@ -23,8 +23,9 @@ ONE_CA = (
     " peer-ca-key.pem out of the pki folder"
 )
 UNDONE = (
-    "if the old CAs have expired: `inv rotate-ca`; if somebody has used an older copy"
-    " of the pki folder: docs/certificates.md#undo"
+    "if the old CAs have expired, replace them, after which every client needs new"
+    " files: `inv rotate-ca`; if somebody has used an older copy of the pki folder:"
+    " docs/certificates.md#undo"
 )
 
 

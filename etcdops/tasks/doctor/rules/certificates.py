@@ -201,7 +201,10 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
             "warning",
             f"{name} is no member, and its certificates in {cluster.config.pki.dir}"
             " still give access",
-            hint=f"to revoke them: `inv remove-member {name}`",
+            hint=(
+                "to revoke them, and set any data on its host aside:"
+                f" `inv remove-member {name}`"
+            ),
         )
     using = [
         name

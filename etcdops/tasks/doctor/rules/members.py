@@ -118,7 +118,10 @@ def leader(cluster: Checkup) -> FindingsAndSummary:
     """No leader, several leaders, or too many elections."""
     way = "`inv status`"
     if not quorum_and_leader.has_quorum(cluster.views):
-        way += "; if most members are lost for good: `inv recover`"
+        way += (
+            "; if most members are lost for good, with any writes that only they had:"
+            " `inv recover`"
+        )
     yield from findings(cluster_health.without_one_leader(cluster.views), way)
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes

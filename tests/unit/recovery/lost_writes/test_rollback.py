@@ -41,6 +41,7 @@ from tests.unit.snapshots import NOW, config, manifest
 from tests.unit.stored_log import catalog
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
+COST = "to bring them back, in place of all writes since the rollback"
 
 
 def at(*positions: tuple[int, int], reached: str = "") -> dict[str, View]:
@@ -150,7 +151,7 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
         f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
         " fallen behind that on 20"
     ) in missing.reason.message
-    assert missing.reason.hint == f"`inv restore {newer[0].name}`"
+    assert missing.reason.hint == f"{COST}: `inv restore {newer[0].name}`"
 
 
 def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
@@ -173,7 +174,7 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     assert retention_here(config(tmp_path), health, keep).expired_backups == [older]
     missing = find(Repository(run_with(tmp_path, further)), further, [older, later])
     assert missing
-    assert missing.reason.hint.endswith("inv snapshot.list")
+    assert missing.reason.hint.endswith("`inv snapshot.list`")
 
 
 @pytest.mark.parametrize(
@@ -197,7 +198,8 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
         missing = find(Repository(run_with(tmp_path, empty)), empty, [first, other])
         assert missing
         assert (
-            missing.command == f"`inv restore {(other if is_advised else first).name}`"
+            missing.command
+            == f"{COST}: `inv restore {(other if is_advised else first).name}`"
         )
 
 
@@ -206,7 +208,7 @@ def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
     earlier_cluster = manifest(revision=900, cluster_id="b")
     missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
     assert missing
-    assert missing.command == "inv restore etcd01"
+    assert missing.command == f"{COST}: `inv restore etcd01`"
 
 
 def test_data_that_nobody_can_read_is_not_set_aside(

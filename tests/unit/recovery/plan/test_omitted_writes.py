@@ -24,8 +24,14 @@ from tests.unit.recovery.plan.situations import (
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, THERE, at, base, catalog, file, record
 
-LATEST = "to restore them: inv restore latest --timeline=c1"
-OF_C2 = "to restore them: inv restore latest --timeline=c2"
+LATEST = (
+    "to restore them, in place of the data of this restore:"
+    " `inv restore latest --timeline=c1`"
+)
+OF_C2 = (
+    "to restore them, in place of the data of this restore:"
+    " `inv restore latest --timeline=c2`"
+)
 RESTORE = record("c2", "restore", ago(5), parent=ID)
 FIRST, LAST = base(RAISED, 5, cluster_id="c2"), base(RAISED + 7, 1, cluster_id="c2")
 
@@ -44,7 +50,7 @@ def test_later_writes_are_counted():
 @pytest.mark.parametrize(
     ("files", "way"),
     [
-        ([TO_40], "the furthest is: inv restore --revision=30 --timeline=c1"),
+        ([TO_40], "the furthest is: `inv restore --revision=30 --timeline=c1`"),
         (BACKUPS, OTHERS),
     ],
 )
@@ -55,7 +61,10 @@ def test_only_a_command_that_works_is_named(files, way):
 
 def test_dates_in_the_wrong_order_put_no_write_out_of_reach():
     (text,) = left_out(catalog([], [NEW, base(20, 1)]), ID, 20)
-    assert text.endswith("; to restore them: inv restore --revision=30 --timeline=c1")
+    assert text.endswith(
+        "; to restore them, in place of the data of this restore:"
+        " `inv restore --revision=30 --timeline=c1`"
+    )
 
 
 def test_going_back_before_a_restore_leaves_out_all_that_came_after_it():
@@ -135,4 +144,4 @@ def test_a_rescue_that_the_store_has_not_taken_undoes_the_restore() -> None:
     restore = record("c2", "restore", NOW - HOUR, parent=ID)
     store = catalog([], [base(10, 5)], [restore])
     here = {"/my folder/a.db": base(20, 1.1, purpose="rescue")}
-    assert command_to_undo(store, "c2", here) == "inv restore '/my folder/a.db'"
+    assert command_to_undo(store, "c2", here) == "`inv restore '/my folder/a.db'`"

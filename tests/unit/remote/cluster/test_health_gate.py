@@ -157,7 +157,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         listing(*map(member, NAMES), unstarted("etcd04", id=0xABCD)),
         [
             "member abcd at https://192.0.2.14:2380 has never started; add it again,"
-            " or remove it: `inv remove-member abcd`"
+            " or remove it, which loses no data: `inv remove-member abcd`"
         ],
     ),
     "not in config.yaml": (
@@ -528,8 +528,14 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
     ("others", "way"),
     [
         ({}, "`inv replace-member etcd02`"),
-        ({"etcd01": DAMAGED, "etcd03": NO_QUORUM}, "`inv recover`"),
-        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "`inv recover`"),
+        (
+            {"etcd01": DAMAGED, "etcd03": NO_QUORUM},
+            "`inv recover`; writes that only the lost copies had are gone",
+        ),
+        (
+            {"etcd01": DAMAGED, "etcd03": UNREACHABLE},
+            "`inv recover`; writes that only the lost copies had are gone",
+        ),
         (
             {"etcd01": silent(), "etcd03": NO_QUORUM},
             "to start the other members: `inv start`",
@@ -557,7 +563,7 @@ def test_way_out_of_lost_data() -> None:
     assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
     assert (
         why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
-        == f"{disk}`inv recover`"
+        == f"{disk}`inv recover`; writes that only the lost copies had are gone"
     )
     assert (
         why("etcd02", views(etcd02=NEW))
@@ -579,10 +585,16 @@ def test_way_out_of_lost_data() -> None:
 
 
 def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
-    lost = f"{EMPTY}; mount its disk; if the data is lost: `inv recover`"
+    lost = (
+        f"{EMPTY}; mount its disk; if the data is lost: `inv recover`; writes that"
+        " only the lost copies had are gone"
+    )
     both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)
     assert why("etcd02", both) == lost
-    assert why("etcd03", both) == "nothing is deployed here; `inv recover`"
+    assert why("etcd03", both) == (
+        "nothing is deployed here; `inv recover`; writes that only the lost copies"
+        " had are gone"
+    )
     assert (
         why("etcd03", views(etcd01=NO_QUORUM, etcd02=NEW, etcd03=NEW))
         == "nothing is deployed here; `inv deploy`"

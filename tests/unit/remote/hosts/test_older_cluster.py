@@ -122,4 +122,7 @@ def test_two_of_two_members_have_lost_the_data_of_one() -> None:
         for reason in refusals.data.data_of_other_cluster(two, facts)
         if isinstance(reason, Refused) and reason.host == "etcd02"
     )
-    assert reason.hint == "mount the disk; if the data is lost: `inv recover`"
+    assert reason.hint == (
+        "mount the disk; if the data is lost: `inv recover`; writes that only the"
+        " lost copies had are gone"
+    )

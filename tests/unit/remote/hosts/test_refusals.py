@@ -606,7 +606,10 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving("etcd03", view=view("etcd03", healthy=False, members=None)),
         ),
         [
-            f"{name}: its data is damaged (invalid database); inv recover"
+            (
+                f"{name}: its data is damaged (invalid database); inv recover; writes"
+                " that only the lost copies had are gone"
+            )
             for name in NAMES[:2]
         ],
     ),
@@ -629,7 +632,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(fresh, down("etcd02")),
         [
             f"{name}: {UNTOLD.partition('otherwise')[0].format('etcd02')}if most are"
-            " lost: inv recover"
+            " lost, with any writes that only they had: inv recover"
             for name in ("etcd01", "etcd03")
         ],
     ),
@@ -890,9 +893,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(members=NAMES[:2]),
         {name: serving(name) for name in NAMES[:2]},
         [
-            "member etcd03 (https://192.0.2.13:2380) is in the running cluster, but not"
-            " in config.yaml; add it to config.yaml; or, to remove it for good: inv"
-            " remove-member etcd03"
+            "member etcd03 (https://192.0.2.13:2380) is in the running cluster, but"
+            " not in config.yaml; add it to config.yaml; or, to remove it for good,"
+            " and with it one copy of the data: inv remove-member etcd03"
         ],
     ),
     "an unstarted member too many": (
@@ -905,7 +908,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "member without a name (https://192.0.2.14:2380) is in the running"
             " cluster, but not in config.yaml; to finish adding it: inv add-member"
-            " NAME ADDRESS; or, to remove it for good: inv remove-member abcd"
+            " NAME ADDRESS; or, to remove it for good, and with it one copy of the"
+            " data: inv remove-member abcd"
         ],
     ),
     "one member too few": (
@@ -927,9 +931,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            "member old (https://192.0.2.13:2380) is in the running cluster, but not in"
-            " config.yaml; add it to config.yaml; or, to remove it for good: inv"
-            " remove-member old"
+            "member old (https://192.0.2.13:2380) is in the running cluster, but not"
+            " in config.yaml; add it to config.yaml; or, to remove it for good, and"
+            " with it one copy of the data: inv remove-member old"
         ],
     ),
     "a member at another address": (
@@ -1273,7 +1277,8 @@ def test_restore_changes_tls_only_where_nothing_else_can(
 
 
 RECOVER = (
-    "the hosts have new addresses; to recreate the cluster from its data: `inv recover`"
+    "the hosts have new addresses; to recreate the cluster from the newest data on"
+    " them, with a short outage: `inv recover`"
 )
 
 

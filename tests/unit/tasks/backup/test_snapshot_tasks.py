@@ -614,7 +614,10 @@ def test_a_new_cluster_with_old_backups_is_told_how_to_get_its_data(
     store(run, 2)
     warn_of_lost_cluster(run)
     said = capsys.readouterr().err
-    assert "has backups of prod; to bring the cluster back: inv restore latest" in said
+    assert (
+        "has backups of prod; to bring the cluster back, without any writes that"
+        " the store lacks: inv restore latest"
+    ) in said
 
 
 @pytest.mark.parametrize("which", ["", "/", "."])

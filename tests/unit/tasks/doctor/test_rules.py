@@ -851,8 +851,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             )
         ),
         [
-            "error -: no leader; inv status; if most members are lost for good: inv"
-            " recover"
+            "error -: no leader; inv status; if most members are lost for good, with"
+            " any writes that only they had: inv recover"
         ],
     ),
     "another leader every minute": (
@@ -1475,7 +1475,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(former_members=["etcd04"]),
         [
             "warning -: etcd04 is no member, and its certificates in pki still give"
-            " access; to revoke them: inv remove-member etcd04"
+            " access; to revoke them, and set any data on its host aside: inv"
+            " remove-member etcd04"
         ],
     ),
     "a lost revocation list": (

@@ -123,7 +123,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         f"etcd05 at https://192.0.2.15:2380 is a learner, {ONE}",
         (
             "to finish adding it: `inv add-member etcd05 --address=192.0.2.15`; to"
-            " remove it: `inv remove-member etcd05`"
+            " remove it, which loses no data: `inv remove-member etcd05`"
         ),
     ),
     "another one that never started": (
@@ -131,7 +131,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         f"abcd at https://192.0.2.15:2380 is a member that has never started, {ONE}",
         (
             "to finish adding it: `inv add-member NAME --address=192.0.2.15`; to"
-            " remove it: `inv remove-member abcd`"
+            " remove it, which loses no data: `inv remove-member abcd`"
         ),
     ),
     "its address is a member's": (
@@ -166,7 +166,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         f"abcd at {URL} is a member that has never started, {ONE}",
         (
             "to finish adding it: `inv add-member NAME --address=192.0.2.14`; to"
-            " remove it: `inv remove-member abcd`"
+            " remove it, which loses no data: `inv remove-member abcd`"
         ),
     ),
 }

@@ -123,5 +123,6 @@ def test_a_member_without_a_name_is_not_passed_over() -> None:
     ) as caught:
         remove_member(run, "etcd04")
     assert caught.value.hint == (
-        "if that is etcd04: `inv remove-member abcd`; then run the same command again"
+        "if that is etcd04, which has no data yet: `inv remove-member abcd`; then run"
+        " the same command again"
     )

@@ -171,7 +171,10 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
     backups.on_hosts["etcd02"] = [newer]
     restore._latest_backup(backups, Latest())
     (warning,) = output
-    assert warning.endswith(f"newer backup than the store; `inv restore {newer.name}`")
+    assert warning.endswith(
+        "newer backup than the store; to lose fewer writes, restore that one:"
+        f" `inv restore {newer.name}`"
+    )
 
 
 def test_a_file_called_like_a_member_is_a_snapshot(

@@ -343,8 +343,8 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
         return str(refused.value.hint)
 
     lost = (
-        "`inv start`; if etcd03 is lost, first `inv replace-member etcd03`; or"
-        " `inv remove-member etcd03`"
+        "`inv start`; if etcd03 is lost, first `inv replace-member etcd03`; or, to"
+        " continue with one copy of the data fewer: `inv remove-member etcd03`"
     )
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": serving("etcd02"), "etcd03": AWAY})

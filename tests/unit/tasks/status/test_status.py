@@ -31,7 +31,16 @@ NOW = datetime.now(UTC)
     [
         (30, 12, []),
         (30, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
-        (-2, 364, ["ca.pem has expired; `inv rotate-ca`"]),
+        (
+            -2,
+            364,
+            [
+                (
+                    "ca.pem has expired; to replace the CA, after which every client needs"
+                    " new files: `inv rotate-ca`"
+                )
+            ],
+        ),
         (None, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
     ],
     ids=["valid", "a member's", "the CA's", "no pki folder"],
