@@ -184,6 +184,14 @@ report_restores() {
         id=$(cat /var/lib/etcd/restoring 2>/dev/null)
         report "restore${tab}blocks" "${id:-unknown}"
     }
+    # The file of lock.sh outlives the lock, so check that its process still runs.
+    [ ! -r /run/etcdops/owner ] || (
+        IFS=$tab read -r holder process _ who _ _ task _ </run/etcdops/owner
+        case $task in restore | recover | restore-undo)
+            ! grep -qsaF -- "$holder" "/proc/$process/cmdline" ||
+                report "restore${tab}running" "$task by $who" ;;
+        esac
+    )
 }
 fact() { report "service$tab$1" "$2"; }
 # SECONDS WORDS ...: etcdctl counts these seconds itself, once it has started. If it

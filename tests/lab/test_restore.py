@@ -457,6 +457,7 @@ def test_nothing_runs(ours: Project, hosts: Hosts, what: str) -> None:
         hosts.each("systemctl stop etcd")
     done = restore(ours, "latest").ok()
     assert "no member answers now" in done.stderr
+    assert ("may be newer than this backup" in done.stderr) == (what != "fresh hosts")
     assert ("set aside" in done.stdout) == (what != "fresh hosts")
     is_restored(ours, then, now)
     ours.healthy()

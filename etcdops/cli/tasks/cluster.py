@@ -329,7 +329,7 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
 
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
-    elif deploy(run, before_first=_warn_of_lost_cluster, timers=timers):
+    elif deploy(run, before_first=_confirm_empty_cluster, timers=timers):
         from etcdops.tasks.deploy.new_cluster import record_timeline
 
         record_timeline(run)
@@ -347,10 +347,10 @@ def _update_metrics(run: Run, hosts: Sequence[str]) -> Step:
     return export_metrics.update(run, hosts)
 
 
-def _warn_of_lost_cluster(run: Run) -> None:
-    from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
+def _confirm_empty_cluster(run: Run) -> None:
+    from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 
-    warn_of_lost_cluster(run)
+    confirm_empty_cluster(run)
 
 
 @task(

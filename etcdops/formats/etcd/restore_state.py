@@ -24,6 +24,7 @@ class RestoreState:
     sealed: tuple[str, ...] = ()  # succeeded on every host: can be finished, not undone
     set_aside: tuple[str, ...] = ()  # finished, and the old data is still there
     blocked_by: str = ""  # until this one is finished or undone, no etcd starts
+    running: str = ""  # the task that holds the lock, as in "restore by ann@laptop"
 
     @property
     def unfinished(self) -> str:
@@ -45,4 +46,5 @@ def parse(rows: Sequence[Sequence[str]]) -> RestoreState:
         sealed=ids("sealed"),
         set_aside=ids("set_aside"),
         blocked_by="".join(ids("blocks")),
+        running="".join(ids("running")),
     )

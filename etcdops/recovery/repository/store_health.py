@@ -141,6 +141,20 @@ class StoreHealth:
         return next(map(self.catalog.timeline, filter(history.accepts, ids)), None)
 
     @property
+    def switched_at(self) -> datetime | None:
+        """When the store last switched timelines, usually because of a restore."""
+        switches = self.catalog.history.switches
+        return switches[-1].began if switches else None
+
+    @property
+    def archiver_failure(self) -> LastTry | None:
+        """The archiver's last attempt, if it failed on the current timeline."""
+        last = self.last_try
+        if not last or not last.error:
+            return None
+        return None if self.switched_at and last.ended < self.switched_at else last
+
+    @property
     def cost(self) -> str:
         """One line for status."""
         start = "if all hosts were lost now"
@@ -197,8 +211,8 @@ class StoreHealth:
     ) -> Iterator[Reason]:
         """Its last error, if the archive is behind, or if it goes on failing while
         upkeep archives in its place."""
-        last = self.last_try
-        if not last or not last.error:
+        last = self.archiver_failure
+        if not last:
             return
         is_behind = any(reason.hint == FOLLOW for reason in of_archive)
         is_failing = last.has_lasted and last.age <= patience(settings)

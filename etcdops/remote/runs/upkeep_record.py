@@ -16,6 +16,7 @@ from etcdops.output.markup import plain
 from etcdops.remote.runs.local_record import LocalRecord
 
 AGAIN = "then `inv upkeep`"
+ABOUT_DATA = "restore|recover|check-data"  # obsolete once the data is replaced
 AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
 
 
@@ -42,6 +43,18 @@ class LastRun(LocalRecord):
 
     def __str__(self) -> str:
         return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
+
+    def without_advice(self, tasks: str) -> LastRun:
+        """Drop the failures that advise a task matching the pattern ``tasks``."""
+        advice = re.compile(rf"(inv|etcdops) (-f .+? )?({tasks})(?![\w-]|\.\w)")
+        left = {job: why for job, why in self.failed.items() if not advice.search(why)}
+        return self.model_copy(update={"failed": left})
+
+    def after_restore(self, restored_at: datetime | None) -> LastRun:
+        """Drop the advice that a later restore, from any machine, has made obsolete."""
+        if restored_at and self.ended < restored_at:
+            return self.without_advice(ABOUT_DATA)
+        return self
 
     def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
         """What somebody has to look at.
@@ -75,10 +88,7 @@ def forget_followed_advice(config: Config, task: str) -> None:
     last = LastRun.read(config)
     if not last or task == "upkeep":
         return
-    followed = re.escape(task)
-    if task in {"restore", "recover"}:  # the data that was in doubt is replaced
-        followed = "restore|recover|check-data"
-    advice = re.compile(rf"(inv|etcdops) (-f .+? )?({followed})(?![\w-]|\.\w)")
-    left = {job: text for job, text in last.failed.items() if not advice.search(text)}
-    if left != last.failed:
-        last.model_copy(update={"failed": left}).write(config)
+    followed = ABOUT_DATA if task in {"restore", "recover"} else re.escape(task)
+    current = last.without_advice(followed)
+    if current.failed != last.failed:
+        current.write(config)

@@ -2,21 +2,37 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import sys
 
 from etcdops.errors import OpsError
+from etcdops.recovery.plan.planner import MISSING
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.store_health import lost_cluster
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.remote.runs.run import Run
 
 
-def warn_of_lost_cluster(run: Run) -> None:
-    """Name the restore before deploy makes an empty cluster."""
-    # ``begin_timeline`` reports a store that is away
-    with suppress(OpsError), open_repository(run) as repository:
-        if reason := lost_cluster(repository.catalog()):
-            run.ui.warn(f"{reason.message}; {reason.hint}")
+def confirm_empty_cluster(run: Run) -> None:
+    """Warn if a restore may be what the operator needs, and ask at a terminal."""
+    try:
+        with open_repository(run) as repository:
+            catalog = repository.catalog()
+    except OpsError:
+        return  # ``begin_timeline`` reports a store that is down
+    where = catalog.listing.where
+    creates = "deploy creates a new, empty cluster"
+    if catalog.listing.is_missing:
+        run.ui.warn(
+            f"{creates}, and {where} does not exist; if you expected backups there:"
+            f" {MISSING}, then `inv restore latest`"
+        )
+    elif catalog.history.has_data:
+        run.ui.warn(
+            f"{creates}, although {where} has backups of {catalog.cluster}; to restore"
+            " that data instead, without any writes that the store lacks:"
+            " `inv restore latest`"
+        )
+        if sys.stdin.isatty():
+            run.confirm("Clients will find none of their keys in the new cluster")
 
 
 def record_timeline(run: Run) -> None:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from etcdops import paths
 from etcdops.config.settings import Member
+from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.repository.store_health import lost_cluster
@@ -79,7 +80,8 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
     cluster = checkup.with_applications(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)
     health = cluster.store_health
-    if lost := cluster.is_new and health and lost_cluster(health.catalog):
+    is_empty = cluster.is_new and not running_restore(cluster.answers)
+    if lost := is_empty and health and lost_cluster(health.catalog):
         run.ui.warn(lost.text)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}

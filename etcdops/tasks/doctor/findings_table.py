@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from etcdops.errors import NeedsCare, Unhealthy, reason_lines
+from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
 from etcdops.output.markup import plain_document
 from etcdops.remote.hosts import task_table
@@ -135,7 +136,14 @@ def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
 
     If two rules have the same finding, only the first result shows it.
     """
-    if any(one_cluster(cluster)):  # the other rules would name wrong causes
+    # In both cases, the other rules would name wrong causes.
+    if restore := running_restore(cluster.answers):
+        rules = {
+            "data": lambda _: iter(
+                [Finding("warning", restore.message, hint=restore.hint)]
+            )
+        }
+    elif any(one_cluster(cluster)):
         rules = {"data": one_cluster}
     seen: set[Finding] = set()
     results = []

@@ -14,6 +14,7 @@ from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.separate_clusters import Split
+from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts import refusals, task_table
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.runs.run import Run
@@ -87,6 +88,25 @@ class OldCluster:
         running = [status.db_size for status in self.statuses.values()]
         stopped = [fact.database_size for fact in self.facts.values()]
         return max([0, *running, *stopped])
+
+    def warning_of_newer_data(self, backup: Manifest | None) -> str:
+        """Return a warning if a restore would replace data that no member reports."""
+        names = [name for name, fact in self.facts.items() if fact.has_data]
+        if self.statuses or not names:
+            return ""
+        if self.damaged and backup and backup.cluster_id == self.recorded_id:
+            way = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
+            return (
+                f"the WALs on {', '.join(self.damaged)} may have later writes than this"
+                f" snapshot; to keep them, use this instead: {way}"
+            )
+        return (
+            f"the data on disk on {', '.join(names)} may be newer than this backup, and"
+            " the restored cluster will not have those writes; to keep them, first see"
+            " why etcd does not respond: `inv status`; to restore a member's own data"
+            " instead, without any writes that only other members have:"
+            f" `inv restore {names[0] if len(names) == 1 else 'MEMBER'}`"
+        )
 
     def given_up(self, config: Config) -> list[str]:
         """The members that a new cluster on these hosts will not have, with their

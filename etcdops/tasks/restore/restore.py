@@ -119,7 +119,8 @@ def restore(
             )
 
         def replace_data() -> None:
-            _replace_data(backups, plan(), stale, of_cluster)
+            is_of_member = isinstance(source, OfMember)
+            _replace_data(backups, plan(), stale, of_cluster, is_of_member=is_of_member)
 
         if finished:
             _complete(backups, old, source, plan, stale)
@@ -222,7 +223,12 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
 
 
 def _replace_data(
-    backups: Backups, handover: Handover, stale: StaleDirectory, of_cluster: str
+    backups: Backups,
+    handover: Handover,
+    stale: StaleDirectory,
+    of_cluster: str,
+    *,
+    is_of_member: bool,
 ) -> None:
     """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
     run = backups.run
@@ -235,6 +241,8 @@ def _replace_data(
     firewall = ports.for_restore(run, old.facts)
     repository = backups.repository
     _show(repository, old, snapshot)
+    if not is_of_member and (warning := old.warning_of_newer_data(snapshot.manifest)):
+        run.ui.warn(warning)
     stored = repository.catalog()
     check_take_over(repository)
     for line in handover.lines:
@@ -617,12 +625,6 @@ def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
         )
     if not old.statuses:
         run.ui.line("no member answers now")
-        if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
-            way = "`inv restore --at=TIME`" if old.is_kubeadm else "`inv recover`"
-            run.ui.warn(
-                f"the WALs on {', '.join(old.damaged)} may have later writes than this"
-                f" snapshot; to keep them, use this instead: {way}"
-            )
         return
     if old.split:
         run.ui.line(f"{old.split}; the data of each is saved, and then replaced")

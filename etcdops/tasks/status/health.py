@@ -10,6 +10,7 @@ from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.output.markup import plain_document
@@ -29,7 +30,7 @@ def health(run: Run) -> None:
     split = find_split(views)
     rows = []
     cells = []
-    reasons = [split.reason] if split else []
+    reasons = [with_fitting_advice(split.reason, views)] if split else []
     for member in run.config.members:
         view = views.get(member.name, View())
         error = view.error
@@ -57,7 +58,9 @@ def health(run: Run) -> None:
 
 
 def with_fitting_advice(reason: Reason, views: Views) -> Reason:
-    """Without the tasks that are refused where another tool runs the members."""
+    """Drop advice that does not apply during a restore, or under another tool."""
+    if restore := running_restore(views):
+        return replace(restore, host=reason.host)
     manager = max((view.manager for view in views.values()), default="")
     kind = runtime.parse({"MANAGER": manager})
     return replace(reason, hint=task_table.fitting_advice(reason.hint, kind))

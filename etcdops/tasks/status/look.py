@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from etcdops.answers import Answers
@@ -24,6 +24,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     cluster_ids_of,
 )
+from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.formats.etcd.why_unhealthy import OLDER, is_no_member
 from etcdops.pki import ca_rollover, read_certificate
@@ -94,26 +95,32 @@ def look(run: Run) -> Situation:
         views = ask_members(run, also=PROBES)
         facts = run.fleet.try_all(read_facts) if find_split(views) else {}
         views = _with_moved_hosts(run, _with_older_clusters(views, facts))
-        split = _why_not_one_cluster(run, facts)
+        is_restoring = running_restore(views) is not None
+        split = [] if is_restoring else _why_not_one_cluster(run, facts)
         if not split:
             _mark_given_up(views)
         deployed = [name for name, view in views.items() if not view.is_new]
         closed_ports = ports.find_closed(run, deployed)
         error = _wait_for(listing)
         way_back, of_folder = ("", None) if error else listing.result()
+        store = _store_health(repository, views, is_listed=not error)
+        upkeep = LastRun.read(config)
+        restored_at = datetime.now(UTC) if is_restoring else store.switched_at
         return Situation(
             config=config,
             now=run.now(),
             views=views,
             split=split,
             closed_ports=closed_ports,
-            lost_writes=[] if split else _lost_writes(repository, views),
+            lost_writes=[]
+            if split or is_restoring
+            else _lost_writes(repository, views),
             known_loss=known_loss(config),
-            store=_store_health(repository, views, is_listed=not error),
+            store=store,
             store_error=error,
             expired_ca=_expired_ca(run),
             ca_rotation=_ca_rotation(run),
-            upkeep=LastRun.read(config),
+            upkeep=upkeep and upkeep.after_restore(restored_at),
             way_back=way_back,
             warnings=[*filter(None, [of_folder, Units.of(config).lingering_is_off()])],
         )
@@ -143,7 +150,12 @@ def _store_health(
 ) -> StoreHealth:
     running = cluster_ids_of(views)
     if is_listed:
-        return repository.health(running)
+        health = repository.health(running)
+        if not health.timeline:  # a restore may have finished since the listing
+            repository.forget_listing()
+            with suppress(OpsError):
+                health = repository.health(running)
+        return health
     run = repository.run
     empty = catalog_of(Listing(), run.config, run.now(), running.values())
     return StoreHealth(empty, NO_DAMAGE, running, run.now())

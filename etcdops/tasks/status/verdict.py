@@ -24,6 +24,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     statuses_of,
 )
 from etcdops.formats.etcd.releases import too_new
+from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.pki import read_certificate
 from etcdops.recovery.plan.catalog import with_hosts
@@ -75,12 +76,24 @@ def judge(situation: Situation) -> Verdict:
         with_fitting_advice(reason, views)
         for reason in situation.split or _reasons(situation, rows)
     ]
+    scheduled = schedule_status.summarize(views)
+    catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
+    back_to = how_far_back(catalog, views, store.damage)
+    if restore := running_restore(views):
+        return Verdict(
+            rows=rows,
+            reasons=[restore] if reasons else [],
+            backup_reasons=[] if reasons else [restore],
+            warnings=[],
+            scheduled=scheduled,
+            back_to=back_to,
+            cost="",
+        )
     is_empty = bool(views) and all(view.is_new for view in views.values())
     lost = lost_cluster(store.catalog) if is_empty else None
     if lost:
         reasons = _advise_restore(views, lost, rows)
     warnings = [*_warnings(views), *(reason.text for reason in situation.warnings)]
-    scheduled = schedule_status.summarize(views)
     backup_reasons = [*scheduled.reasons] if scheduled else []
     backup_reasons += _too_new(situation)
     continuous = situation.config.backup.continuous
@@ -93,14 +106,13 @@ def judge(situation: Situation) -> Verdict:
             warnings.append(unknown.text)
     elif not lost:
         backup_reasons += store.reasons(continuous)
-    catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
     return Verdict(
         rows=rows,
         reasons=reasons,
         backup_reasons=backup_reasons,
         warnings=warnings,
         scheduled=scheduled,
-        back_to=how_far_back(catalog, views, store.damage),
+        back_to=back_to,
         cost="" if error else _cost(store, is_empty=is_empty),
     )
 

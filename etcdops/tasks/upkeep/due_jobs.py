@@ -39,7 +39,6 @@ from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.remote.hosts import desired, hand_made, task_table
 from etcdops.remote.hosts.resources import diff
-from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.follow import archive_once
@@ -345,11 +344,11 @@ def archiver_due(state: UpkeepState) -> str:
     age = state.now - times[-1]
     is_expected = has_run or is_installed(Units.of(config).archiver)
     if is_expected and age > patience(settings):
-        last = LastTry.read(config)
+        last = state.store_health and state.store_health.archiver_failure
         raise Unhealthy(
             "backup --follow does not archive the WAL: the WAL archive ends"
             f" {format_duration(age)} ago",
-            hint=f"{last.reason}; {FOLLOW}" if last and last.error else FOLLOW,
+            hint=f"{last.reason}; {FOLLOW}" if last else FOLLOW,
         )
     return ""
 

@@ -13,6 +13,7 @@ from etcdops.config.notify_url import with_real_url
 from etcdops.errors import (
     Locked,
     LockLost,
+    NeedsCare,
     OpsError,
     Reason,
     Refused,
@@ -21,6 +22,7 @@ from etcdops.errors import (
     join_reasons,
 )
 from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.output import error_lines
 from etcdops.output.markup import plain_document
 from etcdops.recovery.lost_writes import rollback
@@ -100,6 +102,7 @@ def upkeep(run: Run) -> None:
 
 def _plan(run: Run, state: UpkeepState) -> None:
     """Print or record the jobs that are due now. One of them may make another due."""
+    refuse_during_restore(state.answers)  # a dry run does not wait for the lock
     if state.is_new:
         raise Unhealthy(
             "there is no cluster on these hosts",
@@ -224,6 +227,10 @@ def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
         raise
+    except NeedsCare as warning:
+        left = Reason(warning.message, warning.hint).text
+        run.ui.warn(left)
+        return JobResult(job.name, why, "done", left, warning.exit_code)
     except (OpsError, OSError) as caught:
         # OSError: a file of this machine belongs to root, or its disk is full
         error = caught if isinstance(caught, OpsError) else OpsError(str(caught))

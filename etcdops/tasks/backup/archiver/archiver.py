@@ -14,6 +14,7 @@ from datetime import timedelta
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
 from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline_record import FOLDER as TIMELINES
@@ -84,7 +85,11 @@ class Archiver:
         error."""
         files = [self._send(self._unsent)] if self._unsent else []
         while True:
-            segment = self._next_segment()
+            try:
+                segment = self._next_segment()
+            except (NotChosen, OtherWrites):  # both advise a restore
+                refuse_during_restore(ask_members(self._run, queries=""))
+                segment = self._next_segment()  # a restore may have just finished
             files.append(self._send(segment))
             if segment.times:
                 break

@@ -164,6 +164,7 @@ def upkeep(cluster: Checkup) -> FindingsAndSummary:
         shown += [*of_applications(cluster), *of_prometheus(cluster)]
         if health := cluster.store_health:
             shown += health.reasons(cluster.config.backup.continuous)
+            last = last.after_restore(health.switched_at)
         yield from findings(last.reasons(cluster.now, shown), "`inv upkeep`", "warning")
         yield str(last).removeprefix("upkeep: ")
     if cluster.has_upkeep_timer:

@@ -17,7 +17,7 @@ from etcdops.recovery.repository.timeline_switch import (
     send_records,
 )
 from etcdops.recovery.store.folder import FolderStore
-from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
+from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import ID, base, record
@@ -91,7 +91,7 @@ def test_a_backup_that_is_dated_after_the_restore_raises_no_doubt(desk):
 
 
 def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
-    warn_of_lost_cluster(desk)
+    confirm_empty_cluster(desk)
     desk.begin("c2", "deploy")
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
     with pytest.raises(NotChosen, match="this cluster is new"):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -29,7 +30,7 @@ from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
-from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
+from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import documented
@@ -606,18 +607,35 @@ def test_prune_deletes_nothing_without_keep(
 def test_a_new_cluster_with_old_backups_is_told_how_to_get_its_data(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    warn_of_lost_cluster(run)
+    confirm_empty_cluster(run)
     assert "does not exist" in capsys.readouterr().err
     store(run, 3, cluster="other")
-    warn_of_lost_cluster(run)
+    confirm_empty_cluster(run)
     assert capsys.readouterr().err == ""
     store(run, 2)
-    warn_of_lost_cluster(run)
+    confirm_empty_cluster(run)
     said = capsys.readouterr().err
-    assert (
-        "has backups of prod; to bring the cluster back, without any writes that"
-        " the store lacks: inv restore latest"
-    ) in said
+    assert "has backups of prod; to restore that data instead, without any" in said
+
+
+@pytest.mark.parametrize(
+    ("has_terminal", "yes", "has_data", "asks"),
+    [
+        (True, False, True, True),
+        (True, True, True, False),
+        (False, False, True, False),
+        (True, False, False, False),
+    ],
+)
+def test_deploy_asks_at_a_terminal_if_the_store_has_data(
+    run, monkeypatch, has_terminal, yes, has_data, asks
+):
+    store(run, 2, cluster="prod" if has_data else "other")
+    run.yes = yes
+    monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: has_terminal))
+    monkeypatch.setattr(run.ui, "ask", lambda _: "no")
+    with pytest.raises(Refused, match="not confirmed") if asks else nullcontext():
+        confirm_empty_cluster(run)
 
 
 @pytest.mark.parametrize("which", ["", "/", "."])

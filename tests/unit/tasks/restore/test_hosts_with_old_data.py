@@ -6,6 +6,7 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import Unreachable
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster, way_without_lost_hosts
 from tests.unit.build import (
@@ -54,3 +55,13 @@ def test_members_that_config_yaml_lacks_are_named() -> None:
     assert old.given_up(config(members=("etcd01",))) == [
         f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]
     ]
+
+
+@pytest.mark.parametrize(
+    ("host", "warns"),
+    [(serving(view=View()), True), (serving(), False), (fresh(), False)],
+    ids=["silent", "serving", "empty"],
+)
+def test_warns_of_newer_data_only_if_no_member_responds(host, warns):
+    warning = without(rest=host).warning_of_newer_data(None)
+    assert ("may be newer than this backup" in warning) is warns

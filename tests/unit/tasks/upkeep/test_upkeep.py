@@ -182,7 +182,7 @@ def test_a_rehearsal_without_a_cluster_fails_as_the_run_would(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Else upkeep.schedule would call a timer good whose every run fails."""
-    empty: Any = SimpleNamespace(is_new=True)
+    empty: Any = SimpleNamespace(is_new=True, answers={})
     monkeypatch.setattr(upkeep, "read_state", lambda run: empty)
     run: Any = SimpleNamespace(dry_run=True)
     with pytest.raises(Unhealthy, match="there is no cluster on these hosts"):

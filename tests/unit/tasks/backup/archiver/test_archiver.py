@@ -16,6 +16,8 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.config.settings import BackupSection
 from etcdops.errors import HostsFailed, OpsError, Refused
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files import wal
 from etcdops.recovery.store.archive.file_names import End, is_stopped
 from etcdops.recovery.store.archive.segments import Segment
@@ -119,7 +121,7 @@ def cluster(
     add_segment(config, store, Segment("c1", End(1, NOW, 1), []))
     monkeypatch.setattr(tail, "PAUSE", 0)
     monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 0)
-    monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers({}))
+    monkeypatch.setattr(archiver_module, "ask_members", lambda *_, **__: Answers({}))
     monkeypatch.setattr(
         archiver_module.new_backup,
         "backup_without_pruning",
@@ -314,6 +316,15 @@ def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="this cluster is new"):
         cluster.archiver().copy()
     assert len(cluster.store.manifests()) == 2
+
+
+def test_a_running_restore_is_not_answered_with_advice_to_restore(cluster, monkeypatch):
+    cluster.back_up(50)
+    cluster.member(1, committed(1, 2), 2, id=0xC2)
+    views = Answers({"etcd01": View(restore=RestoreState(running="restore by ann"))})
+    monkeypatch.setattr(archiver_module, "ask_members", lambda *_, **__: views)
+    with pytest.raises(Refused, match="restore by ann is in progress"):
+        cluster.archiver().copy()
 
 
 def test_an_auth_revision_counts_only_if_two_looks_agree() -> None:

@@ -1,0 +1,53 @@
+"""Advice to restore is dropped during a restore, and after it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import Locked, Reason
+from etcdops.formats.etcd import restore_state
+from etcdops.formats.etcd.running_restore import refuse_during_restore
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.status.health import with_fitting_advice
+from tests.unit.build import view
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import HOUR, ID, base, health, record
+
+ADVICE = "this cluster is new; `inv restore latest`"
+RESTORED = health([], [base(1, 30)], [record(ID, "restore", NOW - HOUR)])
+
+
+def views(*rows):
+    member = replace(view("etcd01"), restore=restore_state.parse(rows))
+    return Answers({"etcd01": member})
+
+
+def test_running_restore_replaces_advice():
+    running = views(["restore", "running", "restore by ann@laptop"])
+    reason = Reason("a restore was interrupted", restore_state.WAY_TO_END, "etcd01")
+    assert str(with_fitting_advice(reason, running)) == (
+        "etcd01: restore by ann@laptop is in progress; wait until it has finished"
+    )
+    with pytest.raises(Locked, match="in progress"):
+        refuse_during_restore(running)
+
+
+def test_interrupted_restore_keeps_its_advice():
+    interrupted = views(["restore", "swapped", "r1"])
+    reason = Reason("a restore was interrupted", restore_state.WAY_TO_END, "etcd01")
+    assert with_fitting_advice(reason, interrupted) == reason
+
+
+@pytest.mark.parametrize(("hours_ago", "is_shown"), [(2, False), (0.5, True)])
+def test_failures_from_before_a_restore_are_dropped(hours_ago, is_shown):
+    ended = NOW - hours_ago * HOUR
+    store = replace(RESTORED, last_try=LastTry(ended=ended, error=ADVICE))
+    assert bool(store.archiver_failure) is is_shown
+    failed = {"timeline": ADVICE, "clients": "a certificate expires"}
+    upkeep = LastRun(began=ended, ended=ended, exit_code=5, failed=failed)
+    left = upkeep.after_restore(store.switched_at).failed
+    assert ("timeline" in left, "clients" in left) == (is_shown, True)
