@@ -33,6 +33,7 @@ def backup(
     Takes a snapshot from a healthy member, verifies it, and stores it in
     backup.dir, or in the store that config.yaml names. Then it deletes the old
     backups that backup.keep does not keep. Asks nothing, so cron can run it.
+    With a file, it also writes the backup there, even if the store is down.
 
     To fetch a stored backup as a plain file, decrypted and decompressed:
 

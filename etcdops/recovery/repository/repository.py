@@ -36,7 +36,7 @@ from etcdops.remote.runs.run import Run
 
 T = TypeVar("T")
 
-RESCUES = ".etcdops/rescues"  # for the rescue backups that the store does not take
+RESCUES = ".etcdops/rescues"  # for backups that the store does not take
 
 
 class Repository:
@@ -235,16 +235,18 @@ class Repository:
     def rescues_here(self) -> dict[str, Manifest]:
         """The rescue backups that the store has not taken, by their paths."""
         folder = self._rescues
-        return {f"{folder.where}/{one.file}": one for one in folder.manifests()}
+        return {
+            f"{folder.where}/{backup.file}": backup
+            for backup in folder.manifests()
+            if backup.purpose == "rescue"
+        }
 
     def _keep_here(self, snapshot: Path, rescue: Manifest, why: OpsError) -> Manifest:
         run = self.run
-        config = run.config
+        directory = run.config.resolve(RESCUES)
         warning = f"the store has not taken {rescue.name}: {why}"
         try:
-            folder = CompressedStore(self._rescues, config.backup, config.resolve)
-            with run.ui.transfer("store") as progress:
-                rescue = folder.add(snapshot, rescue, progress)
+            rescue = add_locally(run, directory, snapshot, rescue)
         except OpsError as error:
             run.go_on_despite(
                 f"{warning}; nor has this machine: {error}",
@@ -254,9 +256,9 @@ class Repository:
                 ),
             )
             return rescue
-        path = Path(folder.where, rescue.file)
+        path = directory / rescue.file
         run.go_on_despite(
-            f"{warning}; it is kept in {folder.where}",
+            f"{warning}; it is kept in {directory}",
             Reason(
                 f"{path} has the data from before, and is only on this machine",
                 f"move it and {rescue.document} to the store, or delete both",
@@ -293,6 +295,16 @@ class Repository:
 
     def _within_keep(self, window: KnownWindow) -> KnownWindow:
         return window.within_keep(self.run.config, self.run.now())
+
+
+def add_locally(
+    run: Run, directory: Path, snapshot: Path, manifest: Manifest
+) -> Manifest:
+    """Save a backup in ``directory``, compressed and encrypted as in the store."""
+    config = run.config
+    store = CompressedStore(FolderStore(directory), config.backup, config.resolve)
+    with run.ui.transfer("store") as progress:
+        return store.add(snapshot, manifest, progress)
 
 
 def open_repository(run: Run, id_: str = "") -> closing[Repository]:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import (
+    NeedsCare,
     OpsError,
     UsageError,
 )
 from etcdops.formats.etcd import quorum_and_leader
+from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.releases import too_new
+from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.expire import expire, retention_here
 from etcdops.recovery.repository.metric import record_recovery_point
-from etcdops.recovery.repository.new_backup import store_snapshot
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import unchosen
 from etcdops.recovery.repository.timeline_switch import (
     choose_timeline,
@@ -26,8 +29,14 @@ from etcdops.recovery.repository.timeline_switch import (
 )
 from etcdops.recovery.snapshots.create import require_one_cluster
 from etcdops.recovery.snapshots.record_metrics import exporting, record
+from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.save import StoreAttempt, save
+
+
+class NotStored(NeedsCare):
+    """The backup is complete, but only on the control machine."""
 
 
 def backup(
@@ -36,14 +45,19 @@ def backup(
     *,
     new_store: bool = False,
     new_timeline: bool = False,
-    any_timeline: bool = False,
+    for_repair: bool = False,
 ) -> None:
-    """Store a snapshot of the cluster, and delete the old backups that ``backup.keep``
-    does not keep.
+    """Store a snapshot of the cluster, and delete the backups that have expired.
 
-    ``file``: also write it there. ``new_store``: the store need not have the last
-    backup any more. ``new_timeline``: the running cluster replaces the stored one.
-    ``any_timeline``: a repair needs the backup, even if it does not become the latest.
+    Args:
+        file: Also write the snapshot there, even if the store fails.
+        new_store: The store need not have the last backup any more.
+        new_timeline: The running cluster replaces the stored one.
+        for_repair: A repair needs the backup, even if it does not become the latest,
+            or can only be kept locally.
+
+    Raises:
+        NotStored: The store failed, and the backup was saved locally.
     """
     copy = _new_file(run, file) if file else None
     began = time.monotonic()
@@ -51,63 +65,88 @@ def backup(
     views = ask_members(run, also=rollback.PROBES)
     require_one_cluster(views)
     id_ = quorum_and_leader.cluster_id_of(views)
+    attempt = StoreAttempt(is_required=not (copy or for_repair))
     with open_repository(run, id_) as repository:
-        store = repository.store
         # before the new backup replaces the last one, which may be all that shows it
         if missing := rollback.find(repository, views):
             run.ui.warn(missing.reason.text)
-        if not new_store:
-            repository.refuse_other_store()
-        if id_ and not (new_timeline or any_timeline or copy):
+        with attempt.trying():
+            repository.listing()  # before the snapshot, which must not be older
+            if not new_store:
+                repository.refuse_other_store()
+        if id_ and attempt.is_required and not new_timeline:
+            if not repository.catalog().history.accepts(id_):
+                refuse_during_restore(views)
             require_chosen(repository.catalog(), id_)
-        manifest = store_snapshot(run, views, repository, copy)
-        if new_timeline:
-            choose_timeline(repository, manifest.cluster_id)
-        if new_store:
-            repository.forget_window()
-        send_records(repository)
-        health = repository.health({manifest.member: manifest.cluster_id})
-        catalog = health.catalog
-        deleted: list[str] = []
-        prune_error = None
-        if not catalog.history.accepts(manifest.cluster_id):
-            run.ui.warn(
-                f"this backup does not become the latest, because nobody has chosen"
-                f" its timeline; {unchosen(catalog, id_).hint}"
-            )
-        elif quorum_and_leader.is_corrupt(views):
-            run.ui.warn(
-                "no old backup was deleted: one from before the alarm CORRUPT may be"
-                " needed"
-            )
-        else:
-            try:
-                retention = retention_here(run.config, health, run.config.backup.keep)
-                for name in expire(repository, retention, manifest.name):
-                    # one by one, to report what was deleted before an error
-                    deleted.append(name)
-                    run.ui.line(f"{name} deleted, as backup.keep says")
-            except OpsError as error:
-                prune_error = error
+        manifest, local = save(repository, views, attempt, copy)
+        if attempt.error:
+            assert local
+            document = {"file": str(local), "store": "", "stored": False, "pruned": []}
+            _report(run, views, manifest, document, f"saved as {local}", began)
+            raise _not_stored(attempt.error, local)
+        try:
+            if new_timeline:
+                choose_timeline(repository, manifest.cluster_id)
+            if new_store:
+                repository.forget_window()
+            _finish(repository, views, manifest, copy, began)
+        except OpsError as error:
+            if not for_repair:
+                raise
+            run.ui.warn(f"{error}; the repair continues, because its backup is stored")
+
+
+def _not_stored(error: OpsError, local: Path) -> NotStored:
+    cause = str(error).removeprefix("no backup was made: ")
+    retry = "when the store works again: `inv backup`"
+    return NotStored(
+        f"the backup is only in {local}, because the store failed: {cause}",
+        hint="; ".join(filter(None, [error.hint, retry])),
+    )
+
+
+def _finish(
+    repository: Repository,
+    views: Views,
+    manifest: Manifest,
+    copy: Path | None,
+    began: float,
+) -> None:
+    """Delete expired backups, and report the new one, which is stored."""
+    run = repository.run
+    send_records(repository)
+    health = repository.health({manifest.member: manifest.cluster_id})
+    catalog = health.catalog
+    deleted: list[str] = []
+    prune_error = None
+    if not catalog.history.accepts(manifest.cluster_id):
+        reason = running_restore(views) or unchosen(catalog, repository.id_)
+        run.ui.warn(
+            f"this backup does not become the latest, because nobody has chosen"
+            f" its timeline; {reason.hint}"
+        )
+    elif quorum_and_leader.is_corrupt(views):
+        run.ui.warn(
+            "no old backup was deleted: one from before the alarm CORRUPT may be needed"
+        )
+    else:
+        try:
+            retention = retention_here(run.config, health, run.config.backup.keep)
+            for name in expire(repository, retention, manifest.name):
+                # one by one, to report what was deleted before an error
+                deleted.append(name)
+                run.ui.line(f"{name} deleted, as backup.keep says")
+        except OpsError as error:
+            prune_error = error
     record(run, "backup", manifest.taken, names=exporting(views))
     if catalog.history.chosen == [manifest.cluster_id]:
         record_recovery_point(run, manifest.taken, exporting(views))
-    seconds = time.monotonic() - began
-    if reason := too_new(manifest.etcd_version):
-        run.ui.warn(reason.text)
-    for failure in views.errors.values():
-        run.ui.warn(f"{failure} (the backup is complete without this member)")
-    where = f"{store.where} and {copy}" if copy else store.where
-    run.emit(
-        {**manifest.fields(), "store": store.where, "pruned": deleted},
-        lambda: run.ui.result(
-            f"{manifest.file}: revision {manifest.revision},"
-            f" {format_size(manifest.size)} from {manifest.member}, verified and stored"
-            f" in {where}; it took {seconds:.1f} s"
-        ),
-    )
+    store = repository.store.where
+    document = {"store": store, "stored": True, "pruned": deleted}
+    where = f"{store} and {copy}" if copy else store
+    _report(run, views, manifest, document, f"stored in {where}", began)
     keys = catalog.listing.keys
-    if keys.misfit and manifest.name in keys.for_other_keys and not any_timeline:
+    if keys.misfit and manifest.name in keys.for_other_keys:
         raise OpsError(
             "the backup is stored, but backup.age.identity cannot read it",
             hint=keys.misfit.hint,
@@ -117,6 +156,26 @@ def backup(
             f"the backup is complete, but old ones were not deleted: {prune_error}",
             hint=prune_error.hint,
         )
+
+
+def _report(
+    run: Run,
+    views: Views,
+    manifest: Manifest,
+    document: Mapping[str, object],
+    outcome: str,
+    began: float,
+) -> None:
+    seconds = time.monotonic() - began
+    if reason := too_new(manifest.etcd_version):
+        run.ui.warn(reason.text)
+    for failure in views.errors.values():
+        run.ui.warn(f"{failure} (the backup is complete without this member)")
+    run.emit(
+        {**manifest.fields(), **document},
+        f"{manifest.file}: revision {manifest.revision}, {format_size(manifest.size)}"
+        f" from {manifest.member}, verified and {outcome}; it took {seconds:.1f} s",
+    )
 
 
 def _new_file(run: Run, name: str) -> Path:

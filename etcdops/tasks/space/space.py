@@ -23,7 +23,7 @@ from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.remote.ssh import Host
-from etcdops.tasks.backup.backup import backup
+from etcdops.tasks.backup.backup import NotStored, backup
 from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.compact import compact
 from etcdops.tasks.space.defrag import in_order, read_databases, shrink
@@ -46,6 +46,7 @@ def space(run: Run, *, ask: bool = False) -> None:
     the alarm if there is one. ``ask``: ask first, if clients can still write.
 
     ``Unhealthy`` if there is still not enough space; the alarm stays then.
+    ``NotStored`` after the repair, if its backup is only on the control machine.
     """
     databases, raised = _look(run)
     share = max((database.share for database in databases.values()), default=0)
@@ -59,11 +60,18 @@ def space(run: Run, *, ask: bool = False) -> None:
         )
     names = list(databases)
     first = names[0]
+    not_stored: list[NotStored] = []
+
+    def back_up() -> None:
+        try:
+            backup(run, for_repair=True)
+        except NotStored as error:
+            run.ui.warn(f"{error}; the repair continues")
+            not_stored.append(error)
+
     steps = [
         Step.on(
-            [] if run.sync.has_removed_recipient else ["here"],
-            "inv backup",
-            lambda: backup(run, any_timeline=True),
+            [] if run.sync.has_removed_recipient else ["here"], "inv backup", back_up
         ),
         Step(
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
@@ -78,6 +86,8 @@ def space(run: Run, *, ask: bool = False) -> None:
         ),
     ]
     carry_out(run, steps, effects=[OnClients.INTERRUPTION])
+    for error in not_stored:
+        raise NotStored(f"the repair is complete, but {error}", hint=error.hint)
 
 
 def _compact(run: Run) -> None:

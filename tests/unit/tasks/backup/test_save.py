@@ -1,0 +1,89 @@
+"""Where a backup ends up when the store fails."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+
+import pyrage
+import pytest
+
+from etcdops.errors import HostError
+from etcdops.recovery.repository import new_backup, repository
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup import backup as backup_task
+from etcdops.tasks.backup.backup import NotStored, backup
+from tests.unit.fleet import Answering
+from tests.unit.snapshots import content, manifest, put
+
+WHOLE = content("3.6.16")
+CONFIG = """
+cluster: {name: prod, version: 3.6.16}
+members: [{name: etcd01, address: 192.0.2.1}]
+backup: {dir: store, keep: {last: 1}}
+"""
+
+
+def fail(*_):
+    raise HostError("connection lost", hint="check the server")
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    def take(run, views, path):
+        put(path, WHOLE)
+        return manifest(WHOLE, taken=datetime.now(UTC))
+
+    monkeypatch.setattr(new_backup, "snapshot_cluster", take)
+    config = put(tmp_path / "config.yaml", CONFIG.encode())
+    return Run(config, json=True, _fleet=Answering({}))
+
+
+@pytest.fixture(params=["files", "add"], ids=["listing", "upload"])
+def store_is_down(request, tmp_path, monkeypatch):
+    store = FolderStore(tmp_path / "store")
+    setattr(store, request.param, fail)
+    monkeypatch.setattr(repository, "store_of", lambda _: store)
+
+
+def test_plain_backup_fails_and_suggests_a_file(run, store_is_down, tmp_path):
+    with pytest.raises(HostError) as raised:
+        backup(run)
+    assert raised.value.hint.startswith("check the server; ")
+    assert raised.value.hint.endswith("`inv backup FILE`")
+    assert not [*tmp_path.rglob("*.db")]
+
+
+def test_file_is_written_without_the_store(run, store_is_down, tmp_path, capsys):
+    file = tmp_path / "copy.db"
+    with pytest.raises(NotStored, match="connection lost"):
+        backup(run, str(file))
+    assert file.read_bytes() == WHOLE
+    document = json.loads(capsys.readouterr().out)
+    expected = {"file": str(file), "store": "", "stored": False, "pruned": []}
+    assert document.items() >= expected.items()
+
+
+def test_file_is_encrypted_without_the_store(run, store_is_down, tmp_path):
+    key = pyrage.x25519.Identity.generate()
+    age = f"age: {{recipients: [{key.to_public()}]}}, keep:"
+    run.path.write_text(CONFIG.replace("keep:", age))
+    with pytest.raises(NotStored):
+        backup(run, str(tmp_path / "copy.db"))
+    assert pyrage.decrypt((tmp_path / "copy.db.age").read_bytes(), [key]) == WHOLE
+    assert not [*tmp_path.rglob("*.db")]
+
+
+def test_backup_for_a_repair_is_kept_locally(run, store_is_down, tmp_path):
+    with pytest.raises(NotStored):
+        backup(run, for_repair=True)
+    (kept,) = (tmp_path / repository.RESCUES).glob("*.db")
+    assert kept.read_bytes() == WHOLE
+    assert not repository.Repository(run).rescues_here()  # it undoes no restore
+
+
+def test_failure_after_the_upload_does_not_stop_a_repair(run, monkeypatch, capsys):
+    monkeypatch.setattr(backup_task, "send_records", fail)
+    backup(run, for_repair=True)
+    assert "connection lost; the repair continues" in capsys.readouterr().err
