@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 from tests.hosts import NAMES
 from tests.lab.alarms import QUOTA, fill
 from tests.lab.members import address
-from tests.stores.conftest import age
+from tests.stores.conftest import KEY, SECRET, age
 
 pytestmark = pytest.mark.slow
 
@@ -72,6 +73,22 @@ def test_backup_to_a_file_does_not_need_the_store(cluster, tmp_path):
     finally:
         del cluster.config["backup"]
         cluster.write()
+
+
+def test_backup_to_a_file_does_not_need_the_bucket(project, tmp_path):
+    cluster = project()
+    cluster.inv("deploy").ok()
+    cluster.env |= {
+        "AWS_ACCESS_KEY_ID": KEY,
+        "AWS_SECRET_ACCESS_KEY": SECRET,
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        endpoint = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        cluster.config["backup"] = {"s3": {"bucket": "backups", "endpoint": endpoint}}
+        cluster.write()
+        assert_only_a_file_is_written(cluster, tmp_path / "copy", 4)
 
 
 def test_space_and_upkeep_repair_a_full_database_without_the_store(project, hosts):
