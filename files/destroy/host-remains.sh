@@ -44,8 +44,10 @@ old_data() {
 # A store has files of the same names, and may be mounted there. Only the control
 # machine writes manifests with an entry or a hash.
 is_store() {
-    [ -n "$(present "$backups"/.gitignore "$backups"/timelines "$backups"/log "$backups"/folder)" ] ||
-        grep -qsE '"entry":|"hash": [0-9]|"encrypted": true' "$backups"/*Z-r[0-9]*.json
+    for marker in .gitignore timelines log folder; do
+        [ ! -e "$backups/$marker" ] || return 0
+    done
+    grep -qsE '"entry":|"hash": [0-9]|"encrypted": true' "$backups"/*Z-r[0-9]*.json
 }
 
 manifests() { present "$backups/$cluster"-????????T??????Z-r[0-9]*.json; }
@@ -73,7 +75,9 @@ list)
     ! has_own_mount || report installed "$mount_unit"
     old_data | while read -r path; do report data "$path"; done
     [ -z "$(scheduled_backups)" ] || report backups "$backups"
-    unused_data | while read -r path; do ! is_foreign "$path" || report foreign "$path"; done
+    unused_data | while read -r path; do
+        ! is_foreign "$path" || report foreign "$path"
+    done
     [ "$(manifests)" = "$(scheduled_backups)" ] || report foreign "$backups"
     [ ! -d /etc/etcd ] || report other /etc/etcd
     ! has_own_account || report account etcd
@@ -89,7 +93,9 @@ uninstall)
     ;;
 delete-data)
     old_data | while read -r path; do delete_data "$path"; done
-    scheduled_backups | while read -r path; do rm -f -- "${path%.json}.db" "$path"; done
+    scheduled_backups | while read -r path; do
+        rm -f -- "${path%.json}.db" "$path"
+    done
     remove_if_empty /var/lib/etcd "$backups"
     ! has_own_account || userdel etcd
     ;;

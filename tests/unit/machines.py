@@ -13,7 +13,7 @@ from etcdops.config.draft import Draft
 from etcdops.config.settings import AgeSection
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord
@@ -119,8 +119,8 @@ class Machines:
         files.pop("stored.json", None)
         return files
 
-    def stored(self, name: str) -> Comparison:
-        return Comparison.read(self.run(name).config, self.store)
+    def stored(self, name: str) -> StoreComparison:
+        return StoreComparison.read(self.run(name).config, self.store)
 
     @property
     def records(self) -> list[Path]:

@@ -15,7 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
 from etcdops.output import printable
 from etcdops.pki.folder import CLIENTS
-from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import (
@@ -26,7 +26,7 @@ from etcdops.recovery.project_dir.records import (
 )
 from etcdops.recovery.project_dir.three_way import (
     UNKNOWN,
-    State,
+    Relation,
     compare,
     describe,
     entries_of,
@@ -39,15 +39,15 @@ USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
 
 
 @dataclass(frozen=True)
-class Comparison:
+class StoreComparison:
     """A directory and the records that the store had when it was read."""
 
-    directory: Directory
+    directory: ProjectDir
     history: History
 
     @classmethod
     def read(cls, config: Config, store: Store) -> Self:
-        directory = Directory(config)
+        directory = ProjectDir(config)
         return cls(directory, History.read(directory, store))
 
     # The copy
@@ -97,21 +97,21 @@ class Comparison:
         return None
 
     @cached_property
-    def state(self) -> State:
+    def state(self) -> Relation:
         directory = self.directory
         copy = self.copy
         if not self.newer_copy and not directory.is_included:
-            return State.SAME  # only the public facts are compared
+            return Relation.SAME  # only the public facts are compared
         if self.update and directory.lacks_pki:
-            return State.DIVERGED if self.update.incoming_settings else State.SAME
+            return Relation.DIVERGED if self.update.incoming_settings else Relation.SAME
         if self.update:
             return self.update.state
         if directory.lacks_pki or (
             copy and copy.record.digest == digest_of(directory.files)
         ):
-            return State.SAME
+            return Relation.SAME
         if not copy or not (self.newer_copy or copy.path == directory.origin.path):
-            return State.AHEAD  # the store does not have our origin
+            return Relation.AHEAD  # the store does not have our origin
         ours = entries_of(digests(directory.files))
         base = entries_of(directory.origin.files)
         theirs = {**base, (CONFIG,): UNKNOWN} if self.newer_copy else base
@@ -162,7 +162,7 @@ class Comparison:
         if reason := self._why_interrupted:
             return reason
         try:
-            if self.state in (State.SAME, State.AHEAD):
+            if self.state in (Relation.SAME, Relation.AHEAD):
                 return None
         except OpsError as error:  # a local file is unreadable
             if not self.newer_copy:
@@ -205,7 +205,7 @@ class Comparison:
                 f"for different hosts ({', '.join(sorted(theirs))})",
                 f"{self.way_to_newest}; to keep your hosts, append {addresses}",
             )
-        if self.state is State.DIVERGED:
+        if self.state is Relation.DIVERGED:
             keys = (
                 update.incoming_settings
                 if self.directory.lacks_pki
@@ -297,7 +297,7 @@ class Comparison:
             outdated = self.why_outdated
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
-        if self.state is State.BEHIND:
+        if self.state is Relation.BEHIND:
             return Reason(
                 "the store has a newer copy of this directory, which the next task that"
                 " changes something will fetch",
@@ -307,7 +307,7 @@ class Comparison:
 
     @property
     def _why_unstored(self) -> Reason | None:
-        if self.state is not State.AHEAD or not self.directory.is_included:
+        if self.state is not Relation.AHEAD or not self.directory.is_included:
             return None
         origin = self.directory.origin.path
         what = f"config.yaml and {self.directory.config.pki.dir}"
@@ -332,7 +332,7 @@ class Comparison:
 def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:
     """Return ``way_back`` and ``warning``, for a task that changes nothing."""
     try:
-        comparison = Comparison.read(config, store)
+        comparison = StoreComparison.read(config, store)
         return comparison.way_back, comparison.warning
     except (OpsError, OSError) as error:
         unknown = Reason(f"could not compare this directory with the store: {error}")

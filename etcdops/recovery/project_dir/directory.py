@@ -67,7 +67,7 @@ class Origin(BaseModel):
 
 
 @dataclass(frozen=True)
-class Directory:
+class ProjectDir:
     """A project directory. Each property is read once, when it is first needed."""
 
     config: Config

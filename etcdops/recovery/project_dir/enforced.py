@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, fingerprint, read_all
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord
 from etcdops.recovery.store.host_trust import HostTrust
@@ -36,7 +36,7 @@ class Enforced:
     dropped_cas: frozenset[str] = frozenset()
 
 
-def check(comparison: Comparison, catalog: Catalog) -> Enforced:
+def check(comparison: StoreComparison, catalog: Catalog) -> Enforced:
     directory = comparison.directory
     pki = PkiFolder(directory.pki)
     extra = [*read_all(pki, FOR_CLIENTS), *read_all(pki, FOR_PEERS)]

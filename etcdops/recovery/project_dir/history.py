@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import (
     BrokenRecord,
@@ -36,7 +36,7 @@ class History:
         )
 
     @classmethod
-    def read(cls, directory: Directory, store: Store) -> Self:
+    def read(cls, directory: ProjectDir, store: Store) -> Self:
         """Read back to the newest copy, the directory's origin, and its own facts."""
         config = directory.config
         records = []

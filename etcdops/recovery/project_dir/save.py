@@ -12,7 +12,7 @@ from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import OpsError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.comparison import Comparison
+from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import Origin, store_settings
 from etcdops.recovery.project_dir.history import NO_FACTS
 from etcdops.recovery.project_dir.public_facts import PublicFacts
@@ -62,7 +62,7 @@ def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
 
 def save(
     repository: Repository,
-    comparison: Comparison,
+    comparison: StoreComparison,
     observed: Mapping[str, Any],
     *,
     with_copy: bool,
@@ -114,7 +114,7 @@ def save(
         _announce_move(comparison, path)
 
 
-def note_origin(comparison: Comparison, path: str, number: int) -> None:
+def note_origin(comparison: StoreComparison, path: str, number: int) -> None:
     """Record that the directory now matches the copy at ``path``."""
     directory = comparison.directory
     Origin(
@@ -125,7 +125,7 @@ def note_origin(comparison: Comparison, path: str, number: int) -> None:
     ).write(directory.pki)
 
 
-def _successor(comparison: Comparison) -> FolderRecord:
+def _successor(comparison: StoreComparison) -> FolderRecord:
     """Return the next record as it would be if nothing had changed."""
     directory = comparison.directory
     newest = comparison.history.newest
@@ -141,7 +141,7 @@ def _successor(comparison: Comparison) -> FolderRecord:
     )
 
 
-def _parent(comparison: Comparison) -> str:
+def _parent(comparison: StoreComparison) -> str:
     """Return the newest copy that the operator has not rejected."""
     if comparison.newer_copy:
         return comparison.newer_copy.path
@@ -149,7 +149,7 @@ def _parent(comparison: Comparison) -> str:
     return comparison.directory.origin.path or newest
 
 
-def _has_turned_copies_off(comparison: Comparison) -> bool:
+def _has_turned_copies_off(comparison: StoreComparison) -> bool:
     directory = comparison.directory
     copy = comparison.copy
     if directory.config.backup.include_folder:
@@ -170,7 +170,7 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
         )
 
 
-def _announce_move(comparison: Comparison, path: str) -> None:
+def _announce_move(comparison: StoreComparison, path: str) -> None:
     """Tell the directories that still use the previous store about the new one."""
     directory = comparison.directory
     config = directory.config
@@ -183,7 +183,7 @@ def _announce_move(comparison: Comparison, path: str) -> None:
     )
     old_config = config.model_copy(update={"backup": backup})
     with suppress(OpsError), open_store(old_config) as store:  # it may be gone
-        old = Comparison.read(old_config, store)
+        old = StoreComparison.read(old_config, store)
         # A different mount point or login may lead to the same store.
         if old.history.find(origin.path) and not old.history.find(path):
             notice = _successor(old).model_copy(update={"moved_to": address_of(config)})

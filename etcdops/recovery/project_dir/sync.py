@@ -25,12 +25,12 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused, UsageError
 from etcdops.pki import passwords
 from etcdops.recovery.project_dir import save
-from etcdops.recovery.project_dir.comparison import Comparison
-from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.comparison import StoreComparison
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import digest_of
-from etcdops.recovery.project_dir.three_way import UNKNOWN, State, describe
+from etcdops.recovery.project_dir.three_way import UNKNOWN, Relation, describe
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.store.choose import open_store
 from etcdops.remote.runs.run import Run
@@ -86,7 +86,7 @@ def one_at_a_time(config: Path) -> Iterator[None]:
 def fingerprint_of(path: Path) -> Fingerprint | None:
     """Summarize all that the store gets from a directory; None if it is invalid."""
     with suppress(OpsError, OSError):
-        directory = Directory(load_config(path))
+        directory = ProjectDir(load_config(path))
         if not (directory.config.backup.include_folder or directory.origin.path):
             return Fingerprint(directory.facts, "")
         with suppress(OpsError):
@@ -134,7 +134,7 @@ class Syncer:
             if not comparison:
                 return
             stale = self._why_stale(comparison)
-            if not stale and self._is_dry and comparison.state is State.BEHIND:
+            if not stale and self._is_dry and comparison.state is Relation.BEHIND:
                 self._warn(
                     "this plan may be outdated: the store has a newer copy of this"
                     " directory, which the real run fetches;"
@@ -159,7 +159,7 @@ class Syncer:
             comparison = self._compare()
         if comparison:
             stale = self._why_stale(comparison)
-            if not stale and comparison.state is State.BEHIND:
+            if not stale and comparison.state is Relation.BEHIND:
                 # The task has read the directory by now, so it is too late to update.
                 stale = self._run.sync.stale or Reason(
                     "the store received a newer copy of this directory while this run"
@@ -169,7 +169,7 @@ class Syncer:
             self._conclude(comparison, stale)
         self._is_checked_under_lock = True
 
-    def _compare(self) -> Comparison | None:
+    def _compare(self) -> StoreComparison | None:
         """Compare with the store, or warn and return None if that is not possible."""
         try:
             config = load_config(self._run.path)
@@ -197,14 +197,14 @@ class Syncer:
             )
         return comparison
 
-    def _why_stale(self, comparison: Comparison) -> Reason | None:
+    def _why_stale(self, comparison: StoreComparison) -> Reason | None:
         if Sync.LOCAL in self._policy and comparison.is_second_machine:
             return None
         if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
             return None
         return comparison.why_stale(is_attended=self._is_attended)
 
-    def _fast_forward(self, comparison: Comparison) -> Comparison:
+    def _fast_forward(self, comparison: StoreComparison) -> StoreComparison:
         """Make the store's newer copy the origin, and return the new comparison."""
         run = self._run
         directory = comparison.directory
@@ -212,18 +212,18 @@ class Syncer:
         update = comparison.update
         state = comparison.state
         assert copy
-        if directory.lacks_pki or state not in (State.SAME, State.BEHIND):
+        if directory.lacks_pki or state not in (Relation.SAME, Relation.BEHIND):
             return comparison
         if not update or not comparison.is_authentic:
-            if state is State.SAME:
+            if state is Relation.SAME:
                 save.note_origin(comparison, copy.path, copy.number)
             return comparison
-        if state is State.BEHIND and comparison.why_stale(
+        if state is Relation.BEHIND and comparison.why_stale(
             is_attended=self._is_attended
         ):
             return comparison  # the policy lets the task run without this copy
         aside = update.apply(directory.config.resolve(LOCAL))
-        if state is State.BEHIND:
+        if state is Relation.BEHIND:
             kept = f"; the previous files are in {aside}" if aside else ""
             run.ui.line(
                 f"updated this directory from the store's {copy.path}:"
@@ -231,9 +231,9 @@ class Syncer:
             )
         run.reload_config()
         self._at_start = self._synced = fingerprint_of(run.path)
-        return Comparison(Directory(run.config), comparison.history)
+        return StoreComparison(ProjectDir(run.config), comparison.history)
 
-    def _conclude(self, comparison: Comparison, stale: Reason | None) -> None:
+    def _conclude(self, comparison: StoreComparison, stale: Reason | None) -> None:
         run = self._run
         run.sync.stale = stale
         run.sync.has_removed_recipient = (
@@ -273,9 +273,11 @@ class Syncer:
                     return False
                 observed = self._observe(config) if observes else {}
                 with self._one_at_a_time():
-                    comparison = Comparison.read(config, repository.store)
+                    comparison = StoreComparison.read(config, repository.store)
                     if has_succeeded and self._count_new_passwords(comparison):
-                        comparison = Comparison(Directory(config), comparison.history)
+                        comparison = StoreComparison(
+                            ProjectDir(config), comparison.history
+                        )
                     if comparison.directory.lacks_pki:
                         return True
                     replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
@@ -302,7 +304,7 @@ class Syncer:
             return {}
         return save.observe_hosts(run, config)
 
-    def _may_store_copy(self, comparison: Comparison, replaces_cas: bool) -> bool:
+    def _may_store_copy(self, comparison: StoreComparison, replaces_cas: bool) -> bool:
         if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
             return replaces_cas
         has_changed = fingerprint_of(self._run.path) != self._at_start
@@ -319,9 +321,9 @@ class Syncer:
             if has_changed:
                 self._warn(f"this change is not stored yet: {stale.text}")
             return False
-        return comparison.state is State.AHEAD
+        return comparison.state is Relation.AHEAD
 
-    def _has_chosen_cas(self, comparison: Comparison) -> bool:
+    def _has_chosen_cas(self, comparison: StoreComparison) -> bool:
         """Return whether the CAs that the task has put on the hosts are meant to stay.
 
         The operator may have renewed a CA by hand before a deploy. But an old copy
@@ -335,7 +337,7 @@ class Syncer:
         )
         return Sync.DEPLOYS in self._policy and not is_old
 
-    def _count_new_passwords(self, comparison: Comparison) -> bool:
+    def _count_new_passwords(self, comparison: StoreComparison) -> bool:
         """Make a password that the task has set count as newer than all in the store.
 
         Without copies, another directory may have set passwords that we never had.
@@ -357,8 +359,8 @@ class Syncer:
             self._run.ui.warn(text)
 
 
-def _read(config: Config) -> Comparison:
+def _read(config: Config) -> StoreComparison:
     with open_store(config) as store:
-        comparison = Comparison.read(config, store)
+        comparison = StoreComparison.read(config, store)
     comparison.why_stale(is_attended=True)  # reads the local files, which may fail too
     return comparison

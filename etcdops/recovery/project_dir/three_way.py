@@ -20,7 +20,7 @@ Version = Mapping[Key, str]
 UNKNOWN = "unknown"  # differs from every real value
 
 
-class State(Enum):
+class Relation(Enum):
     """How a directory relates to the store's copy."""
 
     SAME = auto()
@@ -45,11 +45,11 @@ def entries_of(digests: Mapping[str, str]) -> dict[Key, str]:
     return {key_of(name): digest for name, digest in digests.items()}
 
 
-def compare(ours: Version, base: Version, theirs: Version) -> State:
+def compare(ours: Version, base: Version, theirs: Version) -> Relation:
     """Return how ``ours`` relates to ``theirs``, given their ancestor ``base``."""
     if changes(theirs, base, ours):
-        return State.DIVERGED if changes(ours, base, theirs) else State.BEHIND
-    return State.AHEAD if changes(ours, base, theirs) else State.SAME
+        return Relation.DIVERGED if changes(ours, base, theirs) else Relation.BEHIND
+    return Relation.AHEAD if changes(ours, base, theirs) else Relation.SAME
 
 
 def changes(side: Version, base: Version, other: Version) -> set[Key]:

@@ -24,8 +24,8 @@ from etcdops.pki import revocation
 from etcdops.pki.folder import CLIENTS, MEMBERS, REVOKED
 from etcdops.recovery.project_dir import git, records, settings, three_way
 from etcdops.recovery.project_dir.directory import (
-    Directory,
     Origin,
+    ProjectDir,
     read_files,
     store_settings,
 )
@@ -40,7 +40,7 @@ from etcdops.recovery.project_dir.records import (
 from etcdops.recovery.project_dir.three_way import (
     UNKNOWN,
     Key,
-    State,
+    Relation,
     Version,
     entries_of,
     key_of,
@@ -62,7 +62,7 @@ class Update:
             None if unknown. Without an ancestor, every difference is a conflict.
     """
 
-    directory: Directory
+    directory: ProjectDir
     copy: StoredRecord
     own: Files
     stored: Files
@@ -71,7 +71,7 @@ class Update:
 
     @classmethod
     def plan(
-        cls, directory: Directory, history: History, copy: StoredRecord, keys: AgeKeys
+        cls, directory: ProjectDir, history: History, copy: StoredRecord, keys: AgeKeys
     ) -> Self:
         """Decrypt ``copy`` and find the common ancestor."""
         stored = records.decrypt(copy, keys)
@@ -107,7 +107,7 @@ class Update:
         return settings.shared(content, self.directory.config.path)
 
     @property
-    def state(self) -> State:
+    def state(self) -> Relation:
         return three_way.compare(*self._versions)
 
     @cached_property
@@ -261,7 +261,7 @@ def _file_entries(by_name: Mapping[str, str]) -> dict[Key, str]:
     return entries_of({name: by_name[name] for name in by_name if name != CONFIG})
 
 
-def _write_pki(directory: Directory, files: Files) -> None:
+def _write_pki(directory: ProjectDir, files: Files) -> None:
     atomic_file.secret_folder(directory.pki)
     new = [
         NewFile(directory.path_of(name), files[name], _mode(name))
@@ -276,7 +276,7 @@ def _write_pki(directory: Directory, files: Files) -> None:
                 os.removedirs(path.parent)
 
 
-def _write_config(directory: Directory, content: bytes) -> None:
+def _write_config(directory: ProjectDir, content: bytes) -> None:
     path = directory.path_of(CONFIG)
     previous = directory.files.get(CONFIG)
     if previous is None:

@@ -19,7 +19,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import NeedsCare, OpsError, Refused
 from etcdops.output import count
 from etcdops.recovery.project_dir import git, settings
-from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import CONFIG
@@ -59,7 +59,7 @@ def fetch_directory(
         config = NewFile(run.path, adapted(source.files[CONFIG]), 0o644)
         atomic_file.write([*missing_script(run.path), config])
         return source
-    directory = Directory(
+    directory = ProjectDir(
         present or ConfigText(source.text, run.path).with_pki_inside().config
     )
     update = Update.plan(directory, source.history, source.record, source.keys)

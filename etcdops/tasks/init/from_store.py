@@ -16,7 +16,7 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.pki.other_cas import fingerprints_in
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.directory import Directory, Origin
+from etcdops.recovery.project_dir.directory import Origin, ProjectDir
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.records import (
     CONFIG,
@@ -163,7 +163,7 @@ def _read(
     """Find the newest copy that is authentic, or that the operator accepts."""
     history = History.of(records.read_records(store, cluster, keys))
     present = present_config(run.path)
-    origin = Directory(present).origin if present else Origin()
+    origin = ProjectDir(present).origin if present else Origin()
     authentic = _authentic(history, present, origin, keys)
     source = replace(source, history=history)
     passed_over: list[int] = []

@@ -16,8 +16,8 @@ from etcdops.output import count
 from etcdops.pki import revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.recovery.project_dir import enforced
-from etcdops.recovery.project_dir.comparison import Comparison
-from etcdops.recovery.project_dir.directory import Directory
+from etcdops.recovery.project_dir.comparison import StoreComparison
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.enforced import Enforced
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.public_facts import PublicFacts
@@ -41,17 +41,17 @@ class StaleDirectory:
     """What pki.dir was missing before the restore: nothing, if it is current."""
 
     run: Run
-    comparison: Comparison
+    comparison: StoreComparison
     enforced: Enforced = field(default_factory=Enforced)
 
     @classmethod
     def find(cls, repository: Repository) -> Self:
         run = repository.run
-        stale = cls(run, Comparison(Directory(run.config), History()))
+        stale = cls(run, StoreComparison(ProjectDir(run.config), History()))
         try:
             # A store that fails has no backups, and is reported there.
             if repository.manifests():
-                stale = cls(run, Comparison.read(run.config, repository.store))
+                stale = cls(run, StoreComparison.read(run.config, repository.store))
         except (OpsError, OSError) as error:
             run.ui.warn(f"it is not known whether this directory is current: {error}")
         if not repository.manifests() or not stale._own.cas:

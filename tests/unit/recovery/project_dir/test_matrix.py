@@ -21,7 +21,7 @@ from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.project_dir import settings
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.three_way import State
+from etcdops.recovery.project_dir.three_way import Relation
 from etcdops.remote.runs.run import Run
 from tests.unit.keystore import NOW
 from tests.unit.machines import Machines, push
@@ -169,7 +169,7 @@ def check_one_change_behind(
         assert contents(machines, "stale") == (wanted if is_accepted else before)
         assert machines.records == records
         shutil.rmtree(machines.root / "stale")
-    assert machines.stored("first").state is State.SAME
+    assert machines.stored("first").state is Relation.SAME
     shutil.rmtree(machines.root / "before")
 
 

@@ -15,7 +15,7 @@ from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import syncing
-from etcdops.recovery.project_dir.three_way import State
+from etcdops.recovery.project_dir.three_way import Relation
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import unreadable_reasons
 from tests.unit import keystore, snapshots
@@ -269,7 +269,7 @@ def test_turning_copies_off_and_on_reaches_other_directories(machines) -> None:
     assert not machines.sync("second").sync.stale
     change(machines, "first", "backup.include_folder", True)
     change(machines, "first", "backup.compress", True)
-    assert machines.stored("second").state is not State.SAME
+    assert machines.stored("second").state is not Relation.SAME
 
 
 def test_forged_or_deleted_record_is_reported(machines: Machines) -> None:

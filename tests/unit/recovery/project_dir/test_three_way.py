@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from etcdops.recovery.project_dir.three_way import (
     UNKNOWN,
-    State,
+    Relation,
     compare,
     entries_of,
     group_of,
@@ -31,22 +31,22 @@ VERSIONS = st.dictionaries(st.sampled_from(NAMES), st.sampled_from("12")).map(
 @pytest.mark.parametrize(
     ("ours", "base", "theirs", "state"),
     [
-        ("1", "1", "1", State.SAME),
-        ("2", "1", "2", State.SAME),
-        ("", "1", "", State.SAME),
-        ("1", UNKNOWN, "1", State.SAME),
-        ("2", "1", "1", State.AHEAD),
-        ("", "1", "1", State.AHEAD),
-        ("1", "", "", State.AHEAD),
-        ("1", "1", "2", State.BEHIND),
-        ("1", "1", "", State.BEHIND),
-        ("", "", "1", State.BEHIND),
-        ("2", "1", "3", State.DIVERGED),
-        ("", "1", "2", State.DIVERGED),
-        ("1", UNKNOWN, "", State.DIVERGED),
+        ("1", "1", "1", Relation.SAME),
+        ("2", "1", "2", Relation.SAME),
+        ("", "1", "", Relation.SAME),
+        ("1", UNKNOWN, "1", Relation.SAME),
+        ("2", "1", "1", Relation.AHEAD),
+        ("", "1", "1", Relation.AHEAD),
+        ("1", "", "", Relation.AHEAD),
+        ("1", "1", "2", Relation.BEHIND),
+        ("1", "1", "", Relation.BEHIND),
+        ("", "", "1", Relation.BEHIND),
+        ("2", "1", "3", Relation.DIVERGED),
+        ("", "1", "2", Relation.DIVERGED),
+        ("1", UNKNOWN, "", Relation.DIVERGED),
     ],
 )
-def test_state_of_one_entry(ours: str, base: str, theirs: str, state: State) -> None:
+def test_state_of_one_entry(ours: str, base: str, theirs: str, state: Relation) -> None:
     versions = (
         {("pki", "a"): value} if value else {} for value in (ours, base, theirs)
     )
@@ -63,7 +63,7 @@ def test_merge_drops_no_change_without_naming_a_conflict(ours, base, theirs) -> 
             assert result == theirs.get(key)
         else:
             assert result == ours.get(key)
-    if compare(ours, base, theirs) is not State.DIVERGED:
+    if compare(ours, base, theirs) is not Relation.DIVERGED:
         assert not conflicts
 
 
