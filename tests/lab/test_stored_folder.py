@@ -146,7 +146,7 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
     assert not gets_in(old, "shop")
 
     (command,) = set(re.findall("inv (init .*)", done.stderr))
-    run_all(old, command, "destroy --yes", "restore latest --yes")
+    run_all(old, f"{command} --yes", "destroy --yes", "restore latest --yes")
     assert gets_in(old, "shop")
 
 
