@@ -347,6 +347,8 @@ def complete_environment() -> None:
     """
     if sys.platform == "win32":
         sys.exit("error: etcdops needs Linux or macOS; on Windows, run it in WSL")
+    if sys.stdin is None:  # the program was started with it closed
+        sys.stdin = Path(os.devnull).open()  # noqa: SIM115 - it stays open
     try:
         getpass.getuser()
     except (KeyError, OSError):  # OSError since Python 3.13

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pyrage
+import pytest
 
 from etcdops.config.draft import Draft
 from etcdops.config.settings import AgeSection
+from etcdops.errors import Refused
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
@@ -139,3 +142,28 @@ class Machines:
             recipients=tuple(keys.own_keys) or None,
         )
         records.add_record(self.store, record, keys)
+
+
+def change(machines: Machines, name: str, key: str, value: object) -> None:
+    with machines.task(name):
+        machines.set(name, key, value)
+
+
+def refusal(machines: Machines, name: str) -> Refused:
+    before = machines.pki(name), machines.run(name).path.read_bytes()
+    with pytest.raises(Refused) as refused, machines.task(name):
+        pytest.fail("the task must not start")
+    assert refused.value.kind == "stale-directory"
+    assert (machines.pki(name), machines.run(name).path.read_bytes()) == before
+    return refused.value
+
+
+def git(directory: Path, *words: str) -> None:
+    user = ["-c", "user.name=a", "-c", "user.email=a@example.net"]
+    subprocess.run(["git", "-C", directory, *user, *words], check=True, timeout=20)
+
+
+def commit(directory: Path) -> None:
+    git(directory, "init", "-q")
+    git(directory, "add", "config.yaml")
+    git(directory, "commit", "-qm", "change")

@@ -6,11 +6,11 @@ DESIGN.md has the table of states. Nothing here writes.
 from __future__ import annotations
 
 import shlex
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Self
 
+from etcdops.config.load import ConfigError
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
 from etcdops.output import printable
@@ -83,18 +83,22 @@ class StoreComparison:
     def have_copies_ended(self) -> bool:
         return any(stored.record.ends_copies for stored in self._after_copy)
 
-    @cached_property
+    @property
     def update(self) -> Update | None:
         """The plan that merges ``newer_copy``, or None if that cannot be read."""
-        if self.newer_copy:
-            with suppress(OpsError):
-                directory = self.directory
-                update = Update.plan(
-                    directory, self.history, self.newer_copy, directory.keys
-                )
-                if update.stored_config:  # raises if it is invalid
-                    return update
-        return None
+        return self._plan if isinstance(self._plan, Update) else None
+
+    @cached_property
+    def _plan(self) -> Update | OpsError | None:
+        directory = self.directory
+        copy = self.newer_copy
+        if not copy:
+            return None
+        try:
+            update = Update.plan(directory, self.history, copy, directory.keys)
+            return update if update.stored_config else None  # raises if it is invalid
+        except OpsError as error:
+            return error
 
     @cached_property
     def state(self) -> Relation:
@@ -120,9 +124,8 @@ class StoreComparison:
     @cached_property
     def _authentic(self) -> set[str]:
         directory = self.directory
-        return self.history.authentic_since(
-            directory.origin.number, directory.keys.public_keys
-        )
+        recipients = directory.keys.public_keys
+        return self.history.authentic_since(directory.origin, recipients)
 
     @property
     def is_authentic(self) -> bool:
@@ -149,6 +152,9 @@ class StoreComparison:
     def has_removed_recipient(self) -> bool:
         """Whether our settings would let a key read backups that the copy excludes."""
         theirs = self.newer_copy.record.recipients if self.newer_copy else None
+        if theirs is None and self.update:  # 0.2.0 noted them only inside the copy
+            age = self.update.stored_config.backup.age
+            theirs = tuple(age.recipients) if age else None
         base = self.history.find(self.directory.origin.path)
         if not theirs or (base and base.record.recipients == theirs):
             return False
@@ -178,7 +184,7 @@ class StoreComparison:
                 f"{self.way_to_newest}; only if those CAs are no longer needed,"
                 " replace them and store this directory: `inv rotate-ca`",
             )
-        if not update:
+        if not update and not isinstance(self._plan, ConfigError):
             return Reason(
                 f"{newer}, which cannot be read with the age keys on this machine",
                 "copy the directory from the machine that changed it; or get a current"
@@ -189,6 +195,11 @@ class StoreComparison:
                 f"{self.copy.path} is not sealed with the key of a current recipient,"
                 " so it may be forged",
                 f"to check it: `inv {init_command(self.directory.config)}`",
+            )
+        if not update:
+            return Reason(
+                f"{newer}, whose {CONFIG} is not valid for this release",
+                "upgrade etcdops on this machine",
             )
         why = self._why_not_fast_forward(update, is_attended=is_attended)
         return why and Reason(f"{newer}, {why.message}", why.hint or self.way_to_newest)
@@ -243,7 +254,7 @@ class StoreComparison:
         for stored in self._after_copy:
             if stored.path not in self._authentic:
                 continue
-            if address := stored.record.moved_to:
+            if (address := stored.record.moved_to) and not self._has_followed(address):
                 command = init_command(directory.config, address)
                 return Reason(
                     f"the cluster's store has moved to {printable(address)}",
@@ -255,6 +266,28 @@ class StoreComparison:
                     "to do the same: `inv config backup.include_folder false`",
                 )
         return None
+
+    def _has_followed(self, address: str) -> bool:
+        """Return whether this is the new store, or the directory has returned from it.
+
+        The notice of a move gets into the new store if the old files are copied there.
+        """
+        origin = self.directory.origin.path
+        has_returned = bool(origin) and not self.history.find(origin)
+        return has_returned or address == address_of(self.directory.config)
+
+    @property
+    def why_without_pki(self) -> Reason | None:
+        """Why a task must not create CAs here, as it would in a fresh clone.
+
+        The keys are not fetched unasked: pki.dir may be on a disk that is not mounted.
+        """
+        update = self.update
+        if not (update and update.copy.record.facts.cas and self.directory.lacks_pki):
+            return None
+        pki = self.directory.config.pki.dir
+        message = f"{pki} has no CAs, but the store has a copy with the cluster's CAs"
+        return Reason(message, self.way_to_newest)
 
     # The public facts, which the store has even without a copy
 

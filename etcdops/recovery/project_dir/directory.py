@@ -39,7 +39,7 @@ class Origin(BaseModel):
         path: The path of that copy in the store.
         number: The directory has dealt with all records below this number.
         files: The digest of each file when it matched the copy.
-        store: The settings that led to the store.
+        store: The settings that led to the store, or None if 0.2.0 wrote the file.
         kept_config: Written by 0.2.0: the digest of a config.yaml that a fetch left in
             place without knowing whether it is newer than the copy.
     """
@@ -49,7 +49,7 @@ class Origin(BaseModel):
     path: str = ""
     number: int = 0
     files: dict[str, str] = {}
-    store: dict[str, Any] = {}
+    store: dict[str, Any] | None = None
     kept_config: str = ""
 
     @classmethod

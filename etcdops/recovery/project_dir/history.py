@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from etcdops.recovery.project_dir.directory import ProjectDir
+from etcdops.recovery.project_dir.directory import Origin, ProjectDir
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import (
     BrokenRecord,
@@ -88,25 +88,26 @@ class History:
 
         This is false if two directories stored a copy at the same time and ours lost.
         """
-        parent = None  # 0.2.0 noted none, and then the previous copy counts
+        child = None
         for stored in self.copies:
-            if parent in (None, stored.path):
+            if child is None or _is_parent(stored, child):
                 if stored.path == path:
                     return True
-                parent = stored.record.parent
-        return parent == path
+                child = stored
+        return bool(child and child.record.parent == path)
 
-    def authentic_since(self, number: int, trusted: Collection[str]) -> set[str]:
-        """Return the paths of the authentic records from ``number`` on.
+    def authentic_since(self, origin: Origin, trusted: Collection[str]) -> set[str]:
+        """Return the paths of the origin and of the authentic records after it.
 
-        ``trusted`` has the directory's recipients. Each authentic record replaces them
-        with its own, so a key is worthless after the record that removes it.
+        ``trusted`` has the directory's recipients. Each later authentic copy replaces
+        them with its own, so a key is worthless after the copy that removes it.
         """
-        authentic = set()
+        authentic = {origin.path}
         for stored in reversed(self.intact):
-            if stored.number >= number and is_between(stored.seals, trusted):
+            is_unseen = stored.number >= origin.number and stored.path != origin.path
+            if is_unseen and is_between(stored.seals, trusted):
                 authentic.add(stored.path)
-                trusted = stored.record.recipients or trusted
+                trusted = _recipients_set_by(stored) or trusted
         return authentic
 
     def authentic_for_new_machine(self, own: set[str]) -> set[str]:
@@ -114,7 +115,7 @@ class History:
 
         Some of these keys may be retired, and nothing on this machine tells which. So
         the first record must be sealed with all of them. After it, the keys count that
-        the records list as recipients.
+        the copies list as recipients.
         """
         authentic = set()
         trusted = None
@@ -127,9 +128,20 @@ class History:
                 is_authentic = is_between(stored.seals, trusted)
             if is_authentic:
                 authentic.add(stored.path)
-                if recipients := stored.record.recipients:
+                if recipients := _recipients_set_by(stored):
                     trusted = own.intersection(recipients)
         return authentic
+
+
+def _is_parent(stored: StoredRecord, child: StoredRecord) -> bool:
+    if child.record.parent is None:  # 0.2.0 noted none, so the previous copy counts
+        return stored.number < child.number
+    return stored.path == child.record.parent
+
+
+def _recipients_set_by(stored: StoredRecord) -> Collection[str]:
+    """Ignore a record without a copy, because a stale directory writes those too."""
+    return (stored.record.encrypted and stored.record.recipients) or ()
 
 
 def _is_about(record: FolderRecord, own: PublicFacts) -> bool:

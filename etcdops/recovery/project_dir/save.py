@@ -12,9 +12,9 @@ from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import OpsError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.comparison import StoreComparison
+from etcdops.recovery.project_dir.comparison import StoreComparison, init_command
 from etcdops.recovery.project_dir.directory import Origin, store_settings
-from etcdops.recovery.project_dir.history import NO_FACTS
+from etcdops.recovery.project_dir.history import NO_FACTS, History
 from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord, digest_of, digests
 from etcdops.recovery.repository.repository import Repository
@@ -111,7 +111,18 @@ def save(
     path = records.add_record(repository.store, record, directory.keys)
     if with_copy:
         note_origin(comparison, path, record.number)
-        _announce_move(comparison, path)
+        _announce_move(repository.run, comparison, path)
+        _warn_of_race(repository, comparison, path)
+
+
+def note_store(comparison: StoreComparison) -> None:
+    """Complete an origin of 0.2.0, so that a later move of the store is noticed."""
+    directory = comparison.directory
+    origin = directory.origin
+    if origin.store is None and comparison.history.find(origin.path):
+        update = {"store": store_settings(directory.config)}
+        with suppress(OpsError, OSError):  # the directory may be read-only
+            origin.model_copy(update=update).write(directory.pki)
 
 
 def note_origin(comparison: StoreComparison, path: str, number: int) -> None:
@@ -170,21 +181,46 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
         )
 
 
-def _announce_move(comparison: StoreComparison, path: str) -> None:
+def _warn_of_race(
+    repository: Repository, comparison: StoreComparison, path: str
+) -> None:
+    """Look for a copy that was stored since the comparison: not every run has the lock.
+
+    Of two such writers, at least the later one sees the other's copy.
+    """
+    directory = comparison.directory
+    for copy in History.read(directory, repository.store).copies:
+        is_rival = copy.record.parent != path and not comparison.history.find(copy.path)
+        if is_rival and copy.record.digest != digest_of(directory.files):
+            repository.run.ui.warn(
+                f"another directory stored {copy.path} at the same time, so the store's"
+                " newest copy is missing the changes of one of them; in both"
+                f" directories: `inv {init_command(directory.config)}`"
+            )
+
+
+def _announce_move(run: Run, comparison: StoreComparison, path: str) -> None:
     """Tell the directories that still use the previous store about the new one."""
     directory = comparison.directory
     config = directory.config
     origin = directory.origin
-    if not origin.path or origin.store == store_settings(config):
+    if origin.store in (None, store_settings(config)):
         return
     place = dict(BackupSection.model_validate(origin.store))
     backup = config.backup.model_copy(
         update={key: place[key] for key in ("dir", "s3", "sftp")}
     )
     old_config = config.model_copy(update={"backup": backup})
-    with suppress(OpsError), open_store(old_config) as store:  # it may be gone
-        old = StoreComparison.read(old_config, store)
-        # A different mount point or login may lead to the same store.
-        if old.history.find(origin.path) and not old.history.find(path):
-            notice = _successor(old).model_copy(update={"moved_to": address_of(config)})
-            records.add_record(store, notice, directory.keys)
+    try:
+        with open_store(old_config) as store:
+            old = StoreComparison.read(old_config, store)
+            # A different mount point or login may lead to the same store.
+            if old.history.find(origin.path) and not old.history.find(path):
+                moved = {"moved_to": address_of(config)}
+                notice = _successor(old).model_copy(update=moved)
+                records.add_record(store, notice, directory.keys)
+    except OpsError as error:
+        run.ui.warn(
+            f"could not leave a notice in the previous store: {error}; if the store has"
+            f" moved, run in all other directories: `inv {init_command(config)}`"
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -21,12 +22,16 @@ PER_MACHINE = (
     "pki.dir",
     "ssh.user",
     "ssh.key",
+    "ssh.gateway",
     "ssh.known_hosts",
     "backup.dir",
     "backup.s3",
     "backup.sftp",
     "backup.age.identity",
 )
+# These keys of a unit can put another program in the place of etcd.
+MOUNTS = re.compile("Bind.*|Root.*")
+RELEASE = (CONFIG, "release")
 IDENTITY = (CONFIG, "backup", "age", "identity")
 RECIPIENTS = (CONFIG, "backup", "age", "recipients")
 
@@ -38,8 +43,8 @@ def is_per_machine(setting: str) -> bool:
 def is_executable(key: Key) -> bool:
     """Return whether an entry can name a command, a program or a download."""
     if key[:3] == (CONFIG, "cluster", "unit"):
-        return not PLAIN_UNIT_KEYS.fullmatch(key[-1])
-    return key[:2] == (CONFIG, "release") or key == (CONFIG, "notify", "command")
+        return bool(MOUNTS.fullmatch(key[-1]) or not PLAIN_UNIT_KEYS.fullmatch(key[-1]))
+    return key[:2] == RELEASE or key == (CONFIG, "notify", "command")
 
 
 def shared(content: bytes, path: Path) -> dict[Key, str]:

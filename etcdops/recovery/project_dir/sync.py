@@ -134,6 +134,8 @@ class Syncer:
             if not comparison:
                 return
             stale = self._why_stale(comparison)
+            if not stale and not self._is_dry:
+                save.note_store(comparison)
             if not stale and self._is_dry and comparison.state is Relation.BEHIND:
                 self._warn(
                     "this plan may be outdated: the store has a newer copy of this"
@@ -202,7 +204,9 @@ class Syncer:
             return None
         if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
             return None
-        return comparison.why_stale(is_attended=self._is_attended)
+        stale = comparison.why_stale(is_attended=self._is_attended)
+        works_without_pki = self._policy & (Sync.LOCAL | Sync.REPORTS_STALE)
+        return stale if stale or works_without_pki else comparison.why_without_pki
 
     def _fast_forward(self, comparison: StoreComparison) -> StoreComparison:
         """Make the store's newer copy the origin, and return the new comparison."""
@@ -229,6 +233,8 @@ class Syncer:
                 f"updated this directory from the store's {copy.path}:"
                 f" {describe(update.incoming)}{kept}"
             )
+        for warning in update.warnings(aside):
+            run.ui.warn(warning)
         run.reload_config()
         self._at_start = self._synced = fingerprint_of(run.path)
         return StoreComparison(ProjectDir(run.config), comparison.history)

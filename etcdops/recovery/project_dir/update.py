@@ -6,7 +6,7 @@ Every file that is replaced or deleted is copied to a ``replaced-TIME`` director
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -48,6 +48,7 @@ from etcdops.recovery.project_dir.three_way import (
 from etcdops.recovery.store.age_keys import AgeKeys
 
 REVOCATION_LIST = f"{PKI}{REVOKED}"
+CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
 
 
 @dataclass(frozen=True)
@@ -134,9 +135,16 @@ class Update:
 
     @property
     def new_executables(self) -> set[Key]:
-        """The incoming settings that name a command, a program or a download."""
+        """The incoming settings that name a command, a program or a download.
+
+        Deleting a key of ``release`` counts: it changes the source or drops a checksum.
+        """
         _, _, theirs = self._versions
-        return {*filter(settings.is_executable, self.incoming & theirs.keys())}
+        return {
+            key
+            for key in filter(settings.is_executable, self.incoming)
+            if key in theirs or key[:2] == settings.RELEASE
+        }
 
     @cached_property
     def stored_config(self) -> Config:
@@ -214,6 +222,12 @@ class Update:
             store=store_settings(written),
         ).write(directory.pki)
         return aside
+
+    def warnings(self, aside: Path | None) -> Iterator[str]:
+        """Report each CA key that is now only in the directory that was set aside."""
+        for name in CA_KEYS:
+            if aside and name in self.own and name not in self.files:
+                yield f"the store's copy has no {name}; yours is kept in {aside / name}"
 
     def _set_aside(self, files: Files, parent: Path) -> Path | None:
         """Copy the whole directory: a certificate is useless without its key and CA."""

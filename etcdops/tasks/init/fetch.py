@@ -67,13 +67,15 @@ def fetch_directory(
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
     update = _with_ancestor_from_git(update)
     merged = adapted(update.files[CONFIG])
-    _confirm(run, update)
+    _confirm(run, update, edits_config=bool(present) and merged != update.own[CONFIG])
     with one_at_a_time(run.path):
         number = max(source.passed_over, default=-1) + 1
         aside = update.apply(run.path.parent, merged, number)
     atomic_file.write(missing_script(run.path))
     if aside:
         run.ui.step(f"Keep the directory as it was in {aside}")
+    for warning in update.warnings(aside):
+        run.ui.warn(warning)
     if present and update.incoming:
         run.ui.line(f"from the store: {describe(update.incoming)}")
     if kept := update.own_changes - update.incoming:
@@ -96,17 +98,17 @@ def _with_ancestor_from_git(update: Update) -> Update:
     return update
 
 
-def _confirm(run: Run, update: Update) -> None:
+def _confirm(run: Run, update: Update, *, edits_config: bool) -> None:
     """Ask before a local change is overridden, or a file that git tracks is changed."""
     effects = []
     if update.conflicts:
         effects.append(f"replaces your version of {describe(update.conflicts)}")
-    if update.incoming_settings and update.is_config_tracked:
-        changed = describe(update.incoming_settings)
+    if edits_config and update.is_config_tracked:
+        changed = describe(update.incoming_settings) or "the store, identity or hosts"
         effects.append(f"changes {changed} in {run.path.name}, which git tracks")
     if effects:
         run.confirm(
-            f"The store's copy {', and '.join(effects)}; your files are kept in"
+            f"This update {', and '.join(effects)}; your files are kept in"
             " replaced-TIME, from where you can put a change back"
         )
 

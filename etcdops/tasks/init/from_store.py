@@ -220,10 +220,7 @@ def _authentic(
     age = present.backup.age if present and origin.path else None
     if not age or keys.own_keys.isdisjoint(age.recipients):
         return history.authentic_for_new_machine(keys.own_keys)
-    base = history.find(origin.path)
-    return history.authentic_since(
-        base.number if base else origin.number, age.recipients
-    )
+    return history.authentic_since(origin, age.recipients)
 
 
 def _require_identity(source: FoundFolder) -> None:

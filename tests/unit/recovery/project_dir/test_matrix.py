@@ -67,7 +67,6 @@ SETTINGS = {
         for address in ("192.0.2.3", "192.0.2.4")
     ),
     "ssh.port": (2222, 2223),
-    "ssh.gateway": ("a", "b"),
     "ssh.host_keys": ("accept-new", "strict"),
     "ssh.connect_timeout": (5, 6),
     "ssh.command_timeout": (50, 60),
@@ -101,7 +100,7 @@ SETTINGS = {
     "notify.command": ("date", "logger"),
 }
 REQUIRED = {"cluster.version", "members"}
-EXECUTABLE = ("release.", "notify.command", "cluster.unit.Service.ExecStartPre")
+COMMANDS = ("notify.command", "cluster.unit.Service.ExecStartPre")
 # test_sync.py has the age keys and include_folder. The others name another cluster.
 ELSEWHERE = (
     "backup.age.recipients",
@@ -215,11 +214,12 @@ def test_setting_is_followed_or_refused(tmp_path: Path, key: str, policies) -> N
         machines.set("first", "backup.schedule.every", "1d")
     push(machines.run("first"))
     for value in (*SETTINGS[key], *([] if key in REQUIRED else [None])):
+        is_executable = key.startswith("release.") or (key in COMMANDS and value)
         check_one_change_behind(
             machines,
             lambda run, value=value: machines.set("first", key, value),
             policies,
-            is_accepted=value is None or not key.startswith(EXECUTABLE),
+            is_accepted=not is_executable,
         )
 
 

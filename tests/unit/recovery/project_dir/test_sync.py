@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-from pathlib import Path
 
 import pytest
 
@@ -19,34 +17,9 @@ from etcdops.recovery.project_dir.three_way import Relation
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import unreadable_reasons
 from tests.unit import keystore, snapshots
-from tests.unit.machines import Machines, push
+from tests.unit.machines import Machines, change, commit, push, refusal
 
 RECIPIENTS = "backup.age.recipients"
-
-
-def change(machines: Machines, name: str, key: str, value: object) -> None:
-    with machines.task(name):
-        machines.set(name, key, value)
-
-
-def refusal(machines: Machines, name: str) -> Refused:
-    before = machines.pki(name), machines.run(name).path.read_bytes()
-    with pytest.raises(Refused) as refused, machines.task(name):
-        pytest.fail("the task must not start")
-    assert refused.value.kind == "stale-directory"
-    assert (machines.pki(name), machines.run(name).path.read_bytes()) == before
-    return refused.value
-
-
-def git(directory: Path, *words: str) -> None:
-    user = ["-c", "user.name=a", "-c", "user.email=a@example.net"]
-    subprocess.run(["git", "-C", directory, *user, *words], check=True, timeout=20)
-
-
-def commit(directory: Path) -> None:
-    git(directory, "init", "-q")
-    git(directory, "add", "config.yaml")
-    git(directory, "commit", "-qm", "change")
 
 
 def test_fast_forward_keeps_the_previous_files(machines: Machines, capsys) -> None:
