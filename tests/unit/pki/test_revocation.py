@@ -41,6 +41,12 @@ def test_a_list_is_der_and_is_read_again() -> None:
         revocation.is_for_members(b"-----BEGIN X509 CRL-----\n")
 
 
+def test_serials_are_added_even_if_one_is_already_listed(tmp_path: Path) -> None:
+    for serials in ({1}, {1, 2}):
+        revocation.add(tmp_path, serials, NOW, for_members=False)
+    assert revocation.read(tmp_path) == {1, 2}
+
+
 def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
     """They work until they expire."""
     store = Keystore(tmp_path, PkiSection())

@@ -1,4 +1,4 @@
-"""Whose etcd destroy may remove, and what brings it back."""
+"""Whose etcd destroy may remove."""
 
 from __future__ import annotations
 
@@ -7,9 +7,14 @@ from dataclasses import replace
 import pytest
 
 from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.errors import Refused
 from etcdops.remote.hosts.facts import HostFacts, Listener
-from etcdops.tasks.destroy.destroy import belongs_to_other_tool
-from tests.unit.build import fresh, path, serving
+from etcdops.tasks.destroy.destroy import Destruction, belongs_to_other_tool, destroy
+from etcdops.tasks.restore import restore_refusals
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from tests.unit.build import NAMES, config, fresh, path, serving
+from tests.unit.fleet import FakeFleet, run_of
 
 OURS = replace(serving(), unit_text="# Written by etcdops\n")
 CASES = {
@@ -31,3 +36,17 @@ def test_the_etcd_of_another_tool_is_recognized(
     fact: HostFacts, is_foreign: bool
 ) -> None:
     assert belongs_to_other_tool(fact) == is_foreign
+
+
+def test_running_member_that_config_lacks_is_refused(monkeypatch) -> None:
+    """It would keep serving, and its later writes would be in no backup."""
+    run = run_of(FakeFleet())
+    run.config = config(members=NAMES[:2])
+    facts = {name: replace(serving(name), unit_text=OURS.unit_text) for name in NAMES}
+    del facts["etcd03"]
+    plan = Destruction(run, OldCluster(Answers(facts)), {}, True, None)
+    monkeypatch.setattr(Destruction, "plan", lambda *_: plan)
+    monkeypatch.setattr(restore_refusals, "_answers", lambda *_: True)
+    with pytest.raises(Refused) as refused:
+        destroy(run, delete_data=True)
+    assert [reason.kind for reason in refused.value.reasons] == ["not-in-config"]
