@@ -58,9 +58,10 @@ def rotate_certs(run: Run) -> None:
 
 
 def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
-    """A stale directory may replace expired certificates, but not the trusted CAs."""
+    """A directory that may be stale replaces certificates, but not the trusted CAs."""
     plan = deploy.decide(run, facts, desired.distribute)
-    hosts = trust_changes.hosts_with(plan.changes, facts) if run.sync.stale else []
+    is_in_doubt = run.sync.stale or (run.sync.is_unverified and not run.can_confirm)
+    hosts = trust_changes.hosts_with(plan.changes, facts) if is_in_doubt else []
     return replace(plan, changes=trust_changes.without(plan.changes, hosts))
 
 
