@@ -172,11 +172,12 @@ def sizes(
 
 @task(
     help={
-        "data": "etcd's data folder, its member/, or a tar or zip file of it",
+        "data": "etcd's data directory, a part of it, or a tar or zip file of it",
         "to": "The new snapshot file",
-        "base": "A snapshot to start from, if the folder's database cannot be used",
+        "base": "A snapshot to start from, if the directory's database is damaged",
         "revision": "Stop right after this revision [the end of the WAL]",
-        "etcd": "The etcd program that writes it [a download of the data's version]",
+        "etcd": "An etcd binary or release archive [from the PATH, or downloaded]",
+        "allow_damage": "If no exact result is possible, write an incomplete one.",
     },
 )
 def rebuild(
@@ -186,19 +187,21 @@ def rebuild(
     base: str | None = None,
     revision: str | None = None,
     etcd: str | None = None,
+    allow_damage: bool = False,
 ) -> None:
     """Make a snapshot from the data folder of a dead etcd.
 
         inv snapshot.rebuild --data=/var/lib/etcd --to=rebuilt.db
 
     Use it when the only member no longer starts, or to undo a mistake with --revision.
-    Replays the folder's WAL, and says what the result has and lacks. Needs no
-    config.yaml and no host, and does not change the folder.
+    Replays the WAL, and reports whether the result is confirmed, unconfirmed or
+    incomplete. Needs no config.yaml and no host, and does not change the directory.
     """
     from etcdops.recovery.data_folder.source import FolderFlags
     from etcdops.tasks.backup.rebuild_snapshot import rebuild_snapshot
 
-    rebuild_snapshot(run, FolderFlags(data, base, etcd), to, revision)
+    flags = FolderFlags(data, base, etcd)
+    rebuild_snapshot(run, flags, to, revision, allow_damage=allow_damage)
 
 
 @task(
