@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from etcdops.formats.etcd import messages
-from etcdops.formats.etcd.releases import NEWEST
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import OLD, VERSION
 from tests.lab.plain_etcd import ENV, Member, free_url, until
@@ -219,7 +218,7 @@ def test_a_member_with_other_data(programs: Path, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("version", "of_others"),
-    [(NEWEST["3.4"], "error reading from server"), (VERSION, "transport is closing")],
+    [("3.4.23", "error reading from server"), (VERSION, "transport is closing")],
 )
 def test_a_member_that_cannot_answer(
     tmp_path: Path, version: str, of_others: str

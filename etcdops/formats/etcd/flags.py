@@ -15,6 +15,9 @@ from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
 # the values of log-outputs that are no files
 LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
 
+# Minor releases whose flags were recorded from an older patch release than NEWEST
+_RECORDED_FROM = {"3.4": "3.4.23"}
+
 _KNOWN_TO = {
     "3.4 3.5 3.6 3.7": """
         auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
@@ -76,7 +79,8 @@ _KNOWN_TO = {
 def known(version: str) -> frozenset[str]:
     """The flags of this release. Empty if it is newer than the list."""
     line = minor(version)
-    if line not in NEWEST or parse_version(version) > parse_version(NEWEST[line]):
+    recorded = (NEWEST | _RECORDED_FROM).get(line)
+    if not recorded or parse_version(version) > parse_version(recorded):
         return frozenset()
     return of_minor(line)
 

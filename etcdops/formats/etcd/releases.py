@@ -12,7 +12,7 @@ from etcdops.errors import Reason
 # The releases that we know; for a new one, record its flags, too (flags.py).
 # 3.8 will have neither max-snapshots nor v2-deprecation, and will write no *.snap,
 # on which raft-snapshot.sh and the raise_index of restore.sh depend.
-NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
+NEWEST = {"3.4": "3.4.45", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
 # How far a restore raises the revision, because clients remember those that they have
 # seen. The manuals of etcd and Kubernetes advise this number: a week of 1500 writes a

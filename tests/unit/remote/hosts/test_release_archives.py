@@ -185,7 +185,12 @@ def test_architecture(machine: str, arch: str | None) -> None:
 def test_sums_of_the_newest_releases_come_from_the_tool(arch: str) -> None:
     """`inv dev.releases` adds them where it reaches etcd's release pages. Until then,
     the SHA256SUMS beside the archive counts."""
-    not_yet = {"3.5.37": "3.5.36", "3.6.18": "3.6.17", "3.7.5": "3.7.4"}
+    not_yet = {
+        "3.4.45": "3.4.27",
+        "3.5.37": "3.5.36",
+        "3.6.18": "3.6.17",
+        "3.7.5": "3.7.4",
+    }
     versions = [not_yet.get(version, version) for version in NEWEST_RELEASES]
     assert {
         f"etcd-v{version}-linux-{arch}.tar.gz" for version in versions
