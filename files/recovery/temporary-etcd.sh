@@ -61,9 +61,11 @@ start_temporary_etcd() {
         ! grep -qE "$log_is_short" "$work/said" || return 1
         if ! grep -q 'address already in use' "$work/said" || [ $tries = 5 ]; then
             error='"level":"\(fatal\|panic\|error\)".*"msg":"\([^"]*\)"'
-            give_up "the temporary etcd does not start: $(sed -n -e "s/\\\\\"/'/g" -e 't quoted' -e :quoted \
+            why=$(sed -n -e "s/\\\\\"/'/g" -e 't quoted' -e :quoted \
                 -e "s/.*$error,\"error\":\"\([^\"]*\)\".*/\2: \3/p" -e t \
-                -e "s/.*$error.*/\2/p" "$work/said" | tail -n 1)"
+                -e "s/.*$error.*/\2/p" "$work/said" | tail -n 1)
+            panic=$(grep -E -m 1 '^(panic|fatal error): ' "$work/said")
+            give_up "the temporary etcd does not start: $why${why:+${panic:+; }}$panic"
         fi
     done
 }

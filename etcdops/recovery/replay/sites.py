@@ -31,6 +31,10 @@ class EtcdFailed(OpsError):
     """The temporary etcd could not do its work. That says nothing about the data."""
 
 
+class EtcdCrashed(EtcdFailed):
+    """The temporary etcd panicked, which it does on data that it cannot interpret."""
+
+
 @dataclass(frozen=True)
 class Site:
     """etcd ``version`` in the folder ``programs``, and a ``folder`` for its data.

@@ -29,7 +29,7 @@ from etcdops.formats.etcd_files.raft_messages import RaftMessage
 from etcdops.formats.etcd_state.snapshots import has_unfinished_compaction
 from etcdops.output import MIB, Reporter
 from etcdops.recovery.replay import channels
-from etcdops.recovery.replay.sites import EtcdFailed, Site
+from etcdops.recovery.replay.sites import EtcdCrashed, EtcdFailed, Site
 from etcdops.recovery.snapshots.temporary_certificates import (
     START_TIMEOUT,
     certificates,
@@ -142,6 +142,11 @@ class _Script:
             fetch_file(host, send, target, progress)
 
     def failure(self, why: str) -> EtcdFailed:
+        if "panic: " in why and not re.search("no space left|memory", why):
+            return EtcdCrashed(
+                f"{self._site}: {why}",
+                hint="the data that it started from is probably damaged",
+            )
         return EtcdFailed(
             f"{self._site}: {why}",
             hint="check the free memory and disk there, and run the same command again",
