@@ -13,7 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd_files import bbolt, wal
+from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.paths import ROOT
@@ -24,6 +26,8 @@ Keys = dict[bytes, tuple[bytes, int, int]]  # value, revision of the change, ver
 PAGE = 4096
 LARGE = "large " * 3000  # it goes on in pages without a header
 DATABASE = "member/snap/db"
+# A download of etcd fails on this machine, without a request to its server.
+OFFLINE = {"https_proxy": "http://127.0.0.1:1", "no_proxy": ""}
 
 
 def keys_of(etcd: Etcd) -> tuple[int, Keys]:
@@ -54,7 +58,7 @@ def inv(
     done = subprocess.run(
         [*via, ROOT / "inv", "-f", "none", *words],
         cwd=folder,
-        env=os.environ | env,
+        env=os.environ | OFFLINE | env,
         capture_output=True,
         text=True,
         timeout=300,
@@ -119,14 +123,15 @@ class History:
             assert not target.exists()
         else:
             revision = named_revision(done)
-            assert keys_in(target) == (revision, self.states[revision])
+            bump = BUMP if "revision is raised" in done.stdout else 0
+            assert keys_in(target) == (revision + bump, self.states[revision])
         return done
 
 
 def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -> Etcd:
     """Type the last command that was printed."""
-    tool, *words = shlex.split(done.stdout.splitlines()[-1])
-    subprocess.run([programs / tool, *words], cwd=at, check=True, timeout=60)
+    words = shlex.split(done.stdout.splitlines()[-1])
+    subprocess.run(words, cwd=at, check=True, timeout=60)
     return Etcd(programs, at / "restored")
 
 
@@ -200,6 +205,27 @@ def spoil_freelist(data: Path) -> None:
     fields[40:48] = (meta.pages + 1).to_bytes(8, "little")
     checksum = bbolt.fnv64a(bytes(fields)).to_bytes(8, "little")
     overwrite(path, offset, bytes(fields) + checksum)
+
+
+def lose_meta_pages(data: Path) -> None:
+    overwrite(data / DATABASE, 0, bytes(2 * PAGE))
+
+
+def forget_previous_commit(data: Path) -> None:
+    """Make both meta pages refer to the latest commit, as a failed start does."""
+    with bbolt.Database(data / DATABASE) as db:
+        pages = db.meta.pages_without_freelist()
+    overwrite(data / DATABASE, 0, pages)
+
+
+def zero_wal_up_to(data: Path, entry: int) -> None:
+    with wal_in(data).open("rb") as stream:
+        end = next(
+            end
+            for kind, content, _, end in wal.records(stream)
+            if kind == wal.ENTRY and read_fields(content)[0][3] == entry
+        )
+    overwrite(wal_in(data), 0, bytes(end))
 
 
 def cut_database(data: Path) -> None:

@@ -207,6 +207,7 @@ def dead_single_member(new_members: NewMembers) -> Iterator[str]:
 
     for damage in (
         dead_folder.zero_a_page,
+        dead_folder.lose_meta_pages,
         dead_folder.spoil_freelist,
         dead_folder.cut_database,
         dead_folder.lose_database,

@@ -14,7 +14,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import BUMP, NEWEST
 from tests.compatibility import stored
 from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
@@ -26,9 +26,10 @@ from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import held_in, put
 from tests.lab.releases import unpack
 
-OWN = "from the folder's own database"
+OLDEST = "3.4.23"  # the last 3.4 release that is available as a package
+OWN = "from the database's "
 FIRST = "from the first entry of the WAL"
-UNPROVEN = "it is unproven that this cluster was restored from"
+UNPROVEN = "nothing verifies that this cluster was restored from"
 # as nobody and without any capability, but with root's files
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
 Histories = Callable[[str], History]
@@ -55,6 +56,11 @@ def contents(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
+def raised(state: tuple[int, dead.Keys]) -> tuple[int, dead.Keys]:
+    revision, keys = state
+    return revision + BUMP, keys
+
+
 def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -> None:
     data = history.copy(tmp_path)
     dead.zero_a_page(data)
@@ -62,7 +68,7 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
     done = history.rebuild(tmp_path, f"--base={history.base}")
     # the random client repeats each put, so none proves the place of the base
     assert FIRST in done.stdout
-    assert "that the folder's database still has" in done.stdout
+    assert "that the database still has" in done.stdout
     assert "nothing is lost" in done.stdout
     assert contents(data) == before
     assert (tmp_path / "new.db").stat().st_mode & 0o777 == 0o600
@@ -76,19 +82,19 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
 
 # the damage, the start, how many revisions are lost, and what is said
 CASES = [
-    ([dead.spoil_freelist, dead.lose_snap_files], OWN, 0, "leads to the same keys"),
-    ([dead.zero_inside_a_value], FIRST, 0, "has zeros"),
-    ([dead.change_a_value], FIRST, 0, "differs in 1 record"),
-    ([dead.lose_last_record], FIRST, 0, "it lacks the write of entry"),
-    ([dead.cut_database], FIRST, 0, "own database is not used"),
-    ([dead.lose_database, dead.tear_wal], FIRST, 1, "last record of the WAL is incom"),
-    ([dead.damage_wal], OWN, 0, "nothing confirms"),
+    ([dead.spoil_freelist, dead.lose_snap_files], FIRST, 0, "leads to the same keys"),
+    ([dead.zero_inside_a_value], FIRST, 0, "that the database still has"),
+    ([dead.change_a_value], FIRST, 0, "from the result in 1 record"),
+    ([dead.lose_last_record], FIRST, 0, "lead to different states"),
+    ([dead.cut_database], FIRST, 0, "latest commit is not used"),
+    ([dead.lose_database, dead.tear_wal], FIRST, 1, "only partly written"),
+    ([dead.damage_wal], OWN, 0, "the WAL has the entries"),
     ([dead.zero_a_page, dead.damage_wal], FIRST, 13, "are lost: the WAL is damaged"),
 ]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [NEWEST["3.4"], OLD, VERSION, NEWEST["3.7"]])
+@pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, NEWEST["3.7"]])
 def test_each_kind_of_damage(
     histories: Histories, tmp_path: Path, version: str
 ) -> None:
@@ -121,7 +127,7 @@ def test_random_damage_gives_a_true_state_or_a_refusal(
         flags = chance.choice([[], [f"--base={history.base}"]])
         done = history.rebuild(tmp_path, *flags)
         if not done.returncode and named_revision(done) < history.last:
-            assert "lost:" in done.stderr or "is incomplete" in done.stderr
+            assert "lost:" in done.stderr or "only partly written" in done.stderr
         codes.append(done.returncode)
         shutil.rmtree(data)
     assert {*codes} <= {0, 3}
@@ -187,20 +193,20 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
     changes = run("snapshot.changes", "data.tgz", "--base=base.db").stdout
     assert "deleted 30 keys below /shop/" in changes
     _, _, _, *words = shlex.split(changes.splitlines()[-1])
-    assert "--bump-revision" in run(*words).stdout
-    assert keys_in(tmp_path / f"revision-{before[0]}.db") == before
+    run(*words)
+    assert keys_in(tmp_path / f"revision-{before[0]}.db") == raised(before)
 
     rebuild = "snapshot.rebuild", "--data=data/member"
     run(*rebuild, "--to=recent.db", f"--revision={recent[0]}")
-    assert keys_in(tmp_path / "recent.db") == recent
-    for revision, why in ((before[0], "from before that"), (999, "leads only to")):
+    assert keys_in(tmp_path / "recent.db") == raised(recent)
+    for revision, why in ((before[0], "from before that"), (999, "reaches only")):
         assert (
             why in run(*rebuild, "--to=no.db", f"--revision={revision}", code=3).stderr
         )
     dead.lose_database(etcd.data)
-    assert "add --base" in run(*rebuild, "--to=no.db", code=3).stderr
+    assert "as --base" in run(*rebuild, "--to=no.db", code=3).stderr
     said = run(*rebuild, "--to=no.db", "--base=too-old.db", code=3).stderr
-    assert "not go on from too-old.db (revision 2, entry " in said
+    assert "not continue from too-old.db (revision 2, entry " in said
 
 
 @pytest.mark.slow
@@ -243,7 +249,7 @@ def state_of(etcd: Etcd) -> History:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [NEWEST["3.4"], VERSION])
+@pytest.mark.parametrize("version", [OLDEST, VERSION])
 def test_the_base_is_the_snapshot_that_was_restored(
     tmp_path: Path, version: str
 ) -> None:
@@ -288,7 +294,7 @@ def test_the_base_is_the_snapshot_that_was_restored(
     dead.lose_database(etcd.data)
     refused = truth.rebuild(tmp_path, "--base=old.db")
     assert refused.returncode == 3
-    assert "keep the folder" in refused.stderr
+    assert "keep the data directory" in refused.stderr
 
 
 @pytest.mark.slow
@@ -310,7 +316,7 @@ def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
     """It looks as if an alarm had kept the writes before it out of the base."""
-    etcd = Etcd(unpack(NEWEST["3.4"], tmp_path / "release"), tmp_path / "data")
+    etcd = Etcd(unpack(OLDEST, tmp_path / "release"), tmp_path / "data")
     with etcd.running():
         member = etcd.ask("kv/put", put("/a"))["header"]["member_id"]
         etcd.save(tmp_path / "base.db")
@@ -382,5 +388,5 @@ def test_an_ordinary_user_with_the_folder_of_one_of_three(
     words = "snapshot.rebuild", "data.tgz", "new.db", f"--etcd={etcd}"
     assert FIRST in inv(tmp_path, *words, via=NOT_ROOT).stdout
     revision, rebuilt = keys_in(tmp_path / "new.db")
-    assert revision == kept.revision(cluster)
+    assert revision == kept.revision(cluster) + BUMP  # other members may be ahead
     assert {key.decode(): rebuilt[key][0].decode() for key in rebuilt} == keys

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import socket
 import subprocess
 import time
@@ -18,10 +19,12 @@ from typing import Any
 
 import pytest
 
+from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.paths import ROOT
 from tests.hosts import VERSION
 from tests.lab import dead_folder, kubernetes_cluster
 from tests.lab.kubernetes_objects import DEFINITION, Document, document
+from tests.lab.power_cuts import Recording
 from tests.lab.random_requests import Etcd
 from tests.lab.releases import unpack
 
@@ -249,6 +252,60 @@ def test_objects_come_back(tmp_path: Path) -> None:
     assert ours["value"].encode() == base64.b64decode(theirs["value"])
     for field in ("create_revision", "mod_revision", "version"):
         assert ours[field] == int(theirs[field])
+
+
+@pytest.mark.timeout(600)
+def test_an_api_server_serves_data_rebuilt_without_a_base(tmp_path: Path) -> None:
+    programs = unpack(VERSION, tmp_path / "release")
+    etcd = Etcd(programs, tmp_path / "live")
+    server = Server(tmp_path)
+    everything = "get secrets,configmaps,deployments --output=json"
+    # After a restore, the WAL no longer starts with an empty cluster.
+    with etcd.running(), server.running(etcd):
+        server.kubectl("create namespace shop")
+        server.kubectl("create secret generic db --from-literal=password=secret")
+        etcd.save(tmp_path / "first.db")
+    shutil.rmtree(etcd.data)
+    etcd.restore(tmp_path / "first.db")
+    etcd.flags.append("--snapshot-count=10")
+    recording = Recording(etcd, [])
+    with etcd.running(), server.running(etcd):
+        server.kubectl("create deployment web --image=web:1")
+        for number in range(15):
+            server.kubectl(f"create configmap c{number} --from-literal=a={'b' * 5000}")
+            server.kubectl(f"scale deployment web --replicas={number}")
+            recording.record(dead_folder.keys_of(etcd)[0])
+        before = json.loads(server.kubectl(everything))["items"]
+    last = len(recording.steps) - 1
+
+    def contents(items: list[Document]) -> list[object]:
+        return [
+            (one["metadata"]["uid"], one.get("data"), one.get("spec")) for one in items
+        ]
+
+    def serve(*flags: str) -> list[Document]:
+        words = "snapshot.rebuild", "data", "new.db", f"--etcd={programs}", *flags
+        done = dead_folder.inv(tmp_path, *words)
+        assert "seems to lack" not in done.stderr
+        restored = dead_folder.restored(done, programs, tmp_path)
+        with restored.running(), server.running(restored):
+            items = json.loads(server.kubectl(everything))["items"]
+            server.kubectl("scale deployment web --replicas=99")
+        shutil.rmtree(restored.data)
+        (tmp_path / "new.db").unlink()
+        return items
+
+    data = recording.copy(last, tmp_path / "data")
+    recording.revert(data, recording.writes(last, commits=1))
+    assert serve() == before
+
+    # Damage a record that both commits share.
+    data = recording.copy(last, tmp_path / "data")
+    with Database(data / dead_folder.DATABASE) as db:
+        records = [one for one in db.bucket(b"key") if b"/configmaps/shop/c3" in one[1]]
+        offset = db.place_of(b"key", records[0][0])
+    dead_folder.overwrite(data / dead_folder.DATABASE, offset, bytes(dead_folder.PAGE))
+    assert contents(serve("--allow-damage")) == contents(before)
 
 
 def test_a_dead_folder_and_a_whole_namespace_come_back(tmp_path: Path) -> None:

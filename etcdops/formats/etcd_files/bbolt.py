@@ -85,6 +85,14 @@ class Meta:
         """The size of the database in bytes; the file may be longer."""
         return self.pages * self.page_size
 
+    def pages_without_freelist(self) -> bytes:
+        """Return both meta pages for a file whose freelist bbolt rebuilds itself."""
+        head = MAGIC, VERSION, self.page_size, 0, self.root, 0
+        data = _META.pack(*head, NO_FREELIST, self.pages, self.transaction, 0)[:-8]
+        data += fnv64a(data).to_bytes(8, "little")
+        pages = (PAGE.pack(number, META, 0, 0) + data for number in (0, 1))
+        return b"".join(page.ljust(self.page_size, b"\0") for page in pages)
+
 
 class NoDatabase(DamagedData):
     """The file is something else, or nothing of it can be read."""
@@ -171,26 +179,24 @@ class Database:
             )
         return newest
 
-    def metas_without_freelist(self) -> bytes:
-        """The first two pages of a copy whose free pages bbolt finds by itself."""
-        meta = self.meta
-        head = MAGIC, VERSION, meta.page_size, 0, meta.root, 0
-        data = _META.pack(*head, NO_FREELIST, meta.pages, meta.transaction, 0)[:-8]
-        data += fnv64a(data).to_bytes(8, "little")
-        pages = (PAGE.pack(number, META, 0, 0) + data for number in (0, 1))
-        return b"".join(page.ljust(meta.page_size, b"\0") for page in pages)
+    def commits(self) -> list[Meta]:
+        """Return the valid meta pages, the latest commit first.
+
+        A commit never overwrites a page of the previous commit, so that one is still
+        intact if the latest was only partly written.
+        """
+        metas = filter(None, map(self._read_meta, (0, *PAGE_SIZES)))
+        return sorted(metas, key=lambda meta: -meta.transaction)
 
     def _newest_meta(self) -> Meta:
-        metas = [
-            meta for offset in (0, *PAGE_SIZES) if (meta := self._read_meta(offset))
-        ]
+        metas = self.commits()
         if not metas:
             hint = (
                 "name a file written by the backup task or by etcdctl snapshot save;"
                 " if it is compressed, decompress it first"
             )
             raise NoDatabase(f"{self.path}: is not an etcd database", hint=hint)
-        return max(metas, key=lambda meta: meta.transaction)
+        return metas[0]
 
     def _read_meta(self, offset: int) -> Meta | None:
         data = self._read(offset + HEADER, _META.size)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain, pairwise, repeat
 from pathlib import Path
+from typing import NamedTuple
 
 from etcdops.errors import DamagedData
 from etcdops.formats.etcd_files.bbolt import (
@@ -19,9 +20,12 @@ from etcdops.formats.etcd_files.bbolt import (
     ELEMENT,
     HEADER,
     LEAF,
+    NO_FREELIST,
     PAGE,
+    PAGE_SIZES,
     Database,
     Meta,
+    NoDatabase,
     Page,
     parse_page,
 )
@@ -36,19 +40,131 @@ PLACE_SIZE = 17
 BAD_PAGE = Page(True, [b""], [], [(b"", 0, 0)], [], lambda start, end: b"", 0)
 NO_PAGE = replace(BAD_PAGE, keys=[], values=[])
 NO_END = b"\xff"  # higher than the key of any record
+# The shortest run of zeros at the end of a record that may be part of a lost sector
+TRAILING_ZEROS = bytes(16)
+NEARBY_LEAVES = 100  # more than the copies of one leaf that free pages usually hold
+
+ZEROED = "contains a run of zero bytes, which suggests a lost write"
+OUTDATED = "contains a page header, which suggests a lost write"
+DIFFERENT = "differs from another copy in the file, which suggests a lost write"
+REWRITTEN = "cannot be verified, and a compaction may just have rewritten it"
+
+
+class Suspect(NamedTuple):
+    """A record whose value may be damaged, and the evidence for that.
+
+    ``is_damaged`` is set if a correct value is very unlikely to look like this.
+    """
+
+    place: bytes
+    evidence: str
+    is_damaged: bool
 
 
 class DamagedDatabase(Database):
     """Leaves out what cannot be read. ``is_scanned``: it has had to search all pages
-    for keys."""
+    for keys. It reads the latest commit, unless ``commit`` selects a different one."""
 
     is_scanned = False
+
+    def __init__(self, path: Path, commit: Meta | None = None) -> None:
+        super().__init__(path)
+        self._commit = commit
 
     @cached_property
     def meta(self) -> Meta:
         """If the file is cut off, the database ends there."""
-        meta = self._newest_meta()
+        metas = self.commits() or self._guess_meta()
+        meta = self._commit or (metas[0] if metas else self._newest_meta())
         return replace(meta, pages=min(meta.pages, self._size // meta.page_size))
+
+    def to_end_of_file(self, commit: Meta) -> Meta:
+        """Extend a commit to the end of the file.
+
+        After a failed start, a meta page may no longer cover all pages with data.
+        """
+        return replace(commit, pages=self._size // commit.page_size)
+
+    def _guess_meta(self) -> list[Meta]:
+        """Infer the page size from page headers, for a file without meta pages."""
+        for size in PAGE_SIZES:
+            pages = self._size // size
+            for number in range(2, min(pages, 1000)):
+                header = PAGE.unpack(self._read(number * size, HEADER))
+                if header[:2] == (number, LEAF):
+                    return [Meta(size, 0, NO_FREELIST, pages, 0)]
+        return []
+
+    def root_pages(self) -> Iterator[Meta]:
+        """Yield a commit for each page that lists etcd's buckets, even a free page."""
+        for number in range(2, self.meta.pages):
+            names = {name for name, _, _ in self._leaf(number).buckets}
+            if {b"key", b"meta"} <= names:
+                yield replace(self.meta, root=number)
+
+    def intact_bucket(self, name: bytes) -> dict[bytes, bytes] | None:
+        """Return a bucket other than `key`, or None if any part of it is damaged."""
+        items = list(super().bucket(name))
+        is_intact = all(_belongs_in(name, key, value) for key, value in items)
+        return dict(items) if is_intact else None
+
+    def scan(self, after: int, before: int | None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records between two revisions from all leaves, even free ones.
+
+        The range includes both revisions, because a transaction can span leaves.
+        """
+        first = after.to_bytes(8)
+        end = (before + 1).to_bytes(8) if before else NO_END
+        # A leaf that starts before the range may extend into it.
+        leaves = self._all_leaves
+        earlier = leaves[max(bisect_left(leaves, first) - NEARBY_LEAVES, 0) :][:1]
+        for page in self._scanned(min([first, *earlier]), end):
+            for place, start, stop in page.values:
+                if place >= first:
+                    yield place, page.read(start, stop)
+
+    def suspects(self, *, after_compaction: bool = False) -> Iterator[Suspect]:
+        """Yield the records that show signs of a lost write inside their value.
+
+        A large value continues in pages without a header, so the structure of the tree
+        cannot reveal that one of them is outdated. Right ``after_compaction``, every
+        such value is a suspect, because a compaction rewrites old leaves.
+        """
+        size = self.meta.page_size
+        for leaf in self._bucket_leaves(b"key"):
+            for place, start, end in leaf.values:
+                record = leaf.read(start, end)
+                offset = leaf.offset + start
+                is_large = end > size
+                pages = range(-(-offset // size), (leaf.offset + end - 1) // size + 1)
+                if is_large and any(map(self._has_tree_header, pages)):
+                    yield Suspect(place, OUTDATED, True)
+                elif seems_zeroed(record):
+                    yield Suspect(place, ZEROED, _has_zeroed_sector(record, offset))
+                elif is_large and self._hashes.get(place, hash(record)) != hash(record):
+                    yield Suspect(place, DIFFERENT, False)
+                elif is_large and after_compaction:
+                    yield Suspect(place, REWRITTEN, False)
+
+    def _has_tree_header(self, page: int) -> bool:
+        return self._header(page)[:2] in ((page, BRANCH), (page, LEAF))
+
+    def large_records(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records of all leaves that span several pages, even free ones."""
+        for number in range(2, self.meta.pages):
+            if self._header(number)[3]:
+                leaf = self._leaf(number)
+                for place, start, end in _sound_in(leaf):
+                    yield place, leaf.read(start, end)
+
+    @cached_property
+    def _hashes(self) -> dict[bytes, int | None]:
+        """The hash of each large record; None if the copies of that record differ."""
+        hashes: dict[bytes, int | None] = {}
+        for place, record in self.large_records():
+            if hashes.setdefault(place, hash(record)) != hash(record):
+                hashes[place] = None
+        return hashes
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
         if name == b"key":
@@ -137,6 +253,7 @@ class DamagedDatabase(Database):
             return parse_page(
                 lambda start, end: self._read(offset + start, end - start),
                 (1 + overflow) * size,
+                offset,
             )
         except ValueError:
             return NO_PAGE
@@ -174,6 +291,15 @@ class DamagedDatabase(Database):
         """The other elements of the page can be read."""
 
 
+def is_database(path: Path) -> bool:
+    """Return whether a file is a bbolt database, however damaged."""
+    with DamagedDatabase(path) as db:
+        try:
+            return bool(db.meta)
+        except NoDatabase:
+            return False
+
+
 def _sound_in(leaf: Page) -> Iterator[tuple[bytes, int, int]]:
     for place, start, end in leaf.values:
         if _is_sound(place, leaf.read(start, end)):
@@ -200,7 +326,30 @@ def seems_zeroed(record: bytes) -> bool:
 
     A large value goes on in pages without a header. Nothing else shows their loss.
     """
-    return SECTOR in record or record.endswith(bytes(16))
+    return SECTOR in record or record.endswith(TRAILING_ZEROS)
+
+
+def _has_zeroed_sector(record: bytes, offset: int) -> bool:
+    """Return whether a run of zeros starts exactly at a sector boundary of the file.
+
+    The zeros in a correct value, such as a tar file, start at arbitrary offsets.
+    """
+    size = len(SECTOR)
+    for start in range(-offset % size or size, len(record), size):
+        sector = record[start : start + size]
+        if record[start - 1] and sector.startswith(TRAILING_ZEROS) and not any(sector):
+            return True
+    return False
+
+
+def _belongs_in(bucket: bytes, key: bytes, value: bytes) -> bool:
+    """Return whether etcd could have stored this item in a bucket other than `key`."""
+    numbers, strings = read_fields(value)
+    if bucket == b"lease":
+        return len(key) == 8 and numbers[1] == int.from_bytes(key)
+    if bucket in (b"authUsers", b"authRoles"):
+        return bool(key) and strings[1] == key
+    return bool(key) and not _is_sound(key, value)
 
 
 @dataclass(frozen=True)
@@ -230,10 +379,10 @@ class Readable:
         return f"changes {', '.join(places)}" if places else ""
 
 
-def find_readable(path: Path) -> Readable:
+def find_readable(path: Path, commit: Meta | None = None) -> Readable:
     """How far the history of the keys in a damaged database can be read."""
     gaps: list[tuple[int, int | None]] = []
-    with DamagedDatabase(path) as db:
+    with DamagedDatabase(path, commit) as db:
         compacted = max(compaction(dict(db.bucket(b"meta"))))
         version = dict(db.bucket(b"cluster")).get(b"clusterVersion", b"")
         revision = 1

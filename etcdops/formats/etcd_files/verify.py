@@ -88,7 +88,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
     ``raw``: the file is a database from a member's disk, without a SHA-256 at its end,
     so only its pages are checked.
     """
-    _refuse_other_files(path)
+    refuse_other_files(path)
     size = path.stat().st_size
     with Database(path) as db, ThreadPoolExecutor(1) as pool:
         if not raw:
@@ -117,7 +117,7 @@ def seal(path: Path) -> SnapshotInfo:
         return _read_info(db, file.tell(), digest.hexdigest(), raw=False)
 
 
-def _refuse_other_files(path: Path) -> None:
+def refuse_other_files(path: Path) -> None:
     """``OpsError`` if ``path`` cannot be read, or is another kind of file."""
     start = next(read_chunks(path, 300), b"")
     for beginning, (what, hint) in OTHER_FILES.items():

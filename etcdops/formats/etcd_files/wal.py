@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import count
 from typing import BinaryIO
 
 from etcdops.formats.etcd_files.crc32c import crc32c
@@ -40,6 +41,8 @@ _CONTENTS = {
 MAX_RECORD = 512 << 20  # bytes; a larger length is no length
 # after a power failure, a sector that was not written contains zeros
 SECTOR = bytes(512)
+_RECORD_START = re.compile(rb"\x08[\x01-\x05]\x10")  # the type, and the checksum's tag
+_SEARCH_CHUNK = 1 << 20  # bytes; a multiple of 8
 
 
 @dataclass(frozen=True, order=True)
@@ -151,25 +154,23 @@ def read_beginning(stream: BinaryIO) -> Beginning:
     return Beginning(cluster_id, has_first_entry, is_empty, member_id)
 
 
-def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
+def records(
+    stream: BinaryIO, previous_crc: int = 0
+) -> Iterator[tuple[int, bytes, int, int]]:
     """The type, content and checksum of each complete record, and where it ends.
 
     A record with a wrong checksum may be torn: a power failure came before all of its
     sectors were written, or etcd is writing it now. No client was told that it is
     stored, and the WAL ends before it. Any other one is ``DAMAGED``. The WAL goes on
     after that, so to end there would lose writes unseen.
+
+    ``previous_crc`` is needed only if the stream starts in the middle of a file.
     """
-    previous_crc = end = 0
-    while len(head := stream.read(8)) == 8:
-        frame = int.from_bytes(head, "little")
-        length = frame & ((1 << 56) - 1)
-        padding = (frame >> 56) & 7 if frame >> 63 else 0
-        if not length or length > MAX_RECORD:
+    end = 0
+    while True:
+        record, size = _read_frame(stream)
+        if not record:
             return
-        record = stream.read(length + padding)
-        if len(record) < length + padding:
-            return
-        record = record[:length]
         kind, content, crc = _parse_record(record)
         # Each file begins with the checksum of the files before it, which may be gone.
         if kind != CHECKSUM and crc32c(previous_crc, content) != crc:
@@ -181,8 +182,49 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
                 return
             kind = DAMAGED
         previous_crc = crc
-        end += 8 + length + padding
+        end += size
         yield kind, content, crc, end
+
+
+def find_intact_record(file: BinaryIO, start: int) -> tuple[int, int] | None:
+    """Search a damaged file from ``start`` for two records whose checksums chain.
+
+    Return the offset of the second record and the checksum of the first. The first
+    record itself cannot be verified, because its checksum continues a lost one.
+    """
+    for position in _possible_records(file, start):
+        file.seek(position)
+        _, _, crc = _parse_record(_read_frame(file)[0])
+        second = file.tell()
+        kind, content, next_crc = _parse_record(_read_frame(file)[0])
+        if kind in _CONTENTS and content and crc32c(crc, content) == next_crc:
+            return second, crc
+    return None
+
+
+def _possible_records(file: BinaryIO, start: int) -> Iterator[int]:
+    """Yield the offsets, all multiples of 8, at which a frame seems to start."""
+    for offset in count(start + 8, _SEARCH_CHUNK):
+        file.seek(offset)
+        if not (chunk := file.read(_SEARCH_CHUNK)):
+            return
+        for match in _RECORD_START.finditer(chunk):
+            if match.start() % 8 == 0:
+                yield offset + match.start() - 8
+
+
+def _read_frame(stream: BinaryIO) -> tuple[bytes, int]:
+    """Return the next record and the size of its frame; b'' if it is incomplete."""
+    head = stream.read(8)
+    frame = int.from_bytes(head, "little")
+    length = frame & ((1 << 56) - 1)
+    padding = (frame >> 56) & 7 if frame >> 63 else 0
+    if len(head) < 8 or not length or length > MAX_RECORD:
+        return b"", 0
+    record = stream.read(length + padding)
+    if len(record) < length + padding:
+        return b"", 0
+    return record[:length], 8 + len(record)
 
 
 def size_of_first(records: bytes) -> int:

@@ -119,12 +119,12 @@ class EntryReader:
         self.ends_in_damage = False
         self._committed = 0
 
-    def committed_in(self, stream: BinaryIO) -> Iterator[WalEntry]:
+    def committed_in(self, stream: BinaryIO, crc: int = 0) -> Iterator[WalEntry]:
         """The committed entries in the next file.
 
         If a member was sent a snapshot because it had been away for long, the entries
         before that are missing: the indexes then have a gap. A damaged record leaves a
-        gap, too.
+        gap, too. ``crc`` is the previous checksum, if the stream starts in mid-file.
         """
         from etcdops.formats.etcd_files.raft_messages import (
             DecodeError,
@@ -136,7 +136,7 @@ class EntryReader:
         ready: list[WalEntry] = []
         limit = READ_AHEAD
         end = 0
-        for kind, content, _, end in wal.records(stream):
+        for kind, content, _, end in wal.records(stream, crc):
             try:
                 if kind == wal.ENTRY:
                     entry = RaftEntry.FromString(content)

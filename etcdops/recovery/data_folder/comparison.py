@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
 from etcdops.formats.etcd_state import snapshots
@@ -63,15 +64,20 @@ def compare(result: SavedData, database: Path | None) -> RecordComparison:
 
 
 def have_same_state(first: SavedData, second: SavedData) -> bool:
-    """Keys, leases, alarms, users and roles; not passwords, which etcd 3.4 salts anew
-    in each replay."""
+    """Compare keys, leases, alarms, users and roles.
+
+    Passwords are skipped for etcd 3.4, which picks a new salt in each replay.
+    """
+    has_same_salt = all(minor(saved.release) != "3.4" for saved in (first, second))
 
     def beside_keys(saved: SavedData) -> tuple[object, ...]:
         with Database(saved.path) as db:
             leases = dict(db.bucket(b"lease"))
         revisions = saved.info.revision, saved.info.compact_revision
         path = saved.path
-        return revisions, leases, snapshots.alarms_in(path), snapshots.users_in(path)
+        passwords = snapshots.password_hashes_in(path) if has_same_salt else None
+        alarms = snapshots.alarms_in(path)
+        return revisions, leases, alarms, snapshots.users_in(path), passwords
 
     return beside_keys(first) == beside_keys(second) and snapshots.have_same_keys(
         first.path, second.path, first.info.revision

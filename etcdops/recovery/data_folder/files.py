@@ -9,12 +9,15 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.errors import DamagedData, OpsError, Refused, UsageError
+from etcdops.formats.etcd_files.damaged_database import is_database
+from etcdops.formats.etcd_files.verify import refuse_other_files
 from etcdops.recovery.plan.member_wal import FILE_NAME
 from etcdops.recovery.snapshots.snapshot_file import unchanged
 from etcdops.recovery.store import unpack
 
 EXAMPLES = "such as /var/lib/etcd or /var/lib/rancher/k3s/server/db/etcd"
+BROKEN = ".broken"  # the suffix of the copy that etcd keeps when it repairs a WAL file
 
 
 @dataclass(frozen=True)
@@ -51,24 +54,23 @@ def has_wal(archive: Path) -> bool:
     return any(FILE_NAME.fullmatch(PurePosixPath(name).name) for name in names)
 
 
+def member_directory(path: Path) -> Path:
+    """Return ``path``, or the member directory if ``path`` is only a part of one."""
+    resolved = path.resolve()
+    if resolved.parts[-2:] == ("snap", "db") or (
+        resolved.parent.name == "wal" and FILE_NAME.fullmatch(resolved.name)
+    ):
+        return resolved.parent.parent
+    if resolved.name in ("snap", "wal") and not members_in(path):
+        return resolved.parent
+    return path
+
+
 @contextmanager
 def open_data_folder(path: Path, work: Path) -> Iterator[MemberFiles]:
     """An archive is unpacked into ``work``. The end of the block checks that no file
     has changed."""
-    if path.is_file() and unpack.is_compressed(path):
-        members = _unpack(path, work)
-    elif path.exists():
-        members = members_in(path)
-    else:
-        raise UsageError(f"{path}: No such file or directory")
-    if not members:
-        raise UsageError(
-            f"{path}: has neither member/snap/db nor files in member/wal",
-            hint=f"name etcd's data folder, {EXAMPLES}, or a tar or zip file of it",
-        )
-    if len(members) > 1:
-        raise _several(path, *members)
-    folder = MemberFiles.of_member(members[0])
+    folder = _find_files(path, work)
     if any(map(_is_locked, folder.files)):
         raise Refused(
             f"{path}: a running etcd holds this folder",
@@ -81,6 +83,37 @@ def open_data_folder(path: Path, work: Path) -> Iterator[MemberFiles]:
         yield folder
 
 
+def _find_files(path: Path, work: Path) -> MemberFiles:
+    if not path.exists():
+        raise UsageError(f"{path}: No such file or directory")
+    directory = member_directory(path)
+    if directory.is_dir():
+        members = members_in(directory)
+    elif path.is_file() and unpack.is_compressed(path):
+        members = _unpack(path, work)
+    else:
+        members = []
+    if len(members) > 1:
+        raise _several(path, *members)
+    if members:
+        return MemberFiles.of_member(members[0])
+    database = path / "db" if path.is_dir() else path
+    if database.is_file() and is_database(database):
+        return MemberFiles(database, [])
+    hint = f"pass etcd's data directory, {EXAMPLES}, or a tar, tar.gz or zip file of it"
+    if path.is_file():
+        try:
+            refuse_other_files(path)
+        except DamagedData as other:
+            is_packed = "is compressed" in other.message
+            raise UsageError(
+                other.message, hint=other.hint if is_packed else hint
+            ) from None
+    raise UsageError(
+        f"{path}: has neither member/snap/db nor files in member/wal", hint=hint
+    )
+
+
 def _unpack(archive: Path, work: Path) -> list[Path]:
     member = work / "member"
     origins: list[PurePosixPath] = []
@@ -89,7 +122,9 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
         path = PurePosixPath(name)
         if path.parts[-2:] == ("snap", "db"):
             target = member / "snap/db"
-        elif path.parent.name == "wal" and FILE_NAME.fullmatch(path.name):
+        elif path.parent.name == "wal" and FILE_NAME.fullmatch(
+            path.name.removesuffix(BROKEN)
+        ):
             target = member / "wal" / path.name
         else:
             return None

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO
 
 from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
+from etcdops.recovery.data_folder.files import BROKEN
 from etcdops.recovery.replay.etcd_requests import new_cluster_version
 from etcdops.recovery.replay.recording import Logged
 from etcdops.recovery.repository.wal_reader import FILE_SIZE, has_more
@@ -23,6 +26,8 @@ class FolderWal:
     of the cluster from an entry on. ``members``: the lowest 16 bits of the id of each
     member that has taken a request. ``bad_end``: why entries may be missing after its
     last one. ``is_torn``: it ends with a record that was not written in full.
+    ``damaged_files``: the names of the files with a damaged region.
+    ``compactions``: the entries that request one.
     """
 
     files: Sequence[Path]
@@ -31,8 +36,10 @@ class FolderWal:
     committed: int = 0
     versions: dict[int, str] = field(default_factory=dict)
     members: set[int] = field(default_factory=set)
-    bad_end: str = "the folder has no WAL"
+    bad_end: str = "the data directory has no WAL"
     is_torn: bool = False
+    damaged_files: set[str] = field(default_factory=set)
+    compactions: list[int] = field(default_factory=list)
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> FolderWal:
@@ -52,7 +59,9 @@ class FolderWal:
         spans = [f"{one.start} to {one[-1]}" for one in self.stretches]
         if len(spans) > 3:
             spans[1:-1] = ["..."]
-        return f"the WAL has the entries {', '.join(spans)}"
+        damage = ", ".join(sorted(self.damaged_files))
+        text = f"the WAL has the entries {', '.join(spans)}"
+        return f"{text} (it is damaged in {damage})" if damage else text
 
     @property
     def first(self) -> int:
@@ -87,11 +96,26 @@ class FolderWal:
                 if first not in wanted:
                     return
 
+    def all_entries(self) -> Iterator[WalEntry]:
+        """Yield every readable entry in order, also those after a gap."""
+        last = 0
+        for entry in self._entries():
+            if entry.index > last:
+                last = entry.index
+                yield entry
+
+    def entries_up_to(self, last: int) -> Iterator[WalEntry]:
+        """Yield the entries that lead to ``last`` without a gap."""
+        for stretch in self.stretches:
+            if last in stretch:
+                entries = self.entries_from(stretch.start)
+                yield from takewhile(lambda entry: entry.index <= last, entries)
+
     def _entries(self) -> Iterator[WalEntry]:
         reader = EntryReader()
         for file in self.files:
             with file_errors(file, "read"), file.open("rb") as stream:
-                for entry in reader.committed_in(stream):
+                for entry in self._committed_in(file, stream, reader):
                     self.committed = max(self.committed, entry.index)
                     yield entry
                 if file == self.files[-1]:
@@ -99,6 +123,26 @@ class FolderWal:
                 elif _is_torn(stream, reader):
                     reader.tail.clear()  # the lost records may have replaced them
         yield from reader.tail
+
+    def _committed_in(
+        self, file: Path, stream: BinaryIO, reader: EntryReader
+    ) -> Iterator[WalEntry]:
+        """Yield the committed entries of one file, skipping damaged regions."""
+        start = crc = 0
+        while True:
+            yield from reader.committed_in(stream, crc)
+            reader.end += start
+            stopped_at = stream.tell()
+            if not (intact := wal.find_intact_record(stream, reader.end + 8)):
+                stream.seek(stopped_at)
+                return
+            self.damaged_files.add(file.name)
+            start, crc = intact
+            stream.seek(start)
+            if reader.tail and reader.tail[-1].term != _next_term(stream, crc):
+                reader.tail.clear()  # a new leader may have replaced them
+            stream.seek(start)
+            reader.ends_in_damage = True
 
     def _look_at_end(self, file: Path, stream: BinaryIO, reader: EntryReader) -> None:
         size = file.stat().st_size
@@ -108,7 +152,7 @@ class FolderWal:
             self.bad_end = f"the WAL is damaged in its last file, {file.name}"
         elif FILE_SIZE <= reader.end == size:
             self.bad_end = f"the WAL's file after {file.name} is missing"
-        elif is_read_to_end:
+        elif is_read_to_end and not _was_repaired(file):
             self.bad_end = f"the WAL's last file, {file.name}, seems to be cut off"
         self.is_torn = not self.bad_end and _is_torn(stream, reader)
 
@@ -121,8 +165,33 @@ class FolderWal:
         if not (request := parse_request(entry)):
             return
         self.members.add(request.member)
+        if request.kind == "compact":
+            self.compactions.append(entry.index)
         if version := new_cluster_version(Logged(entry.data, request)):
             self.versions[entry.index + 1] = version
+
+
+def _next_term(stream: BinaryIO, crc: int) -> int:
+    """Return the term of the next entry or hard state in a file, or 0."""
+    for kind, content, _, _ in wal.records(stream, crc):
+        if kind in (wal.ENTRY, wal.STATE):
+            return read_fields(content)[0][2 if kind == wal.ENTRY else 1]
+    return 0
+
+
+def _was_repaired(file: Path) -> bool:
+    """Return whether etcd itself truncated the file to remove a torn last record.
+
+    etcd keeps the original file, which shows whether more than that record was lost.
+    """
+    original = file.with_name(file.name + BROKEN)
+    if not original.is_file():
+        return False
+    before = FolderWal.read([original])
+    with file_errors(file, "read"), file.open("rb") as stream:
+        now = wal.read(stream)
+    is_complete = not before.bad_end and not before.damaged_files
+    return is_complete and now.position.index >= before.last
 
 
 def _is_torn(stream: BinaryIO, reader: EntryReader) -> bool:

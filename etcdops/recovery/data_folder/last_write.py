@@ -1,9 +1,9 @@
-"""Checks the last write in a snapshot against the entries of the WAL before its end."""
+"""Checks that a snapshot belongs to a WAL, by finding its last write in the entries."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -15,9 +15,9 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
-from etcdops.formats.etcd_state.operations import DECODERS, Put, parts_of
 from etcdops.formats.etcd_state.users import Doubt
 from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.data_folder.last_changes import puts_in
 from etcdops.recovery.replay.by_python import python_replayer
 from etcdops.recovery.replay.etcd_requests import LEFT_OUT
 from etcdops.recovery.replay.recording import MAY_WRITE
@@ -43,15 +43,16 @@ def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> PlaceI
     puts = deque((one for one in changes if one.version), maxlen=LAST_PUTS)
     if puts:
         is_last = partial(_may_write, change=puts[-1])
-        missed = missed_entry(wal, end, snapshot, work)
     else:
         is_last = partial(_compacts_to, revision=compacted)
-        missed = _write_after(is_last, _up_to(wal, end), snapshot, work)
     # 3.4 records the number of an entry only when keys change
-    later = takewhile(lambda entry: not _puts_in(entry), wal.entries_from(end + 1))
-    if not any(map(is_last, chain(_up_to(wal, end), later))):
+    later = takewhile(lambda entry: not puts_in(entry), wal.entries_from(end + 1))
+    if not any(map(is_last, chain(wal.entries_up_to(end), later))):
         return PlaceInWal.REFUTED if has_puts_up_to(wal, end) else PlaceInWal.UNKNOWN
-    if missed:
+    ends_with_deletion = bool(puts) and puts[-1].changed < snapshot.info.revision
+    if not ends_with_deletion and _has_write_after(
+        is_last, wal.entries_up_to(end), snapshot, work
+    ):
         return PlaceInWal.REFUTED
     if puts and not _has_single_put(wal, end, puts):
         return PlaceInWal.UNKNOWN
@@ -62,7 +63,7 @@ def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:
     """Whether the last of these puts that the WAL does not repeat is up to ``end``.
     What clients write again and again, they have also written to an earlier cluster."""
     logged: list[list[int]] = [[] for _ in puts]
-    for entry in _up_to(wal, wal.reach_from(end)):
+    for entry in wal.entries_up_to(wal.reach_from(end)):
         for put, indexes in zip(puts, logged, strict=True):
             if len(indexes) < 2 and _may_write(entry, put):
                 indexes.append(entry.index)
@@ -72,36 +73,23 @@ def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:
 
 def has_last_put(snapshot: Snapshot, wal: FolderWal, end: int) -> bool:
     """Whether the snapshot has the last put up to the entry ``end`` already."""
-    last = deque(filter(_puts_in, _up_to(wal, end)), maxlen=1)
+    last = deque(filter(puts_in, wal.entries_up_to(end)), maxlen=1)
     changes = (one for one in read_changes(snapshot.path) if one.version)
     return any(_may_write(entry, one) for entry in last for one in changes)
 
 
 def has_puts_up_to(wal: FolderWal, end: int) -> bool:
-    return any(map(_puts_in, _up_to(wal, end)))
+    return any(map(puts_in, wal.entries_up_to(end)))
 
 
-def missed_entry(wal: FolderWal, end: int, database: Snapshot, work: Path) -> int:
-    """An entry up to ``end`` whose write the database lacks; 0 if none is known.
-
-    If a disk loses the newest page of the keys, an earlier version of that page may be
-    in its place. In a whole database, all requests after its last put have failed.
-    """
-    last = next(iter(deque(read_changes(database.path), maxlen=1)), None)
-    if not last or not last.version:
-        return 0
-    is_last = partial(_may_write, change=last)
-    return _write_after(is_last, _up_to(wal, end), database, work)
-
-
-def _write_after(
+def _has_write_after(
     is_last: Callable[[WalEntry], bool],
     entries: Iterable[WalEntry],
     database: Snapshot,
     work: Path,
-) -> int:
-    """An entry after the database's last one that would change it; 0 if none."""
-    requests: deque[tuple[int, Request]] = deque(maxlen=MOST_TRIED)
+) -> bool:
+    """Return whether an entry after the database's last write would change it."""
+    requests: deque[Request] = deque(maxlen=MOST_TRIED)
     is_after_last = False
     for entry in entries:
         if is_last(entry):
@@ -109,29 +97,19 @@ def _write_after(
             requests.clear()
         elif is_after_last and (request := parse_request(entry)):
             if request.kind in MAY_WRITE:
-                requests.append((entry.index, request))
+                requests.append(request)
             elif request.kind not in LEFT_OUT:
                 requests.clear()  # they have met other leases, users or alarms
     if requests:
         with suppress(Doubt, DecodeError), python_replayer(database, work) as replayer:
-            return next(
-                (index for index, one in requests if replayer.state.apply(one)), 0
-            )
-    return 0
-
-
-def _up_to(wal: FolderWal, end: int) -> Iterator[WalEntry]:
-    """The entries that lead to this one without a gap."""
-    for stretch in wal.stretches:
-        if end in stretch:
-            entries = wal.entries_from(stretch.start)
-            yield from takewhile(lambda entry: entry.index <= end, entries)
+            return any(map(replayer.state.apply, requests))
+    return False
 
 
 def _may_write(entry: WalEntry, change: KeyValue) -> bool:
     return change.key in entry.data and any(
         put.key == change.key and (put.keeps_value or put.value == change.value)
-        for put in _puts_in(entry)
+        for put in puts_in(entry)
     )
 
 
@@ -140,12 +118,3 @@ def _compacts_to(entry: WalEntry, revision: int) -> bool:
     if not request or request.kind != "compact":
         return False
     return read_fields(request.content)[0][1] == revision
-
-
-def _puts_in(entry: WalEntry) -> list[Put]:
-    request = parse_request(entry)
-    with suppress(DecodeError, Doubt):
-        if request and request.kind in DECODERS:
-            parts = parts_of(DECODERS[request.kind](request.content))
-            return [part for part in parts if isinstance(part, Put)]
-    return []

@@ -3,28 +3,22 @@
 from __future__ import annotations
 
 import re
-import shutil
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, Refused
 from etcdops.formats.etcd.releases import BUMP, NEWEST, SUPPORTED_MINORS, minor
-from etcdops.formats.etcd_files.bbolt import Database
-from etcdops.formats.etcd_files.damaged_database import (
-    DamagedDatabase,
-    find_readable,
-    seems_zeroed,
-)
-from etcdops.formats.etcd_files.verify import seal
+from etcdops.formats.etcd_files.bbolt import Database, Meta, NoDatabase
+from etcdops.formats.etcd_files.damaged_database import find_readable
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
+from etcdops.recovery.data_folder import commits
 from etcdops.recovery.data_folder.files import MemberFiles
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.last_write import (
     PlaceInWal,
     has_last_put,
     has_puts_up_to,
-    missed_entry,
     place_of,
 )
 from etcdops.recovery.data_folder.restored_base import (
@@ -36,15 +30,10 @@ from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import (
-    Tolerates,
-    read_file,
-    require_file,
-)
-from etcdops.recovery.snapshots.stored import LocalFile
-from etcdops.recovery.store.fetch_file import require_free_space
 
-OWN_DATABASE = "the folder's own database"
+LATEST = "the database's latest commit"
+PREVIOUS = "the database's previous commit"
+BEST_EFFORT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
 # A new cluster has the version 3.0 until all of its members have started.
 MINOR = re.compile(r"3\.[1-9][0-9]?")
 
@@ -54,11 +43,13 @@ class ReplayStart:
     """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty.
 
     ``unproven``: what must be true for that, but is not known, and what follows if not.
+    ``doubt``: a sign of damage that is too weak to rule out this start.
     """
 
     snapshot: Snapshot | None
     entry: int = 0
     unproven: str = ""
+    doubt: str = ""
 
     @property
     def revision(self) -> int:
@@ -66,7 +57,13 @@ class ReplayStart:
 
     @property
     def is_own_database(self) -> bool:
-        return self.snapshot is not None and self.snapshot.name == OWN_DATABASE
+        return self.snapshot is not None and self.snapshot.name in (LATEST, PREVIOUS)
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether damage to this start would have been detected with certainty."""
+        is_raw = self.snapshot is not None and self.snapshot.info.raw
+        return not (self.is_own_database or is_raw)
 
     def __str__(self) -> str:
         if not self.snapshot:
@@ -77,8 +74,8 @@ class ReplayStart:
         """The newest known release of the minor version that the cluster had then."""
         own = minor(self.snapshot.info.cluster_version) if self.snapshot else ""
         later = [name for entry, name in wal.versions.items() if entry > self.entry]
-        version = next(filter(MINOR.fullmatch, [own, *later]), SUPPORTED_MINORS[-1])
-        return NEWEST.get(version, f"{version}.0")
+        earlier = reversed(wal.versions.values())
+        return newest_release(own, *later, *earlier) or NEWEST[SUPPORTED_MINORS[-1]]
 
     def recording(self, wal: FolderWal) -> Recording:
         releases = {
@@ -95,46 +92,70 @@ class ReplayStart:
         )
 
 
-def find_starts(
-    folder: MemberFiles, wal: FolderWal, base: LocalFile | None, sites: Sites
-) -> list[ReplayStart]:
-    """Those that are sound, in this order: the folder's own database, the ``base``, and
-    the first entry of the WAL. An unproven one comes last. ``Refused`` if none is left.
+@dataclass(frozen=True)
+class Starts:
+    """The usable starts, or the ``refusal`` that explains why there is none."""
 
-    A user who names the folder's database as the base wants it as it is.
+    usable: list[ReplayStart]
+    refusal: Refused
+
+
+def newest_release(*minors: str) -> str:
+    """Return the newest known release of the first real minor version, or ''."""
+    version = next(filter(MINOR.fullmatch, minors), "")
+    return version and NEWEST.get(version, f"{version}.0")
+
+
+def find_starts(
+    folder: MemberFiles,
+    wal: FolderWal,
+    base: Snapshot | None,
+    sites: Sites,
+    *,
+    is_forced: bool = False,
+) -> Starts:
+    """Find the usable starts, in this order: the database's latest commit, its previous
+    commit, the ``base``, and the first entry of the WAL. Unproven starts come last.
+
+    If the database ``is_forced``, its latest commit is used whatever it contains.
     """
     ui = sites.run.ui
-    work = sites.work
+    starts = _own_commits(folder.database, wal, sites, is_forced=is_forced)
+    refusal = no_start()
+    if too_old := [start for start in starts if start.entry + 1 < wal.first]:
+        starts = [start for start in starts if start not in too_old]
+        if not starts:
+            refusal = _too_old(too_old[0], wal)
+            ui.warn(f"{too_old[0]} is not used: the WAL starts at entry {wal.first}")
     if base:
-        require_file(base)
-    is_forced = bool(base and folder.database and base.path.samefile(folder.database))
-    starts = []
-    try:
-        starts.append(_own_database(folder, wal, work, is_forced=is_forced))
-    except DamagedData as damage:
-        ui.warn(f"{OWN_DATABASE} is not used: {damage.message}")
-    if base and not is_forced:
-        snapshot = read_file(ui, base, work, Tolerates.NO_SHA256)
-        outcome = _from_base(snapshot, folder, wal, sites)
+        outcome = _from_base(base, folder, wal, sites)
         if isinstance(outcome, ReplayStart):
             starts.append(outcome)
-        elif starts:
-            ui.warn(f"--base is not used: {outcome.message}")
         else:
-            raise outcome
+            refusal = outcome
+            if starts or (wal.beginning.is_empty and wal.first == 1):
+                ui.warn(f"--base is not used: {outcome.message}")
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
         starts.append(ReplayStart(None))
-    if starts:
-        starts = [_with_skipped_entries(start, wal) for start in starts]
-        return sorted(starts, key=lambda start: bool(start.unproven))
-    raise Refused(
-        f"nothing sound is left to start from: {wal}, and does not begin with an empty"
-        " cluster",
-        hint=(
-            "add --base=SNAPSHOT, the newest one that you have; without one, this"
-            " reads what is left:"
-            " `inv keys --snapshot=FOLDER/member/snap/db --allow-damage`"
-        ),
+    starts = [_with_skipped_entries(start, wal) for start in starts]
+    return Starts(sorted(starts, key=lambda start: bool(start.unproven)), refusal)
+
+
+def no_start() -> Refused:
+    return Refused(
+        "cannot rebuild the exact state: the database has no usable commit, and the WAL"
+        " does not reach back to an empty cluster",
+        hint=f"pass your newest snapshot as --base, or {BEST_EFFORT}",
+        kind="no-earlier-backup",
+    )
+
+
+def _too_old(start: ReplayStart, wal: FolderWal) -> Refused:
+    return Refused(
+        f"the database is intact, but ends at entry {start.entry} (revision"
+        f" {start.revision}), and {wal}; it can be restored as it is, but would lack"
+        " all of those writes",
+        hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT}",
         kind="no-earlier-backup",
     )
 
@@ -154,58 +175,61 @@ def _with_skipped_entries(start: ReplayStart, wal: FolderWal) -> ReplayStart:
     )
 
 
-def _own_database(
-    folder: MemberFiles, wal: FolderWal, work: Path, *, is_forced: bool
+def _own_commits(
+    database: Path | None, wal: FolderWal, sites: Sites, *, is_forced: bool
+) -> list[ReplayStart]:
+    """Return the usable commits of the database, and report the others."""
+    ui = sites.run.ui
+    if not database:
+        ui.warn("the database is missing")
+        return []
+    with Database(database) as db:
+        metas = db.commits()
+    if not metas:
+        ui.warn("the database is not used: both of its meta pages are damaged")
+    starts: list[ReplayStart] = []
+    for name, meta in zip([LATEST, PREVIOUS], metas, strict=False):
+        copy = sites.work / f"commit-{len(starts)}.db"
+        try:
+            starts.append(_own_commit(name, database, meta, copy, wal, is_forced))
+        except DamagedData as damage:
+            copy.unlink(missing_ok=True)
+            ui.warn(f"{name} is not used: {damage.message}")
+        if is_forced:
+            break
+    if len(starts) == 2:
+        latest, previous = starts
+        # A restore resets the entry number, and the previous commit still has the old.
+        is_restored = previous.entry > max(latest.entry, wal.last)
+        if is_restored and previous.revision <= latest.revision:
+            return [latest]
+    return starts
+
+
+def _own_commit(
+    name: str, database: Path, meta: Meta, copy: Path, wal: FolderWal, is_forced: bool
 ) -> ReplayStart:
-    """A copy that etcd can open. ``DamagedData`` unless its keys are whole; if it
-    ``is_forced``, only its pages must be."""
-    if not (database := folder.database):
-        raise DamagedData("it is missing")
-    copy = work / "own.db"
-    try:
-        if not is_forced:
-            _require_whole_keys(database)
-        _copy_without_freelist(database, copy)
-        with Database(copy) as db:
-            db.check()
-        snapshot = Snapshot(OWN_DATABASE, copy, seal(copy), None)
-    except DamagedData as damage:
-        copy.unlink(missing_ok=True)
-        what = damage.message.replace(f"{copy}:", "it").replace(f"{database}:", "it")
-        raise DamagedData(what) from None
+    if not is_forced:
+        commits.require_readable(database, meta)
+    snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
     start = ReplayStart(snapshot, last_entry_in(copy))
     if not start.entry and start.revision == 1:
-        raise DamagedData("it is empty, as etcd makes it when its database is missing")
-    if start.entry + 1 < wal.first:
-        raise DamagedData(f"it ends with entry {start.entry}, but {wal}")
-    if not is_forced and (missed := missed_entry(wal, start.entry, snapshot, work)):
-        raise DamagedData(f"it lacks the write of entry {missed}")
-    return start
-
-
-def _require_whole_keys(database: Path) -> None:
-    readable = find_readable(database)
-    if readable.is_scanned:
-        raise DamagedData("a page that leads to its keys is damaged")
-    if readable.gaps:
-        raise DamagedData(f"it lacks {readable.unreadable}")
-    with DamagedDatabase(database) as db:
-        for place, record in db.bucket(b"key"):
-            if seems_zeroed(record):
-                raise DamagedData(
-                    f"a value of revision {int.from_bytes(place[:8])} has zeros as a"
-                    " lost page leaves them; if it is right so, name this database as"
-                    " --base"
-                )
-
-
-def _copy_without_freelist(database: Path, copy: Path) -> None:
-    """bbolt makes the list of free pages anew, so it does no harm if that is wrong."""
-    require_free_space(copy.parent, database.stat().st_size)
-    with file_errors(copy), DamagedDatabase(database) as db:
-        shutil.copyfile(database, copy)
-        with copy.open("r+b") as file:
-            file.write(db.metas_without_freelist())
+        raise DamagedData("it is empty, like a database that etcd has just created")
+    if commits.is_before_restart(start.entry, wal):
+        doubt = "etcd has restarted since, and may have applied some writes twice"
+        start = replace(start, doubt=doubt)
+    is_recent = commits.is_after_compaction(start.entry, wal)
+    suspects = commits.unverified_values(
+        database, meta, wal, after_compaction=is_recent
+    )
+    if not suspects:
+        return start
+    doubt, is_damaged = commits.describe(suspects)
+    if is_damaged and not is_forced:
+        raise DamagedData(
+            f"{doubt}; if the value is correct, pass the database itself as --base"
+        )
+    return replace(start, doubt=doubt)
 
 
 def _from_base(
@@ -230,17 +254,18 @@ def _from_base(
         return _from_restore(snapshot, folder, wal, sites)
     if why:
         raise Refused(
-            f"{base} is of another cluster, or from before a restore: {why}, and {wal}",
-            hint="name a snapshot that this cluster has made, or leave out --base",
+            f"{base} is from a different cluster, or from before a restore: {why}, and"
+            f" {wal}",
+            hint="pass a snapshot of this cluster, or omit --base",
             kind="snapshot-of-other-cluster",
         )
     if not _is_reached(base, wal):
-        return _out_of_reach(base, wal)
+        return _out_of_reach(base, wal, folder.database)
     return replace(
         base,
         unproven=(
-            f"that this cluster has made {snapshot.name}; if it is from before a"
-            " restore, or of another cluster, writes are missing"
+            f"that {snapshot.name} is a snapshot of this cluster; if it is from before"
+            " a restore, or from a different cluster, writes are missing"
         ),
     )
 
@@ -259,15 +284,15 @@ def _from_restore(
     """The WAL begins with a restore, which may have been of this snapshot."""
     bumps = seems_bumped(snapshot, wal, folder.database)
     site = sites.find(ReplayStart(snapshot).release(wal))
-    restored = restore_again(site, snapshot, bumps=bumps)
+    restored = restore_again(site, snapshot, "restored.db", BUMP if bumps else 0)
     if revision := unreached_revision(restored, wal, sites.work):
         return Refused(
             f"the WAL begins with a restore, but does not go on from {snapshot.name}:"
             f" a client names revision {revision} before the replay has come so far",
             hint=(
-                "keep the folder, because its WAL has later writes; name a snapshot"
-                " from after that restore, or the restored one if --bump-revision was"
-                f" {BUMP} or not given"
+                "keep the data directory, because its WAL has later writes; pass a"
+                " snapshot from after that restore, or the restored one if"
+                f" --bump-revision was {BUMP} or not given; otherwise, {BEST_EFFORT}"
             ),
             kind="log-does-not-reach",
         )
@@ -284,16 +309,25 @@ def _is_reached(base: ReplayStart, wal: FolderWal) -> bool:
     return any(one.start - 1 <= base.entry < one.stop for one in wal.stretches)
 
 
-def _out_of_reach(base: ReplayStart, wal: FolderWal) -> Refused:
-    hint = "name a newer snapshot; or restore this one, and lose all writes after it"
-    if base.entry > wal.last:
-        hint = (
-            "keep the folder: if the cluster was restored after this snapshot was"
-            " taken, the WAL has later writes, and needs a newer one; if not, the"
-            " snapshot is newer than the WAL, and you can restore it as it is"
-        )
-    return Refused(
-        f"the WAL does not go on from {base}: {wal}",
-        hint=hint,
-        kind="log-does-not-reach",
+def _out_of_reach(base: ReplayStart, wal: FolderWal, database: Path | None) -> Refused:
+    message = f"the WAL does not continue from {base}: {wal}"
+    if wal.bad_end and wal.files:
+        message += f"; {wal.bad_end}"
+    reached = 0
+    if database:
+        with suppress(NoDatabase):
+            reached = find_readable(database).info.revision
+    if reached > base.revision:
+        message += f"; the database has later writes, up to revision {reached}"
+    hint = (
+        "restoring this snapshot would lose writes that are still readable; pass a"
+        f" newer one as --base, or {BEST_EFFORT}"
     )
+    if base.entry > wal.last and reached <= base.revision:
+        hint = (
+            "keep the data directory; if the cluster was restored after this snapshot"
+            " was taken, the WAL has later writes: pass a newer snapshot, or omit"
+            f" --base and {BEST_EFFORT}; otherwise nothing readable is newer than the"
+            " snapshot, and you can restore it as it is"
+        )
+    return Refused(message, hint=hint, kind="log-does-not-reach")

@@ -12,7 +12,7 @@ from pathlib import Path
 from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError, UsageError
 from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NoDatabase
-from etcdops.formats.etcd_files.damaged_database import find_readable
+from etcdops.formats.etcd_files.damaged_database import find_readable, is_database
 from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
 from etcdops.output import Reporter
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -66,9 +66,11 @@ def read_file(
         except DamagedData as damage:
             if not database.exists():
                 raise NoDatabase(damage.message, hint=damage.hint) from None
-            if isinstance(damage, NoDatabase) or tolerates is not Tolerates.DAMAGE:
+            if tolerates is not Tolerates.DAMAGE or not is_database(database):
                 raise
             what = damage.message.replace(str(database), str(path))
+            if isinstance(damage, NoDatabase):
+                what = f"{path}: both of its meta pages are damaged"
             ui.warn(f"{what}; so any value that is printed may be wrong")
         if tolerates is Tolerates.DAMAGE:
             info = _what_is_left(ui, file, database)

@@ -84,7 +84,7 @@ def seen_in_folder(
             return replace(seen, name=Path(flags.data).name, is_current=False)
 
         if start.unproven:
-            run.ui.warn(f"it is unproven {start.unproven}")
+            run.ui.warn(f"nothing verifies {start.unproven}")
         run.ui.step(f"Replay from {start}")
         seen = replay.to_look(source.sites, start.recording(source.wal), read)
     if start.snapshot and flags.base is None:

@@ -62,13 +62,13 @@ def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None
     ("content", "said"),
     [
         (
-            LOG[: ENDS[MIDDLE]] + bytes(512) + LOG[ENDS[MIDDLE] + 512 :],
+            LOG[: ENDS[MIDDLE]] + bytes(512) + b"garbage" + ZEROS,
             "is damaged in its last",
         ),
         (LOG[: ENDS[MIDDLE] + 20], "seems to be cut off"),
         (ZEROS, "is damaged in its last file"),
     ],
-    ids=["zeroed sector", "cut", "only zeros"],
+    ids=["garbage", "cut", "only zeros"],
 )
 def test_a_bad_end_is_said(tmp_path: Path, content: bytes, said: str) -> None:
     log = read(tmp_path, content)
@@ -85,5 +85,43 @@ def test_a_torn_record_at_the_end_is_no_damage(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.parametrize("filler", [0, 0xFF])
+@pytest.mark.parametrize("start", [0, ENDS[MIDDLE], ENDS[MIDDLE] + 20])
+def test_entries_after_a_damaged_region_are_read(
+    tmp_path: Path, start: int, filler: int
+) -> None:
+    end = start + 512
+    log = read(tmp_path, LOG[:start] + bytes([filler]) * 512 + LOG[end:])
+    first = log.stretches[-1].start
+    # The region costs the records that it touches, and the next one.
+    assert first <= min(index for index in ENDS if ENDS[index] > end) + 2
+    expected = [
+        entry for entry in wal_files.read("clients-3.6") if entry.index >= first
+    ]
+    assert list(log.entries_from(first)) == expected
+    assert log.trouble_after(LAST) == ""
+    assert "it is damaged in 0000" in str(log)
+    if start:
+        assert log.reach_from(FIRST - 1) in (MIDDLE - 1, MIDDLE)
+        assert f"{first} to {LAST} cannot be replayed" in log.trouble_after(MIDDLE)
+
+
+@pytest.mark.parametrize(
+    ("original", "is_loss"),
+    [
+        (LOG[: ENDS[MIDDLE] + 20] + ZEROS, False),
+        (LOG[: ENDS[MIDDLE] + 20], True),
+        (LOG[: ENDS[MIDDLE] + 20] + bytes(492) + LOG[ENDS[MIDDLE] + 512 :], True),
+    ],
+    ids=["torn record", "truncated file", "hole"],
+)
+def test_etcds_own_repair_is_a_loss_only_if_it_removed_more_than_a_torn_record(
+    tmp_path: Path, original: bytes, is_loss: bool
+) -> None:
+    (tmp_path / f"{0:016x}-{0:016x}.wal.broken").write_bytes(original)
+    log = read(tmp_path, LOG[: ENDS[MIDDLE]])
+    assert bool(log.trouble_after(log.last)) == is_loss
+
+
 def test_no_wal() -> None:
-    assert FolderWal.read([]).trouble_after(7) == "the folder has no WAL"
+    assert FolderWal.read([]).trouble_after(7) == "the data directory has no WAL"

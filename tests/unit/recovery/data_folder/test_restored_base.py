@@ -28,4 +28,4 @@ def test_etcdutl_fails(tmp_path: Path, monkeypatch, script: str, why: str) -> No
     site = Site("3.6.16", str(tmp_path), str(tmp_path))
     snapshot = start_at("a.db", revision=5, entry=8).snapshot
     with pytest.raises(EtcdFailed, match=f"cannot restore a.db: {why}$"):
-        restored_base.restore_again(site, snapshot, bumps=False)
+        restored_base.restore_again(site, snapshot, "restored.db", bump=0)

@@ -1,50 +1,116 @@
-"""The replay that only checks the folder's own database."""
+"""Which of two starts is used, and when the result counts as confirmed."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from etcdops.errors import Refused
 from etcdops.formats.etcd_files.wal import Beginning
 from etcdops.output import Reporter
 from etcdops.recovery.data_folder import rebuild
+from etcdops.recovery.data_folder.comparison import RecordComparison
 from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.data_folder.rebuild import Rebuilt, choose
 from etcdops.recovery.data_folder.source import FolderSource
-from etcdops.recovery.data_folder.starts import OWN_DATABASE, ReplayStart
-from etcdops.recovery.replay.sites import EtcdFailed
+from etcdops.recovery.data_folder.starts import (
+    LATEST,
+    PREVIOUS,
+    ReplayStart,
+    Starts,
+    no_start,
+)
+from etcdops.recovery.replay.sites import EtcdCrashed, EtcdFailed
 from tests.unit.recovery.data_folder.starts import start_at
+
+NEW = start_at(LATEST, revision=5, entry=8)
+OLD = start_at(PREVIOUS, revision=4, entry=7)
+BASE = start_at("base.db", revision=2, entry=3)
+SAVED: Any = SimpleNamespace(info=NEW.snapshot.info)
+REPRODUCED = RecordComparison(equal=4, last_equal=5)
+
+
+def result(start: ReplayStart, **evidence: Any) -> Rebuilt:
+    return Rebuilt(SAVED, start, 5, **evidence)
+
+
+def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
+    def replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+        if start in errors:
+            raise errors[start]
+        return result(start)
+
+    monkeypatch.setattr(rebuild, "_replay", replay)
+    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
+    wal = FolderWal([], Beginning(), [range(1, 10)])
+    source = FolderSource(None, wal, Starts([NEW, OLD], no_start()), sites)
+    return rebuild.rebuild(source, None)
+
+
+@pytest.mark.parametrize(("fails", "used"), [(NEW, OLD), (OLD, NEW)])
+def test_the_start_with_which_etcd_works_is_used(monkeypatch, capsys, fails, used):
+    found = rebuild_with(monkeypatch, {fails: EtcdFailed("etcd has stopped")})
+    assert (found.start, found.same_from) == (used, None)
+    assert "etcd has stopped" in capsys.readouterr().err
+
+
+def test_a_crash_on_both_commits_is_blamed_on_the_data(monkeypatch) -> None:
+    with pytest.raises(Refused) as caught:
+        rebuild_with(monkeypatch, dict.fromkeys([NEW, OLD], EtcdCrashed("panic: x")))
+    assert "--allow-damage" in caught.value.hint
+
+
+def test_a_full_disk_is_not_blamed_on_the_data(monkeypatch) -> None:
+    with pytest.raises(EtcdFailed, match="no space"):
+        rebuild_with(monkeypatch, dict.fromkeys([NEW, OLD], EtcdFailed("no space")))
 
 
 @pytest.mark.parametrize(
-    ("own_fails", "warning"),
+    ("earlier", "latest", "used", "why"),
     [
-        (False, "no comparison with the first entry of the WAL: etcd has ended"),
-        (True, "the folder's own database is not used: etcd has ended"),
+        (result(BASE), result(NEW), BASE, "protected by checksums"),
+        (result(OLD), result(NEW), OLD, "most likely to damage the latest"),
+        (result(OLD, findings=("x",)), result(NEW), NEW, "matches the WAL better"),
+        (result(OLD), result(NEW, findings=("x",)), OLD, "matches the WAL better"),
+        (
+            result(OLD, comparison=RecordComparison(equal=99, different=11)),
+            result(NEW),
+            NEW,
+            "contradicts 11 records",
+        ),
     ],
 )
-def test_the_start_with_which_etcd_works_is_used(
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    own_fails: bool,
-    warning: str,
-) -> None:
-    own = start_at(OWN_DATABASE, revision=5, entry=8)
-    saved: Any = SimpleNamespace(info=own.snapshot.info)
+def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, why):
+    chosen = choose(earlier, latest)
+    assert chosen.start == used
+    assert f"the result is from {used}, because" in chosen.disagreement
+    assert why in chosen.disagreement
+    assert bool(chosen.doubts) == (used != BASE)
 
-    def replay(
-        source: FolderSource, start: ReplayStart, wanted: int
-    ) -> rebuild.Rebuilt:
-        if start.is_own_database == own_fails:
-            raise EtcdFailed("etcd has ended")
-        return rebuild.Rebuilt(saved, start, 5)
 
-    monkeypatch.setattr(rebuild, "_replay", replay)
-    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()))
-    wal = FolderWal([], Beginning(7, True, True), [range(1, 10)])
-    source = FolderSource(Path("db"), wal, [own, ReplayStart(None)], sites)
-    result = rebuild.rebuild(source, None)
-    assert (result.start.is_own_database, result.same_from) == (not own_fails, None)
-    assert warning in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("found", "doubt"),
+    [
+        (result(BASE), ""),
+        (result(ReplayStart(None)), ""),
+        (result(OLD, comparison=REPRODUCED), ""),
+        (result(NEW), "no independent starting point"),
+        # no key was written between the commits, so they share all pages of the keys
+        (
+            result(OLD, comparison=RecordComparison(3, 4), same_from=NEW),
+            "no independent starting point",
+        ),
+        (result(OLD, comparison=REPRODUCED, findings=("a lease",)), "a lease"),
+        (result(replace(OLD, doubt="zeros"), comparison=REPRODUCED), "zeros"),
+        (result(OLD, comparison=replace(REPRODUCED, different=1)), "differ"),
+        (result(replace(BASE, unproven="that it fits")), "nothing verifies that it"),
+        (result(replace(BASE, unproven="that it fits"), comparison=REPRODUCED), ""),
+    ],
+)
+def test_only_a_verified_result_is_confirmed(found: Rebuilt, doubt: str) -> None:
+    assert len(found.doubts) == bool(doubt)
+    assert doubt in "".join(found.doubts)

@@ -1,0 +1,488 @@
+"""Finds the last change that a WAL makes to each key and lease, without a replay.
+
+A replay needs a complete starting point: one missing key changes the outcome of a
+condition, and with it every later revision. This module follows each key on its own
+instead, so it also works when records are missing. In exchange it must sometimes assume
+whether a request succeeded, and reports which results depend on such an assumption.
+
+Its output is used to check a database against the WAL, and to fill in what a damaged
+database has lost.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from operator import gt, lt
+from typing import NamedTuple
+
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.schema import DecodeError
+from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
+from etcdops.formats.etcd_state.keys import ALL_THAT_FOLLOW, Stored
+from etcdops.formats.etcd_state.operations import (
+    DECODERS,
+    RELATIONS,
+    TARGETS,
+    Condition,
+    Delete,
+    Get,
+    Operation,
+    Put,
+    Transaction,
+    operations_in,
+    parts_of,
+    signed,
+)
+from etcdops.formats.etcd_state.state import DISARM, LONGEST_LEASE, RAISE
+from etcdops.formats.etcd_state.users import READ, WRITE, Doubt, Rejected, Users
+
+# A value is taken for a damaged copy of a put if it has the same size and starts with
+# the same bytes. That says little about a short value.
+PREFIX_SIZE = 128
+MIN_SIMILAR_SIZE = 512
+EQUAL = 0  # the relation of a condition
+
+
+class Value(NamedTuple):
+    """A key's content. Values are held as hashes, so that little memory is needed."""
+
+    digest: int
+    lease: int
+
+
+class KeyChange(NamedTuple):
+    """The state in which the WAL leaves a key, if it differs from the database's.
+
+    Attributes:
+        value: None if the key is deleted.
+        entry: The entry that contains the value; 0 if it is the database's value.
+        is_certain: Whether the database is known to be wrong, without any assumption.
+        is_new: Whether the database has no record of the key.
+    """
+
+    value: Value | None
+    entry: int
+    is_certain: bool
+    is_new: bool
+
+
+@dataclass(frozen=True)
+class Context:
+    """What a database holds besides keys. ``leases`` is None if they are unreadable."""
+
+    leases: set[int] | None = None
+    users: Users = field(default_factory=Users)
+    has_alarm: bool = False
+
+
+@dataclass(frozen=True)
+class LastChanges:
+    """The differences between a database and the end of a WAL.
+
+    Attributes:
+        leases: The TTL of each lease that the WAL grants; None if it revokes it last.
+        first_match: The first entry that wrote a key's newest record; 0 if none did.
+    """
+
+    keys: dict[bytes, KeyChange]
+    leases: dict[int, int | None]
+    first_match: int
+
+
+@dataclass(slots=True)
+class _Key:
+    """What is known about a key. ``changed`` and ``version`` are lower bounds."""
+
+    value: Value | None = None
+    is_known: bool = False
+    is_exact: bool = False  # the revisions are those of the database's record
+    created: int = 0  # 0 if unknown
+    changed: int = 0
+    version: int = 0
+    entry: int = 0
+    is_certain: bool = False
+
+
+def find_last_changes(
+    records: Iterable[tuple[bytes, bytes]],
+    entries: Callable[[], Iterator[WalEntry]],
+    context: Context,
+    *,
+    ends_early: bool = False,
+) -> LastChanges:
+    """Compare the ``records`` of a bucket `key` with the requests in ``entries()``.
+
+    The entries may have gaps. ``ends_early`` means that the records may include writes
+    from after the last entry.
+    """
+    outline = _Outline.of(entries())
+    tracker = _Tracker(outline, context)
+    tracker.load(records)
+    previous = 0
+    for entry in entries():
+        if previous and entry.index != previous + 1:
+            tracker.skip_missing_entries()
+        previous = entry.index
+        if request := parse_request(entry):
+            tracker.follow(entry.index, request)
+    if ends_early:
+        tracker.skip_missing_entries()
+    return tracker.result()
+
+
+def puts_in(entry: WalEntry) -> list[Put]:
+    """Return the puts in an entry, also those in a branch that was not taken."""
+    request = parse_request(entry)
+    return [part for part in _parts(request) if isinstance(part, Put)]
+
+
+def _parts(request: Request | None) -> list[Condition | Get | Put | Delete]:
+    with suppress(DecodeError, Doubt):
+        if request and request.kind in DECODERS:
+            return list(parts_of(DECODERS[request.kind](request.content)))
+    return []
+
+
+def _similarity(value: bytes) -> int:
+    if len(value) < MIN_SIMILAR_SIZE:
+        return 0
+    return hash((len(value), value[:PREFIX_SIZE]))
+
+
+@dataclass
+class _Outline:
+    """What must be known about the entire WAL before its requests are followed."""
+
+    keys: set[bytes] = field(default_factory=set)
+    deletes_ranges: bool = False
+    alarm_actions: set[int] = field(default_factory=set)
+    auth_enabled_at: int = 0  # the last entry that enables authentication
+    changes_auth: bool = False
+
+    @classmethod
+    def of(cls, entries: Iterable[WalEntry]) -> _Outline:
+        self = cls()
+        for entry in entries:
+            if not (request := parse_request(entry)):
+                continue
+            for part in _parts(request):
+                self.keys.add(part.key)
+                self.deletes_ranges |= isinstance(part, Delete) and bool(part.end)
+            if request.kind == "alarm":
+                self.alarm_actions.add(read_fields(request.content)[0][1])
+            elif request.kind == "auth enable":
+                self.auth_enabled_at = entry.index
+            self.changes_auth |= request.kind in ("auth enable", "auth disable")
+        return self
+
+
+class _Tracker:
+    """Follows the requests of a WAL, starting from the newest record of each key.
+
+    That record may have been written at any point of the WAL. So whenever a request
+    contains the record's value, the key is reset to the record, which discards whatever
+    was concluded from earlier requests.
+    """
+
+    def __init__(self, outline: _Outline, context: Context) -> None:
+        self._outline = outline
+        self._context = context
+        self._stored: dict[bytes, _Key] = {}
+        self._similarities: dict[bytes, int] = {}
+        self._keys: dict[bytes, _Key] = {}  # only those that differ from ``_stored``
+        self._names: list[bytes] = []  # sorted, if the WAL deletes ranges
+        self._by_lease: defaultdict[int, set[bytes]] = defaultdict(set)
+        self._leases: dict[int, int | None] = {}
+        self._similar_puts: dict[bytes, _Key] = {}
+        self._matches: dict[bytes, int] = {}  # the entry that wrote a key's record
+        self._alarms: set[tuple[int, int]] = set()
+        if context.has_alarm and RAISE not in outline.alarm_actions:
+            self._alarms.add((0, 0))
+
+    def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        outline = self._outline
+        for place, data in records:
+            record = Stored.FromString(data)
+            name = record.key
+            may_change = name in outline.keys or record.lease or outline.deletes_ranges
+            if not name or not (may_change or name in self._stored):
+                continue
+            key = self._stored[name] = _Key(changed=int.from_bytes(place[:8]))
+            if record.version:
+                key.value = Value(hash(record.value), record.lease)
+                key.is_known = key.is_exact = True
+                key.created = record.created
+                key.version = record.version
+                self._similarities[name] = _similarity(record.value)
+                if record.lease:
+                    self._by_lease[record.lease].add(name)
+        if outline.deletes_ranges:
+            self._names = sorted(outline.keys | self._stored.keys())
+
+    def follow(self, index: int, request: Request) -> None:
+        if parts := _parts(request):
+            self._write(index, request, parts)
+            return
+        numbers, _ = read_fields(request.content)
+        if request.kind == "lease grant":
+            is_valid = signed(numbers[1]) <= LONGEST_LEASE and not self._alarms
+            if is_valid and self._leases.get(numbers[2]) is None:
+                self._leases[numbers[2]] = numbers[1]
+        elif request.kind == "lease revoke":
+            self._leases[numbers[1]] = None
+            for name in self._by_lease[numbers[1]]:
+                value = self._get(name).value
+                if value and value.lease == numbers[1]:
+                    self._delete(name, is_certain=False)
+        elif request.kind == "alarm" and numbers[1] == RAISE:
+            self._alarms.add((numbers[2], numbers[3]))
+        elif request.kind == "alarm" and numbers[1] == DISARM:
+            self._alarms.discard((numbers[2], numbers[3]))
+
+    def skip_missing_entries(self) -> None:
+        """Keep the records that the missing entries may have written."""
+        matched = (self._stored[name].changed for name in self._matches)
+        newest = max(matched, default=0)
+        for name, stored in self._stored.items():
+            if stored.changed > newest:
+                self._keys.pop(name, None)
+
+    def result(self) -> LastChanges:
+        similar = {
+            name: key
+            for name, key in self._similar_puts.items()
+            if name not in self._matches
+        }
+        changes = {}
+        for name, key in (similar | self._keys).items():
+            stored = self._stored.get(name, _Key()).value
+            was_rejected = key.value and self._never_had_lease(key.value.lease)
+            if key.is_known and key.value != stored and not was_rejected:
+                changes[name] = KeyChange(
+                    key.value, key.entry, key.is_certain, not stored
+                )
+        first_match = min(self._matches.values(), default=0)
+        return LastChanges(changes, self._leases, first_match)
+
+    def _never_had_lease(self, lease: int) -> bool:
+        known = self._context.leases
+        is_missing = known is not None and lease not in known
+        return bool(lease) and is_missing and lease not in self._leases
+
+    def _get(self, name: bytes) -> _Key:
+        if key := self._keys.get(name):
+            return key
+        # A tombstone may be newer than the request, so it says nothing yet.
+        stored = self._stored.get(name)
+        return stored if stored and stored.value else _Key()
+
+    def _write(
+        self, index: int, request: Request, parts: list[Condition | Get | Put | Delete]
+    ) -> None:
+        steps: list[Put | Delete] = []
+        is_certain = self._choose(DECODERS[request.kind](request.content), steps)
+        is_certain &= self._is_surely_accepted(request, parts)
+        if self._is_rejected(index, request, parts, steps):
+            steps = []
+        for part in parts:
+            if isinstance(part, Put | Delete) and not any(
+                part == step for step in steps
+            ):
+                self._doubt(part)
+        for step in steps:
+            if isinstance(step, Put):
+                is_created = is_certain or self._creates(parts, step)
+                self._put(index, step, is_certain=is_created)
+            else:
+                for name in self._in_range(step.key, step.end):
+                    self._delete(name, is_certain=is_certain)
+        for part in parts:
+            if isinstance(part, Put) and not part.keeps_value:
+                self._match(index, part)
+
+    def _choose(self, operation: Operation, steps: list[Put | Delete]) -> bool:
+        """Add the writes of the likely branch. Return whether the choice is certain."""
+        if not isinstance(operation, Transaction):
+            if not isinstance(operation, Get):
+                steps.append(operation)
+            return True
+        holds = all(map(self._holds, operation.conditions))
+        branch = list(operations_in(operation.then if holds else operation.otherwise))
+        written = {inner.key for inner in branch if isinstance(inner, Put | Delete)}
+        is_certain = all(
+            self._is_exact(condition) and condition.key in written
+            for condition in operation.conditions
+        )
+        if holds:
+            for condition in operation.conditions:
+                self._learn(condition, written)
+        return all([is_certain, *(self._choose(inner, steps) for inner in branch)])
+
+    def _is_exact(self, condition: Condition) -> bool:
+        """Return whether a condition names the revision of the database's record."""
+        key = self._get(condition.key)
+        is_on_revision = TARGETS.get(condition.target) == "changed"
+        is_simple = is_on_revision and condition.relation == EQUAL and not condition.end
+        return is_simple and key.is_exact and condition.changed == key.changed
+
+    def _holds(self, condition: Condition) -> bool:
+        """Evaluate a condition. If that is impossible, assume that it holds."""
+        key = self._get(condition.key)
+        target = TARGETS.get(condition.target)
+        relation = RELATIONS.get(condition.relation)
+        if condition.end or not (key.is_known and target and relation):
+            return True
+        if target == "value":
+            if not key.value or relation in (lt, gt):
+                return bool(key.value)  # hashes have no order
+            return bool(relation(key.value.digest, hash(condition.value)))
+        named = signed(getattr(condition, target))
+        if target == "lease":
+            return bool(relation(signed(key.value.lease if key.value else 0), named))
+        if not key.value:
+            return bool(relation(0, named))
+        own = getattr(key, target)
+        if condition.relation == EQUAL and (target != "created" or not own):
+            # The client may have seen a later write, whose revision is unknown here.
+            return bool(named >= max(own, 1))
+        return bool(relation(max(own, 1), named))
+
+    def _learn(self, condition: Condition, written: set[bytes]) -> None:
+        """Raise a lower bound, so that the same condition cannot hold twice."""
+        target = TARGETS.get(condition.target)
+        is_counter = target in ("changed", "version") and condition.relation == EQUAL
+        if is_counter and not condition.end and condition.key in written:
+            key = self._get(condition.key)
+            changed = max(key.changed, signed(condition.changed))
+            version = max(key.version, signed(condition.version))
+            self._keys[condition.key] = replace(key, changed=changed, version=version)
+
+    def _creates(self, parts: list[Condition | Get | Put | Delete], put: Put) -> bool:
+        """Return whether a put creates a key of which the database has no record.
+
+        The key exists afterwards even if the condition fails, so the record is missing.
+        """
+        condition = parts[0]
+        return (
+            isinstance(condition, Condition)
+            and self._has_no_restrictions
+            and (condition.key, condition.end) == (put.key, b"")
+            and TARGETS.get(condition.target) in ("created", "changed", "version")
+            and condition.relation == EQUAL
+            and not (condition.created or condition.changed or condition.version)
+            and put.key not in self._stored
+            and not put.lease
+            and all(isinstance(part, Get) or part == put for part in parts[1:])
+        )
+
+    @property
+    def _has_no_restrictions(self) -> bool:
+        """Whether neither an alarm nor authentication can have rejected a request."""
+        outline = self._outline
+        context = self._context
+        has_alarms = context.has_alarm or outline.alarm_actions & {RAISE, DISARM}
+        return not (has_alarms or outline.changes_auth or context.users.is_enabled)
+
+    def _is_surely_accepted(
+        self, request: Request, parts: list[Condition | Get | Put | Delete]
+    ) -> bool:
+        for part in parts:
+            if isinstance(part, Get) and part.revision:
+                return False
+            if isinstance(part, Put) and (
+                part.keeps_value
+                or part.keeps_lease
+                or (part.lease and self._leases.get(part.lease) is None)
+            ):
+                return False
+        if self._has_no_restrictions:
+            return True
+        users = self._context.users
+        has_alarms = self._context.has_alarm or self._outline.alarm_actions - {0}
+        is_current = users.is_enabled and request.auth_revision == users.revision
+        return is_current and users.is_admin(request) and not has_alarms
+
+    def _is_rejected(
+        self,
+        index: int,
+        request: Request,
+        parts: list[Condition | Get | Put | Delete],
+        steps: list[Put | Delete],
+    ) -> bool:
+        if self._alarms and any(isinstance(part, Put) for part in parts):
+            return True
+        for put in (step for step in steps if isinstance(step, Put)):
+            if self._leases.get(put.lease, 0) is None:
+                return True
+            if (put.keeps_value or put.keeps_lease) and not self._get(put.key).value:
+                return True
+        return index > self._outline.auth_enabled_at and self._is_denied(request, parts)
+
+    def _is_denied(
+        self, request: Request, parts: list[Condition | Get | Put | Delete]
+    ) -> bool:
+        """Check permissions, unless users or roles have changed since the request."""
+        users = self._context.users
+        if not users.is_enabled or 0 < request.auth_revision < users.revision:
+            return False
+        try:
+            for part in parts:
+                access = WRITE if isinstance(part, Put | Delete) else READ
+                end = b"" if isinstance(part, Put) else part.end
+                users.check(request, access, part.key, end)
+        except (Rejected, Doubt):
+            return True
+        return False
+
+    def _put(self, index: int, put: Put, *, is_certain: bool) -> None:
+        old = self._get(put.key)
+        digest, lease = old.value or Value(0, 0)
+        value = Value(
+            digest if put.keeps_value else hash(put.value),
+            lease if put.keeps_lease else put.lease,
+        )
+        self._keys[put.key] = _Key(
+            value,
+            is_known=True,
+            created=old.created,
+            changed=old.changed + 1,
+            version=old.version + 1,
+            entry=old.entry if put.keeps_value else index,
+            is_certain=is_certain or (old.is_certain and not value.lease),
+        )
+        if value.lease:
+            self._by_lease[value.lease].add(put.key)
+
+    def _delete(self, name: bytes, *, is_certain: bool) -> None:
+        changed = self._get(name).changed + 1
+        self._keys[name] = _Key(is_known=True, changed=changed, is_certain=is_certain)
+
+    def _doubt(self, write: Put | Delete) -> None:
+        """Record that a write, which is assumed to have failed, may have succeeded."""
+        end = write.end if isinstance(write, Delete) else b""
+        for name in self._in_range(write.key, end):
+            if key := self._keys.get(name):
+                key.is_certain = False
+
+    def _match(self, index: int, put: Put) -> None:
+        stored = self._stored.get(put.key)
+        if not stored or not stored.value:
+            return
+        lease = stored.value.lease if put.keeps_lease else put.lease
+        value = Value(hash(put.value), lease)
+        if value == stored.value:
+            self._keys.pop(put.key, None)
+            self._matches[put.key] = index
+        elif _similarity(put.value) == self._similarities[put.key] != 0:
+            self._similar_puts[put.key] = _Key(value, is_known=True, entry=index)
+
+    def _in_range(self, first: bytes, end: bytes) -> list[bytes]:
+        if not end:
+            return [first]
+        names = self._names
+        stop = len(names) if end == ALL_THAT_FOLLOW else bisect_left(names, end)
+        return names[bisect_left(names, first) : stop]

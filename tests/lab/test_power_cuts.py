@@ -1,0 +1,86 @@
+"""snapshot.rebuild without a base, after simulated power cuts (see power_cuts.py).
+
+With -s, each test prints its outcomes. docs/rebuild.md has those of a larger run.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.hosts import VERSION
+from tests.lab.dead_folder import inv
+from tests.lab.power_cuts import Recording, State
+from tests.lab.random_requests import Etcd
+from tests.lab.releases import unpack
+
+CUTS = int(os.environ.get("ETCDOPS_DAMAGE_SAMPLE", "10"))
+FIRST_SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180 + 90 * CUTS)]
+
+
+@pytest.fixture(scope="module")
+def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
+    folder = tmp_path_factory.mktemp("recording")
+    etcd = Etcd(unpack(VERSION, folder / "release"), folder / "data")
+    return Recording.make(etcd, FIRST_SEED, steps=90)
+
+
+def outcome(recording: Recording, folder: Path, truth: State) -> str:
+    """Rebuild ``folder``/data, and check that the label of the result is honest."""
+    result = folder / "new.db"
+    result.unlink(missing_ok=True)
+    words = "snapshot.rebuild", "data", "new.db", f"--etcd={recording.etcd.programs}"
+    done = inv(folder, *words)
+    if done.returncode:
+        assert (done.returncode, result.exists()) == (3, False)
+        assert "--allow-damage" in done.stderr
+        done = inv(folder, *words, "--allow-damage")
+        assert done.returncode == 0
+        assert "(incomplete)" in done.stdout
+        assert "nothing is lost" not in done.stdout
+        wrong = len(State.of(result).wrong_keys(truth))
+        assert wrong < len(truth.records) / 20
+        return f"refused; with --allow-damage, {wrong} of the keys wrong"
+    is_exact = State.of(result) == truth
+    if "(unconfirmed)" in done.stdout:
+        assert "nothing is lost" not in done.stdout
+        return "exact, unconfirmed" if is_exact else "wrong, unconfirmed"
+    return "exact, confirmed" if is_exact else "wrong, confirmed"
+
+
+def measure(
+    recording: Recording, folder: Path, commits: int, *, restarts: bool
+) -> Counter[str]:
+    outcomes: Counter[str] = Counter()
+    for seed in range(FIRST_SEED, FIRST_SEED + CUTS):
+        print(f"seed {seed}")
+        truth = recording.cut_power(folder / "data", random.Random(seed), commits)
+        if restarts and recording.restart(folder / "data"):
+            print("etcd has started")
+        found = outcome(recording, folder, truth)
+        print(f"seed {seed}: {found}")
+        outcomes[found] += 1
+    print(f"outcomes with {commits=}, {restarts=}: {sorted(outcomes.items())}")
+    return outcomes
+
+
+def test_damage_to_the_last_commit_is_repaired(
+    recording: Recording, tmp_path: Path
+) -> None:
+    outcomes = measure(recording, tmp_path, commits=1, restarts=False)
+    assert not outcomes["wrong, confirmed"]
+    assert outcomes["exact, confirmed"] + outcomes["exact, unconfirmed"] >= 0.95 * CUTS
+
+
+@pytest.mark.parametrize(("commits", "restarts"), [(1, True), (5, False), (5, True)])
+def test_a_wrong_result_is_never_confirmed(
+    recording: Recording, tmp_path: Path, commits: int, restarts: bool
+) -> None:
+    outcomes = measure(recording, tmp_path, commits, restarts=restarts)
+    assert not outcomes["wrong, confirmed"]
