@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import HostError, OpsError
+from etcdops.output.markup import plain
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.manifest import Manifest
@@ -138,7 +139,7 @@ def test_archived_files_are_known_from_the_listing(
     assert store.archived.keys() == glacier.keys
     with pytest.raises(Archived, match=backup.file) as caught:
         store.fetch(backup, tmp_path / "target", no_progress)
-    assert shlex.split(caught.value.message.partition("hours: ")[2]) == [
+    assert shlex.split(plain(caught.value.message).partition("hours: ")[2]) == [
         *("aws", "s3api", "restore-object", "--bucket=backups"),
         f"--key={backup.file}",
         "--restore-request=Days=7",
