@@ -31,6 +31,7 @@ from tests.namespaces import outside
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 VERSIONS = ["3.4.23", OLD, VERSION, NEWEST["3.7"]]
+INDEX = b"consistent_index"
 Recordings = Callable[[str], Recording]
 
 
@@ -140,6 +141,42 @@ def test_allow_damage_loses_only_the_lost_page_and_raises_the_revision(
             assert b"created" in events.readline()
             assert b"compact_revision" in events.readline()
         assert int(restored.ask("kv/put", put("/new"))["header"]["revision"]) == now + 1
+
+
+def test_an_unfinished_commit_may_overwrite_the_previous_one(
+    recording: Recording, data: Path
+) -> None:
+    """bbolt reuses the pages of the previous commit before it writes a meta page."""
+
+    def changes() -> str:
+        etcd = f"--etcd={recording.etcd.programs}"
+        done = inv(data.parent, "snapshot.changes", "data", etcd)
+        assert done.returncode == 0
+        return done.stdout
+
+    before = changes()
+    with Database(data / DATABASE) as db:
+        latest, previous = db.commits()
+    # The list of buckets now has a later entry number, but leads to the old keys.
+    pages = (data / DATABASE).read_bytes()
+    page = pages[previous.root * PAGE :][:PAGE]
+    newer = pages[latest.root * PAGE :][:PAGE]
+    at, newer_at = (one.index(INDEX) + len(INDEX) for one in (page, newer))
+    dead.overwrite(data / DATABASE, previous.root * PAGE + at, newer[newer_at:][:8])
+    assert changes() == before
+    assert "from the database's latest commit" in rebuild(recording, data)
+    assert result(data) == recording.state(-1)
+
+
+def test_changes_are_not_read_from_an_outdated_latest_commit(
+    recording: Recording, data: Path
+) -> None:
+    words = "snapshot.changes", "data", f"--etcd={recording.etcd.programs}"
+    before = inv(data.parent, *words).stdout
+    copy_small_leaf_to(data, root_of(data, b"key"), position=0)
+    done = inv(data.parent, *words)
+    assert "Replay from the database's previous commit" in done.stderr
+    assert done.stdout == before
 
 
 def lose_root_of_keys(data: Path, position: int = -1) -> None:

@@ -20,6 +20,7 @@ from etcdops.recovery.data_folder.source import FolderSource
 from etcdops.recovery.data_folder.starts import (
     BEST_EFFORT,
     LATEST,
+    PREVIOUS,
     ReplayStart,
     no_start,
 )
@@ -108,6 +109,33 @@ def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
         hint="pass a snapshot from before that revision as --base",
         kind="no-earlier-backup",
     )
+
+
+def start_for_history(source: FolderSource) -> ReplayStart:
+    """Return the start from which a replay shows the most changes.
+
+    The database's previous commit is only a fallback. It has no more history than the
+    latest, and an unfinished commit may have overwritten its pages.
+    """
+    ui = source.sites.run.ui
+
+    def rank(start: ReplayStart) -> tuple[int, bool]:
+        is_previous = start.snapshot is not None and start.snapshot.name == PREVIOUS
+        return -source.wal.reach_from(start.entry), is_previous
+
+    earliest_first = source.starts[::-1]
+    for start in sorted(earliest_first, key=rank):
+        if not start.snapshot or not start.is_own_database:
+            return start
+        try:
+            findings = _audit(source, start, start.snapshot.path, start.entry)
+        except DamagedData as damage:
+            ui.warn(f"{start} is not used: {damage.message}")
+            continue
+        for finding in findings:
+            ui.warn(f"{start} may be damaged: {finding}")
+        return start
+    raise no_start()
 
 
 def _distrust(start: ReplayStart) -> tuple[bool, bool, bool, bool]:

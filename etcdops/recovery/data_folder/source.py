@@ -64,10 +64,6 @@ class FolderSource:
             raise self.candidates.refusal
         return self.candidates.usable
 
-    def furthest(self, starts: list[ReplayStart]) -> ReplayStart:
-        """The first of those from which the WAL leads furthest."""
-        return max(starts, key=lambda start: self.wal.reach_from(start.entry))
-
 
 def typed_path(word: str, flag: str) -> Path:
     if not word:  # as from an unset variable

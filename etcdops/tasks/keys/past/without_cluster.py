@@ -14,6 +14,7 @@ from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.kubernetes.deletions import Deletion
 from etcdops.program_name import with_typed_name
 from etcdops.recovery.data_folder.files import has_wal, members_in
+from etcdops.recovery.data_folder.rebuild import start_for_history
 from etcdops.recovery.data_folder.source import FolderFlags, open_source, typed_path
 from etcdops.recovery.execution.open_snapshot import open_snapshot, plain_file
 from etcdops.recovery.plan.recovery_target import END, Wanted
@@ -72,9 +73,8 @@ def seen_in_file(
 def seen_in_folder(
     run: Run, flags: FolderFlags, since: Wanted | None, keys: KeyFilter
 ) -> Seen:
-    """From the earliest start, which shows most changes."""
     with temporary_folder() as work, open_source(run, flags, work) as source:
-        start = source.furthest(source.starts[::-1])
+        start = start_for_history(source)
         after = since.revision_before([]) if since else 0  # a WAL has no times
 
         def read(wal: WalReplay[Replayer]) -> Seen:

@@ -13,6 +13,7 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd_files.wal import Beginning
 from etcdops.output import Reporter
 from etcdops.recovery.data_folder import rebuild
+from etcdops.recovery.data_folder.audit import Mismatch
 from etcdops.recovery.data_folder.comparison import RecordComparison
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.rebuild import Rebuilt, choose
@@ -38,6 +39,12 @@ def result(start: ReplayStart, **evidence: Any) -> Rebuilt:
     return Rebuilt(SAVED, start, 5, **evidence)
 
 
+def source_with(*starts: ReplayStart) -> FolderSource:
+    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
+    wal = FolderWal([], Beginning(), [range(1, 10)])
+    return FolderSource(None, wal, Starts([*starts], no_start()), sites)
+
+
 def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
     def replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
         if start in errors:
@@ -45,10 +52,7 @@ def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
         return result(start)
 
     monkeypatch.setattr(rebuild, "_replay", replay)
-    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
-    wal = FolderWal([], Beginning(), [range(1, 10)])
-    source = FolderSource(None, wal, Starts([NEW, OLD], no_start()), sites)
-    return rebuild.rebuild(source, None)
+    return rebuild.rebuild(source_with(NEW, OLD), None)
 
 
 @pytest.mark.parametrize(("fails", "used"), [(NEW, OLD), (OLD, NEW)])
@@ -114,3 +118,41 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
 def test_only_a_verified_result_is_confirmed(found: Rebuilt, doubt: str) -> None:
     assert len(found.doubts) == bool(doubt)
     assert doubt in "".join(found.doubts)
+
+
+@pytest.mark.parametrize(
+    ("equal", "different", "is_refused"),
+    [(50_000, 10, False), (50_000, 11, True), (50_000, 3000, True), (2, 3, True)],
+)
+def test_a_base_is_refused_if_too_many_records_differ(
+    monkeypatch, equal: int, different: int, is_refused: bool
+) -> None:
+    comparison = RecordComparison(equal, 5, different, first_different=3)
+    monkeypatch.setattr(rebuild, "_replay", lambda *_: result(BASE))
+    monkeypatch.setattr(rebuild, "compare", lambda *_: comparison)
+    if is_refused:
+        with pytest.raises(Refused, match=f"{different:,} records in the database"):
+            rebuild.rebuild(source_with(BASE), None)
+    else:
+        assert rebuild.rebuild(source_with(BASE), None).comparison == comparison
+
+
+@pytest.mark.parametrize(
+    ("starts", "mismatch", "used", "warning"),
+    [
+        ([NEW, OLD], None, NEW, ""),
+        ([NEW, OLD, BASE], None, BASE, ""),
+        ([NEW, OLD], Mismatch("a key", is_certain=True), OLD, "is not used: a key"),
+        ([NEW, OLD], Mismatch("a lease"), NEW, "may be damaged: a lease"),
+    ],
+)
+def test_history_is_read_from_the_previous_commit_only_if_the_latest_is_damaged(
+    monkeypatch, capsys, starts, mismatch, used, warning
+) -> None:
+    def audit(snapshot: Path, wal: FolderWal, last_entry: int) -> list[Mismatch]:
+        return [mismatch] if mismatch and snapshot.name == LATEST else []
+
+    monkeypatch.setattr(rebuild, "audit", audit)
+    assert rebuild.start_for_history(source_with(*starts)) == used
+    reported = capsys.readouterr().err
+    assert warning in reported and bool(reported) == bool(warning)
