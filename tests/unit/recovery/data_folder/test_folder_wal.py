@@ -123,5 +123,19 @@ def test_etcds_own_repair_is_a_loss_only_if_it_removed_more_than_a_torn_record(
     assert bool(log.trouble_after(log.last)) == is_loss
 
 
+@pytest.mark.parametrize("is_torn", [False, True])
+def test_the_uncommitted_tail_of_a_torn_earlier_file_is_dropped(
+    tmp_path: Path, is_torn: bool
+) -> None:
+    """The lost records may have replaced those entries."""
+    first, second = (tmp_path / f"{n:016x}-{0:016x}.wal" for n in range(2))
+    first.write_bytes(LOG[: ENDS[MIDDLE] + 12 * is_torn] + ZEROS)
+    second.write_bytes(ZEROS)
+    committed = FolderWal.read([first]).committed
+    assert committed < MIDDLE
+    log = FolderWal.read([first, second])
+    assert log.reach_from(FIRST - 1) == (committed if is_torn else MIDDLE)
+
+
 def test_no_wal() -> None:
     assert FolderWal.read([]).trouble_after(7) == "the data directory has no WAL"
