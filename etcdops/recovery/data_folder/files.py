@@ -74,7 +74,7 @@ def open_data_folder(path: Path, work: Path) -> Iterator[MemberFiles]:
     if any(map(_is_locked, folder.files)):
         raise Refused(
             f"{path}: a running etcd holds this folder",
-            hint="stop it first; or take its snapshot with etcdctl snapshot save",
+            hint="stop it first; or take its snapshot: `etcdctl snapshot save FILE`",
             kind="folder-in-use",
         )
     with ExitStack() as checks:

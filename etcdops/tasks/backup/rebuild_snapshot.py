@@ -242,6 +242,6 @@ def _show_alarms(ui: Reporter, snapshot: Path) -> None:
     for kind in sorted(kinds):
         ui.warn(
             f"the alarm {'NOSPACE' if kind == NOSPACE else 'CORRUPT'} is part of the"
-            " snapshot, and blocks all writes: after the restore, remove its cause, and"
-            " run etcdctl alarm disarm"
+            " snapshot, and blocks all writes; after the restore, remove its cause,"
+            " then run: `etcdctl alarm disarm`"
         )
