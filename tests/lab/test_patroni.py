@@ -78,7 +78,7 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     questions = {
         "before the third. Go on? [yes/no]": "yes",
         "which has both; for the applications": renew,
-        "-key.pem. Go on? [yes/no]": renew,
+        "to sign others: openssl": renew,
     }
     new.terminal("rotate-ca", answers=questions, seconds=LONG).ok()
     assert postgres.never_failed(), "rotate-ca"
