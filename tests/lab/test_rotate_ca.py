@@ -204,7 +204,7 @@ def test_one_brought_ca_is_followed_by_two(project: NewProject, hosts: Hosts) ->
     assert new.inv("deploy").ok().stdout.startswith("nothing to do in ")
     answers = {
         "which has both; for the applications": "yes",
-        "ca-key.pem. Go on?": "no",
+        "must use a certificate of the new CA": "no",
     }
     assert new.terminal("rotate-ca", answers=answers).code == 3
     assert stage(new) == "leaves"
@@ -247,7 +247,7 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
     answers = {
         "needs the new ca.pem before": "yes",
         "which has both; for the applications": "yes",
-        "ca-key.pem. Go on?": "no",
+        "must use a certificate of the new CA": "no",
     }
     assert new.terminal("rotate-ca", answers=answers, seconds=LONG).code == 3
     for words in CHANGES:
