@@ -61,11 +61,24 @@ def caller() -> str:
     return "?"
 
 
+def has_task_ended() -> bool:
+    """Return whether only the final sync with the store remains.
+
+    After a kill there, the same command would be a second one.
+    """
+    frame: Any = sys._current_frames()[threading.main_thread().ident or 0]
+    while frame and frame.f_code.co_qualname != "Syncer.push":
+        frame = frame.f_back
+    return bool(frame) and frame.f_back.f_code.co_name == "syncing"
+
+
 def watched(run: Callable[..., Any]) -> Callable[..., Any]:
     """``Host.run`` with a boundary before and after it."""
 
     @functools.wraps(run)
     def work(host: Any, script: str, *args: str, **options: Any) -> Any:
+        if has_task_ended():
+            return run(host, script, *args, **options)
         word = args[0] if args and args[0].isalpha() else ""
         number, here = boundary(host.name, f"{caller()} {word}".rstrip())
         if here and phase == "before":
