@@ -222,8 +222,8 @@ def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> Non
 
 
 def _explain_failed_test(stderr: str) -> str:
-    """Return the cause from the output of a failed test run, without its own hints."""
-    errors = re.findall(r"(?m)^(?:error|refused): (.*?)(?:; |$)", stderr)
+    """Return the errors of a failed test run, without their links to the manual."""
+    errors = re.findall(r"(?m)^(?:error|refused): (.*?)(?:; [^;\n]*docs/\S+)?$", stderr)
     cause = "; ".join(errors) or stderr.strip()
     # Only the dry run fails for this. A real run warns, and does its work.
     effect = "cannot notify you" if cause.startswith("notify.url:") else "will fail"

@@ -11,7 +11,7 @@ from etcdops.tasks.upkeep import schedule
     ("error", "effect"),
     [
         ("notify.url: the variable PING has no value", "cannot notify you"),
-        ("etcd01: sudo needs a password", "will fail"),
+        ("etcd01: sudo needs a password; allow it without one", "will fail"),
     ],
 )
 def test_failed_test_run_names_its_effect(error: str, effect: str) -> None:
