@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
 WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
 QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # what runs without a flag
-QUICK_MINUTES = 7
+QUICK_MINUTES = 8
 # pyproject.toml says what each of these marks means
 SLOW_MARKS = ("slow", "fault", "third_party")
 IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
