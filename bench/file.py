@@ -23,9 +23,9 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 from etcdops.config.settings import ReleaseSection  # noqa: E402
-from etcdops.recovery.replay.by_etcd import etcd_replayer  # noqa: E402
+from etcdops.recovery.replay.etcd_locator import Sites  # noqa: E402
+from etcdops.recovery.replay.etcd_replayer import etcd_replayer  # noqa: E402
 from etcdops.recovery.replay.etcd_requests import own_request  # noqa: E402
-from etcdops.recovery.replay.sites import Sites  # noqa: E402
 from etcdops.remote.runs.run import Run  # noqa: E402
 from etcdops.tasks.lab import archives  # noqa: E402
 

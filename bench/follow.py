@@ -26,7 +26,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 from past import VALUE, Past, ask, coded, in_transactions  # noqa: E402
 
 from etcdops.recovery.store.archive.file_names import FOLDER, ArchiveFile, files_in  # noqa: E402
-from etcdops.recovery.store.folder import FolderStore  # noqa: E402
+from etcdops.recovery.store.local import FolderStore  # noqa: E402
 from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 SECONDS = 120

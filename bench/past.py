@@ -38,10 +38,10 @@ from etcdops.formats.etcd_files.crc32c import crc32c  # noqa: E402
 from etcdops.formats.etcd_files.protobuf import message  # noqa: E402
 from etcdops.formats.etcd_files.wal_entries import parse_request  # noqa: E402
 from etcdops.output import MIB  # noqa: E402
+from etcdops.recovery.replay.etcd_locator import Sites  # noqa: E402
 from etcdops.recovery.replay.etcd_requests import CHANGES_DATA  # noqa: E402
-from etcdops.recovery.replay.sites import Sites  # noqa: E402
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files  # noqa: E402
-from etcdops.recovery.store.folder import FolderStore  # noqa: E402
+from etcdops.recovery.store.local import FolderStore  # noqa: E402
 from etcdops.recovery.store.manifest import by_age  # noqa: E402
 from etcdops.remote.runs.run import Run  # noqa: E402
 from etcdops.tasks.backup.archiver.archiver import Archiver  # noqa: E402

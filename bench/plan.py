@@ -32,7 +32,7 @@ from etcdops.recovery.plan.planner import plan  # noqa: E402
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime  # noqa: E402
 from etcdops.recovery.repository.retention import retention_of  # noqa: E402
 from etcdops.recovery.repository.store_health import StoreHealth  # noqa: E402
-from etcdops.recovery.snapshots.stored import Latest  # noqa: E402
+from etcdops.recovery.snapshots.snapshot_ref import Latest  # noqa: E402
 from etcdops.recovery.store.archive.file_names import ArchiveFile, end_of  # noqa: E402
 from etcdops.recovery.store.manifest import Manifest  # noqa: E402
 

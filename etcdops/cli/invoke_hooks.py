@@ -24,7 +24,7 @@ from invoke.parser.parser import ParseMachine
 from invoke.program import Program
 
 from etcdops import program_name
-from etcdops.cli import manual, parser, typed_words, usage
+from etcdops.cli import manual, parser, preprocess_argv, usage
 from etcdops.cli.task import OpsTask
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard
@@ -68,7 +68,7 @@ def _parse_tasks(program: Program) -> None:
     if not _is_ours(program):
         _invoke_parse_tasks(program)
         return
-    program.core.unparsed = typed_words.prepare(program.core.unparsed, sys.argv)
+    program.core.unparsed = preprocess_argv.prepare(program.core.unparsed, sys.argv)
     _remember_config(program)  # for the hint of a usage error
     with usage.reporting_errors(program):
         _handle_help_command(program)

@@ -16,8 +16,8 @@ from invoke.parser import Argument, ParserContext
 from invoke.parser.parser import ParseMachine
 from invoke.tasks import Task
 
+from etcdops.cli.preprocess_argv import AS_TEXT, TAKE_KEYS
 from etcdops.cli.task import NOT_GIVEN, OpsTask
-from etcdops.cli.typed_words import AS_TEXT, TAKE_KEYS
 
 # arguments that may be the name of a task
 ANY_WORD = {"name", "snapshot", "value", "which"}

@@ -25,7 +25,7 @@ from etcdops.cli import completion, help_text, invoke_hooks, parser, usage
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask
 from etcdops.output import discard, printable
-from etcdops.output.screen import Screen
+from etcdops.output.terminal import Screen
 
 
 class Inv(Program):

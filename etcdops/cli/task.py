@@ -22,13 +22,13 @@ from invoke.tasks import Task
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import Reporter, discard, ignore_write_errors, sign_of_life
+from etcdops.output import Reporter, discard, ignore_write_errors, spinner
 from etcdops.recovery.project_dir.policy import Sync
 
 if TYPE_CHECKING:
-    from etcdops.remote.runs.effects import Effect
+    from etcdops.remote.runs.client_impact import Effect
     from etcdops.remote.runs.run import Run as Run
-    from etcdops.tasks.applications.watch import Watch
+    from etcdops.tasks.applications.hooks import Watch
 else:
     # for the annotations of tasks: --list and completion must not wait for the real one
     Run = Any
@@ -75,7 +75,7 @@ class OpsTask(Task[Any]):
 
     @property
     def row(self) -> str:
-        """The task's name in hosts/task_table.py."""
+        """The task's name in hosts/runtime_support.py."""
         return "lab.*" if self.full_name.startswith("lab.") else self.full_name
 
     def __eq__(self, other: object) -> bool:
@@ -174,7 +174,7 @@ def task(
                 echo.printing(run.ui.echo) if is_echoed else nullcontext(),
                 # TERM and HUP must not leave a plain database in a workspace
                 run.interrupts if is_product and not changing else nullcontext(),
-                sign_of_life.during(name) if is_product else nullcontext(),
+                spinner.during(name) if is_product else nullcontext(),
             ):
                 if run.words and not words:
                     raise UsageError(
@@ -290,11 +290,11 @@ class _Applications:
     watch: Watch | None = None
 
     def announce(self, run: Run, effects: set[Effect]) -> None:
-        from etcdops.tasks.applications.usual_keys import may_concern_application
+        from etcdops.tasks.applications.key_patterns import may_concern_application
 
         if not any(map(may_concern_application, effects)):
             return
-        from etcdops.tasks.applications.watch import Watch
+        from etcdops.tasks.applications.hooks import Watch
 
         self.watch = self.watch or Watch()
         self.watch.announce(run, effects)

@@ -12,7 +12,7 @@ from invoke.exceptions import Exit, ParseError
 from invoke.parser import ParserContext
 from invoke.program import Program
 
-from etcdops.cli import guesses, typed_words
+from etcdops.cli import did_you_mean, preprocess_argv
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
@@ -90,20 +90,22 @@ class _Explainer:
         if word.startswith("-"):
             # Invoke has cut a value such as -foo into letters
             if task_name == "put" and not word.startswith("--"):
-                return f"unknown flag '{word}'", typed_words.DASH_HINT
-            if task_name in typed_words.TAKE_KEYS:
-                hint = typed_words.DASH_HINT
+                return f"unknown flag '{word}'", preprocess_argv.DASH_HINT
+            if task_name in preprocess_argv.TAKE_KEYS:
+                hint = preprocess_argv.DASH_HINT
             # of the program's flags, only these mean something after a task
             flags = [*context.flags, "--config", "--help"]
             known = flags if task_name else self._program.initial_context.flags
-            if meant := guesses.similar_flag(word, known):
+            if meant := did_you_mean.similar_flag(word, known):
                 hint = f"did you mean {', '.join(meant)}? {hint}"
-            instead = guesses.instead_of_flag(task_name, word, self._value_of(word))
+            instead = did_you_mean.instead_of_flag(
+                task_name, word, self._value_of(word)
+            )
             instead = instead or self._task_with(task_name, word.lstrip("-"))
             return f"unknown flag '{word}'", instead or hint
         if task_name:
             instead = self._task_with(task_name, word)
-            instead = instead or guesses.instead_of_word(task_name, word)
+            instead = instead or did_you_mean.instead_of_word(task_name, word)
             return f"unknown word '{word}'", instead or hint
         return f"unknown task '{word}'", self._task_for(word) or hint
 
@@ -112,8 +114,8 @@ class _Explainer:
         if not task_name:
             return ""
         phrase = f"{task_name} {word}"
-        meant = guesses.same_words(phrase, self._collection.task_names)
-        answer = f"`inv {meant[0]}`" if meant else guesses.task_for(phrase)
+        meant = did_you_mean.same_words(phrase, self._collection.task_names)
+        answer = f"`inv {meant[0]}`" if meant else did_you_mean.task_for(phrase)
         return "" if answer == f"`inv {task_name}`" else answer
 
     def _value_of(self, flag: str) -> str:
@@ -129,15 +131,15 @@ class _Explainer:
         """Suggest a task for the unknown task name ``word``."""
         after = self._argv[self._argv.index(word) + 1 :] if word in self._argv else []
         names = list(self._collection.task_names)
-        meant = guesses.same_words(f"{word} {after[0]}", names) if after else []
-        if not meant and (answer := guesses.task_for(word, *after)):
-            is_phrase = after and guesses.task_for(f"{word} {after[0]}")
+        meant = did_you_mean.same_words(f"{word} {after[0]}", names) if after else []
+        if not meant and (answer := did_you_mean.task_for(word, *after)):
+            is_phrase = after and did_you_mean.task_for(f"{word} {after[0]}")
             return self._with_words(answer, after[1:] if is_phrase else after)
         harmful = [name for name in names if may_harm(self._collection[name])]
-        meant = meant or guesses.similar(word, names, harmful)
+        meant = meant or did_you_mean.similar(word, names, harmful)
         if not meant:
             texts = {name: self._collection[name].__doc__ or "" for name in names}
-            meant = guesses.that_mention(word, texts)
+            meant = did_you_mean.that_mention(word, texts)
         if not meant:
             return ""
         return f"did you mean {', '.join(meant)}? to list the tasks: `inv --list`"

@@ -21,7 +21,7 @@ from ruamel.yaml.constructor import (
 from ruamel.yaml.error import YAMLError
 
 from etcdops import file_encoding, paths
-from etcdops.config import security, typing_mistakes
+from etcdops.config import security, syntax_hints
 from etcdops.config.keys import section_in
 from etcdops.config.settings import (
     MANAGED_SETTINGS,
@@ -158,7 +158,7 @@ def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
         problem = Problem(_line_of(error, text), "", str(error.problem))
         raise ConfigError(path, [problem]) from None
     except YAMLError as error:
-        line, what = typing_mistakes.find(text, _line_of(error, text))
+        line, what = syntax_hints.find(text, _line_of(error, text))
         raise ConfigError(path, [Problem(line, "", what)]) from None
     if not isinstance(data, dict):
         problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
@@ -247,7 +247,7 @@ def _explained(text: str, problems: list[Problem]) -> list[Problem]:
     of all that follow from it."""
     lines = text.split("\n")
     mistakes = {
-        problem.line: typing_mistakes.explain(lines[problem.line - 1])
+        problem.line: syntax_hints.explain(lines[problem.line - 1])
         for problem in problems
     }
     causes = [Problem(line, "", what) for line, what in mistakes.items() if what]

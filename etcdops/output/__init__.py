@@ -5,9 +5,9 @@ text in its width, with colours, and a sign of life while a task waits.
 """
 
 from etcdops.output.reporter import MANY_CHANGES, Progress, Reporter
-from etcdops.output.screen import Style
-from etcdops.output.sign_of_life import sign_of_life
+from etcdops.output.spinner import spinner
 from etcdops.output.streams import discard, ignore_write_errors
+from etcdops.output.terminal import Style
 from etcdops.output.text import (
     KIB,
     MIB,
@@ -36,5 +36,5 @@ __all__ = [
     "ignore_write_errors",
     "one_line",
     "printable",
-    "sign_of_life",
+    "spinner",
 ]

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from etcdops.output import markup
-from etcdops.output.screen import Screen, Style, width_of
+from etcdops.output.terminal import Screen, Style, width_of
 from etcdops.program_name import users_text, with_typed_name
 
 DEFAULT_LABEL = "run"

@@ -13,10 +13,10 @@ from typing import Any, TextIO
 
 from etcdops.errors import OpsError
 from etcdops.output import message, table
+from etcdops.output.circular_hints import WAY_OUT, without_own_advice
 from etcdops.output.markup import as_shown
-from etcdops.output.own_advice import WAY_OUT, without_own_advice
-from etcdops.output.screen import Screen, Style
-from etcdops.output.sign_of_life import sign_of_life
+from etcdops.output.spinner import spinner
+from etcdops.output.terminal import Screen, Style
 from etcdops.output.text import (
     count,
     error_lines,
@@ -54,7 +54,7 @@ class Reporter:
     def step(self, title: str) -> None:
         """Print what the task does now. The sign of life repeats it."""
         self.heading(title)
-        sign_of_life.activity = one_line(as_shown(title))
+        spinner.activity = one_line(as_shown(title))
 
     def line(self, text: str) -> None:
         self._say(f"    {text}")
@@ -122,7 +122,7 @@ class Reporter:
     def ask(self, question: str) -> str | None:
         """Print a question on stderr, and return the answer; None after Ctrl-D."""
         shown = _laid_out(question, Screen.of(sys.stderr))
-        with sign_of_life.paused():
+        with spinner.paused():
             self._print(shown, sys.stderr, end=" ")
             try:
                 return input()
@@ -137,7 +137,7 @@ class Reporter:
 
         Yields ``advance(name, done, total)``.
         """
-        if not sign_of_life.is_on:
+        if not spinner.is_on:
             yield self._transfer_in_lines(title)
             return
         transfers: dict[str, Transfer] = {}
@@ -147,12 +147,12 @@ class Reporter:
                 _update(transfers, name, done, total)
                 amount = describe(transfers.values())
                 names = one_line(", ".join(transfers))
-                sign_of_life.transfer = f"{amount}  {title} {names}"
+                spinner.transfer = f"{amount}  {title} {names}"
 
         try:
             yield advance
         finally:
-            sign_of_life.transfer = ""
+            spinner.transfer = ""
 
     def _transfer_in_lines(self, title: str) -> Progress:
         transfers: dict[str, Transfer] = {}
@@ -184,7 +184,7 @@ class Reporter:
         self._print(_laid_out(text, Screen.of(sys.stderr)), sys.stderr)
 
     def _print(self, text: str, stream: TextIO, end: str = "\n") -> None:
-        with sign_of_life.paused(), self._lock:
+        with spinner.paused(), self._lock:
             print(text, end=end, file=stream, flush=True)
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from etcdops.output import message
 from etcdops.output.markup import as_shown
-from etcdops.output.screen import Screen, Style, width_of
+from etcdops.output.terminal import Screen, Style, width_of
 from etcdops.output.text import one_line
 
 Row = Sequence[str]

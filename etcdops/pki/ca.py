@@ -23,6 +23,12 @@ from cryptography.x509.oid import NameOID
 
 from etcdops.config.types import is_ip_address
 from etcdops.pki import serial_numbers
+from etcdops.pki.ca_validation import (
+    forbidden_names,
+    lacking_usages,
+    unknown_curve,
+    why_not_issuer,
+)
 from etcdops.pki.pem_file import CERTIFICATE, explain, readable
 from etcdops.pki.read_certificate import (
     UNREADABLE,
@@ -38,12 +44,6 @@ from etcdops.pki.read_certificate import (
     signed_by,
     to_pem,
     wrong_dates,
-)
-from etcdops.pki.refused_ca import (
-    forbidden_names,
-    lacking_usages,
-    unknown_curve,
-    why_not_issuer,
 )
 
 Role = Literal["server", "peer", "client"]

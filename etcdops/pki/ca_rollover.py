@@ -26,8 +26,8 @@ from cryptography import x509
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.pki.ca import CA
-from etcdops.pki.folder import CLIENT_CA, NEXT, OLD, PEER_CA, PkiFolder
 from etcdops.pki.keystore import COMMON_NAMES, FileAction, Keystore
+from etcdops.pki.layout import CLIENT_CA, NEXT, OLD, PEER_CA, PkiFolder
 from etcdops.pki.pem_file import readable
 from etcdops.pki.read_certificate import UNREADABLE, read_certificate, to_pem
 

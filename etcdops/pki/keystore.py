@@ -12,9 +12,9 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import ROOT
-from etcdops.pki import other_cas, revocation
+from etcdops.pki import extra_cas, revocation
 from etcdops.pki.ca import BACKDATE, CA, LeafRequest, Pair
-from etcdops.pki.folder import (
+from etcdops.pki.layout import (
     CLIENT_CA,
     CLIENTS,
     MEMBERS,
@@ -278,11 +278,11 @@ class Keystore(PkiFolder):
         peer_ca = cas[-1].ca
         leaves = self._leaves(self._requests_of(member), now)
         kept = {leaf.request.role: leaf.kept for leaf in leaves}
-        for_clients = other_cas.read_all(self, other_cas.FOR_CLIENTS)
-        for_peers = other_cas.read_all(self, other_cas.FOR_PEERS)
+        for_clients = extra_cas.read_all(self, extra_cas.FOR_CLIENTS)
+        for_peers = extra_cas.read_all(self, extra_cas.FOR_PEERS)
         return MemberPki(
-            client_ca=other_cas.bundle(client_ca, for_clients) if client_ca else None,
-            peer_ca=other_cas.bundle(peer_ca, for_peers) if peer_ca else None,
+            client_ca=extra_cas.bundle(client_ca, for_clients) if client_ca else None,
+            peer_ca=extra_cas.bundle(peer_ca, for_peers) if peer_ca else None,
             other_cas=to_pem([*for_clients, *for_peers]),
             names=frozenset(name for leaf in leaves for name in leaf.request.sans),
             client_issuer=to_pem([client_ca.issuer(now)]) if client_ca else None,

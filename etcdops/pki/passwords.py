@@ -10,7 +10,7 @@ from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
-from etcdops.pki.folder import CLIENTS
+from etcdops.pki.layout import CLIENTS
 
 PASSWORD = "password"  # noqa: S105 - the name of a file
 FORMER = "former-passwords"  # one on a line; etcd takes none of them any more

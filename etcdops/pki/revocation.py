@@ -24,7 +24,7 @@ from cryptography.x509.oid import NameOID
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
-from etcdops.pki.folder import MEMBERS, REVOKED
+from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.pki.read_certificate import PemError, inspect
 
 LIFETIME = timedelta(days=36500)  # etcd ignores the end

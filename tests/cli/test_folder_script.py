@@ -14,7 +14,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.load import load_config
-from etcdops.tasks.init.folder_script import missing_script
+from etcdops.tasks.init.wrapper_script import missing_script
 
 Done = subprocess.CompletedProcess[str]
 Shell = Callable[[str, Path], Done]

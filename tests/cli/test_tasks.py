@@ -17,9 +17,9 @@ from invoke.exceptions import Exit
 from invoke.tasks import Task
 
 import tasks
+from etcdops.cli.preprocess_argv import prepare
 from etcdops.cli.program import Inv
 from etcdops.cli.task import _words, boundary
-from etcdops.cli.typed_words import prepare
 from etcdops.remote.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]

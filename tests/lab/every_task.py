@@ -1,9 +1,9 @@
-"""Every task that hosts/task_table.py allows for a kind, on real hosts."""
+"""Every task that hosts/runtime_support.py allows for a kind, on real hosts."""
 
 from __future__ import annotations
 
 from etcdops.formats.etcd.runtime import Runtime
-from etcdops.remote.hosts.task_table import ROWS
+from etcdops.remote.hosts.runtime_support import ROWS
 from tests.hosts import Project
 
 # What follows the name of a task. No task here restarts a member.

@@ -15,10 +15,10 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.replay import replay
-from etcdops.recovery.replay.by_etcd import EtcdReplayer
-from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer
 from etcdops.recovery.replay.replay import END, Replayer, WalReplay
-from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.replay.replay_input import Recording
 from etcdops.recovery.replay.temporary_etcd import Gauges
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness

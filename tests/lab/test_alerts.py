@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.pki.ca import LeafRequest
-from etcdops.pki.folder import PkiFolder
+from etcdops.pki.layout import PkiFolder
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.alarms import QUOTA, fill
 from tests.lab.conftest import NewProject

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.deployment import settled
 from tests.lab.restarts import PROCESS, leader, one_at_a_time
@@ -156,7 +156,7 @@ def test_start_outlives_a_try_with_old_files(cluster: Project, hosts: Hosts) -> 
             "touch /run/old; systemctl daemon-reload; systemctl stop etcd;"
             " systemctl start --no-block etcd; sleep 1; rm /run/old",
         )
-        start = f"set -- start 30\n{programs.SERVICE.text}"
+        start = f"set -- start 30\n{host_scripts.SERVICE.text}"
         assert hosts.sh(name, start) == "notify"
     finally:
         hosts.sh(name, f"rm {drop_in}; systemctl daemon-reload; systemctl restart etcd")

@@ -17,8 +17,8 @@ from dev import go_modules
 from etcdops.formats.etcd.releases import BUMP, NEWEST
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.data_folder.audit import audit
-from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.data_dir.audit import audit
+from etcdops.recovery.data_dir.wal_scan import FolderWal
 from tests.hosts import OLD, VERSION
 from tests.lab import dead_folder as dead
 from tests.lab.dead_folder import DATABASE, PAGE, inv, keys_of

@@ -10,9 +10,9 @@ import pytest
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.wal_entries import last_entry_in, parse_request
 from etcdops.formats.etcd_state.users import Doubt
-from etcdops.recovery.replay.by_python import PythonReplayer
 from etcdops.recovery.replay.etcd_requests import LEFT_OUT
-from etcdops.recovery.replay.recording import Logged
+from etcdops.recovery.replay.python_replayer import PythonReplayer
+from etcdops.recovery.replay.replay_input import Logged
 from tests.hosts import NEW, OLD, PATCH
 from tests.lab.random_requests import RandomClient, coded
 from tests.lab.recorded import Recorded, held_in, put, txn

@@ -21,9 +21,9 @@ from etcdops.paths import ROOT
 from etcdops.recovery.execution import restored_snapshot
 from etcdops.recovery.replay import temporary_etcd
 from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.etcd_locator import EtcdFailed
 from etcdops.recovery.replay.etcd_requests import own_request
 from etcdops.recovery.replay.rewind import rewind
-from etcdops.recovery.replay.sites import EtcdFailed
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, held_in, programs_of, put

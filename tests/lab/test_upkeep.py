@@ -10,8 +10,8 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.load import load_config
-from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.layout import MEMBERS
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application
 from tests.chaos import leftovers

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from tests.hosts import Hosts, Project
 
 # with one of the last two, root could still read the environment
@@ -44,7 +44,9 @@ def test_the_members_are_known_as_ours(without_ptrace: Project, hosts: Hosts) ->
 def test_scripts_that_move_data_see_that_etcd_runs(
     cluster: Project, hosts: Hosts
 ) -> None:
-    hosts.put("etcd01", "/run/test-guard", f"{programs.COMMON.text}\nexpect_no_etcd")
+    hosts.put(
+        "etcd01", "/run/test-guard", f"{host_scripts.COMMON.text}\nexpect_no_etcd"
+    )
     guard = "setpriv --bounding-set=-sys_ptrace sh /run/test-guard 2>&1; echo $?"
     pid = hosts.sh("etcd01", ETCD_PID)
     assert hosts.sh("etcd01", guard).endswith(f"pid {pid}\n1")

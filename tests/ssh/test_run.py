@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from paramiko.channel import Channel
 
 from etcdops.errors import HostError
-from etcdops.remote.ssh import Fleet, Host, Limit, link, sudo
+from etcdops.remote.ssh import Fleet, Host, Limit, connection, sudo
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -274,7 +274,7 @@ def test_a_host_that_hangs_is_given_up(
 def impatient(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
     """A host whose ssh.command_timeout is a second."""
     monkeypatch.setattr(sudo, "GRACE", 0)
-    monkeypatch.setattr(link, "LOOK_SECONDS", 0.1)
+    monkeypatch.setattr(connection, "LOOK_SECONDS", 0.1)
     with ground.fleet(ground.sshd().port, command_timeout=1.0) as fleet:
         yield fleet["m1"]
 
@@ -323,7 +323,7 @@ def test_output_of_a_background_process_is_read_to_its_end(
 
 
 def test_output_that_cannot_be_read_is_not_cut_short() -> None:
-    from etcdops.remote.ssh.link import OutputReader
+    from etcdops.remote.ssh.connection import OutputReader
 
     def broken(size: int) -> bytes:
         raise EOFError

@@ -26,7 +26,7 @@ from botocore.retries.standard import ExponentialBackoff
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.encrypted import EncryptedStore
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store

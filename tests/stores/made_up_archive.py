@@ -15,10 +15,10 @@ from etcdops.recovery.store.archive.wal_archive import (
     add_segment,
     archive_files,
 )
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.archiver.tidy import tidy
+from etcdops.tasks.backup.archiver.maintenance import tidy
 from tests.unit.snapshots import NOW, config, no_progress
 from tests.unit.stored_log import ID, base, piece
 

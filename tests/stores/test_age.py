@@ -15,9 +15,9 @@ from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import AgeSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.recovery.store.age_keys import OtherKey
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.encrypted import EncryptedStore
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.local import FolderStore
 from tests.stores.conftest import age
 from tests.unit.snapshots import make, no_progress
 

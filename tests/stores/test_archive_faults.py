@@ -17,7 +17,7 @@ import pytest
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.store import s3 as s3_module
 from etcdops.recovery.store.archive.segments import Segment
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.tasks.backup.archiver.archiver import Archiver
 from tests.stores.conftest import BUCKET, S3Server, age

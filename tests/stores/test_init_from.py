@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.recovery.store.address import address_of
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory
 from tests.stores.conftest import SFTP_ONLY, age

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.recovery.repository import expire
+from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import LastBackup
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.tasks.backup.prune import prune

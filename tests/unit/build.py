@@ -11,19 +11,19 @@ from dataclasses import replace
 from typing import Any
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.settings import Config
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import OWN
 from etcdops.formats.etcd.why_down import ServiceFacts
+from etcdops.host_results import Answers
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
-from etcdops.remote.hosts.next_start import NextStart
+from etcdops.remote.hosts.restart_state import NextStart
 from etcdops.tasks.applications.api_server import API_SERVER
-from etcdops.tasks.doctor.checkup import WRITE_SECONDS, HostCheckup
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostCheckup
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked

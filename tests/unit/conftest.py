@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.formats.etcd import known_bugs, releases
-from etcdops.recovery.replay.sites import Sites
+from etcdops.host_results import Answers
+from etcdops.recovery.replay.etcd_locator import Sites
 from etcdops.remote.firewall import ports
 from etcdops.remote.ssh import Fleet
 from tests.unit.fake_host import FakeHosts

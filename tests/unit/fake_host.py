@@ -33,7 +33,7 @@ from etcdops.errors import Unreachable
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed, sudo
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.link import OutputReader, Relay
+from etcdops.remote.ssh.connection import OutputReader, Relay
 from tests.unit import build
 
 # The programs of this machine that a command may call: they only work on files.

@@ -7,8 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from etcdops.answers import Answers
 from etcdops.errors import OpsError
+from etcdops.host_results import Answers
 from etcdops.remote import ssh
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed

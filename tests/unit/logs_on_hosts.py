@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
+from etcdops.host_results import Answers
 from etcdops.recovery.execution import executor
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.runs.run import Run

@@ -17,12 +17,12 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord
 from etcdops.recovery.project_dir.sync import Syncer, syncing
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory, report
 from tests.unit import keystore, snapshots

@@ -21,8 +21,8 @@ from etcdops.formats.etcd_files.protobuf import message, varint
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.kubernetes.encodings import PROTOBUF
 from etcdops.formats.kubernetes.objects import read_objects
-from etcdops.formats.kubernetes.way_back import Relations
-from etcdops.tasks.keys.past.past_keys import newest
+from etcdops.formats.kubernetes.restore_order import Relations
+from etcdops.tasks.keys.history.historical_keys import newest
 from tests.unit import snapshots
 
 AFTER_THREE_DELETIONS = 609

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from etcdops import paths, programs
-from etcdops.programs import ShellProgram
+from etcdops import host_scripts, paths
+from etcdops.host_scripts import ShellProgram
 
 ALL = {
     name: program
-    for name, program in vars(programs).items()
+    for name, program in vars(host_scripts).items()
     if isinstance(program, ShellProgram)
 }
 

@@ -20,7 +20,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError
 from etcdops.recovery.store import fetch_file
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.record import RunRecord
 from etcdops.remote.ssh import Completed

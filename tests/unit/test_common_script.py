@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 
 pytestmark = pytest.mark.linux
 
@@ -23,7 +23,7 @@ sync() {
 def run(script: str, folder: Path, program: str = "") -> str:
     """What the functions print in this folder."""
     return subprocess.run(
-        ["sh", "-c", f"{programs.COMMON.text}\n{script}"],
+        ["sh", "-c", f"{host_scripts.COMMON.text}\n{script}"],
         cwd=folder,
         env={"PATH": "/usr/bin:/bin", "PROGRAM": program},
         capture_output=True,

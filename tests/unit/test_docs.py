@@ -28,8 +28,8 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd import releases
 from etcdops.remote.ssh import Clock
+from etcdops.tasks.status.collect import PROBES
 from etcdops.tasks.status.health import health
-from etcdops.tasks.status.look import PROBES
 from etcdops.tasks.status.members import members
 from etcdops.tasks.status.status import status
 from tests import tutorial

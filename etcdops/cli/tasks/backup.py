@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from etcdops.cli import guesses
+from etcdops.cli import did_you_mean
 from etcdops.cli.task import Run, synced, task
 from etcdops.errors import NeedsCare, UsageError
 from etcdops.recovery.project_dir.policy import Sync
@@ -42,7 +42,7 @@ def backup(
     if file and not re.search(r"[/.]", file):
         raise UsageError(
             f"unknown word '{file}'",
-            hint=guesses.task_for(f"backup {file}") or f"a file is ./{file}",
+            hint=did_you_mean.task_for(f"backup {file}") or f"a file is ./{file}",
         )
     if not follow:
         from etcdops.tasks.backup.backup import backup

@@ -56,7 +56,7 @@ def init(
     With --of-cluster and another --name, the folder is for a copy on other hosts, which
     only reads that store: docs/rehearse.md.
     """
-    from etcdops.tasks.init.firewall import add_firewall
+    from etcdops.tasks.init.detect_firewall import add_firewall
     from etcdops.tasks.init.new_config import write_new
 
     script = run.path.with_name("inv")
@@ -121,7 +121,7 @@ def config(
     while the file has other mistakes. No host is touched. A new store replaces the old
     one, whose backups stay behind. docs/config.md explains all settings.
     """
-    from etcdops.tasks.config import one_setting
+    from etcdops.tasks.config import get_set
     from etcdops.tasks.config.suggestions import WrongSetting
 
     try:
@@ -130,15 +130,15 @@ def config(
                 "the setting is missing", hint="to list the settings: `inv config`"
             )
         if key is None:
-            one_setting.show_all(run)
+            get_set.show_all(run)
         elif value is None and not unset:
-            one_setting.show(run, key)
+            get_set.show(run, key)
         else:
             with synced(run, _policy_for_setting(key), is_dry=dry_run):
                 if unset or value is None:
-                    one_setting.unset(run, key, value, dry_run=dry_run)
+                    get_set.unset(run, key, value, dry_run=dry_run)
                 else:
-                    one_setting.change(run, key, value, dry_run=dry_run)
+                    get_set.change(run, key, value, dry_run=dry_run)
     except WrongSetting as error:
         run.ui.error(error)
         for suggestion in error.suggestions:
@@ -325,7 +325,7 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     }
     run.ui.details = details
     if from_kubeadm:
-        from etcdops.tasks.adopt.leave_kubeadm import leave_kubeadm
+        from etcdops.tasks.adopt.migrate_from_kubeadm import leave_kubeadm
 
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)

@@ -213,8 +213,8 @@ def history(
 
     Reads the records in .etcdops/runs beside config.yaml, and asks no host.
     """
-    from etcdops.remote.runs import typed_times
+    from etcdops.remote.runs import time_args
     from etcdops.tasks.status.history import history
 
-    begin = typed_times.take_time(run, since, "--since") if since else None
+    begin = time_args.take_time(run, since, "--since") if since else None
     history(run, which, limit, begin, calls=calls)

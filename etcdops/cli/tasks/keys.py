@@ -144,7 +144,7 @@ def get(
         allow_damage=allow_damage,
     )
     if at is not None:
-        from etcdops.tasks.keys.past.past_keys import get_at
+        from etcdops.tasks.keys.history.historical_keys import get_at
 
         get_at(run, key, at, revision, prefix=prefix, in_hex=hex)
         return

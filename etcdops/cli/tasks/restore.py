@@ -146,7 +146,7 @@ def restore_keys(
                 "--namespace and --object go without a prefix, --to, --exact and --hex",
                 hint="`inv restore-keys --help`",
             )
-        from etcdops.formats.kubernetes.target import parse_target
+        from etcdops.formats.kubernetes.object_selector import parse_target
         from etcdops.tasks.restore.restore_objects import restore_objects
 
         target = parse_target(namespace, object)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from etcdops.cli.guesses import INTERVALS
+from etcdops.cli.did_you_mean import INTERVALS
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
@@ -15,7 +15,7 @@ def _is_key_prefix(word: str) -> bool:
     """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
     if not word.startswith("/") or word.endswith((".db", ".db.gz", ".age")):
         return False
-    from etcdops.recovery.data_folder.files import members_in
+    from etcdops.recovery.data_dir.files import members_in
 
     try:
         return not (Path(word).is_file() or members_in(Path(word)))
@@ -91,7 +91,7 @@ def changes(
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
         snapshot = None
-    from etcdops.tasks.keys.past.changes import changes
+    from etcdops.tasks.keys.history.changes import changes
 
     changes(
         run,
@@ -197,7 +197,7 @@ def rebuild(
     Replays the WAL, and reports whether the result is confirmed, unconfirmed or
     incomplete. Needs no config.yaml and no host, and does not change the directory.
     """
-    from etcdops.recovery.data_folder.source import FolderFlags
+    from etcdops.recovery.data_dir.source import FolderFlags
     from etcdops.tasks.backup.rebuild_snapshot import rebuild_snapshot
 
     flags = FolderFlags(data, base, etcd)

@@ -18,7 +18,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     statuses_of,
 )
 from etcdops.formats.etcd.releases import NEWEST, minor
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.formats.etcd.why_unhealthy import OLDER, unhealthy_members
 
 LAG_LIMIT = 1000  # Raft entries that a follower may be behind

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from etcdops.answers import Answers
 from etcdops.formats.etcd.etcdctl_output import (
     Alarm,
     ClusterMember,
     EndpointStatus,
     View,
 )
+from etcdops.host_results import Answers
 
 Views = Answers[View]
 

@@ -1,7 +1,7 @@
 """Who runs a member: where its data, binaries and log are, and how it stops and starts.
 
 There is a class for each kind. The record of `inv adopt` on a host says which it is,
-and member.sh gives the same answers there. hosts/task_table.py says which tasks
+and member.sh gives the same answers there. hosts/runtime_support.py says which tasks
 work with which kind.
 """
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from etcdops.formats.etcd.key_format import KeyValue, range_end
 from etcdops.formats.etcd_files.schema import Message, declared, field
-from etcdops.formats.etcd_state.history_hash import HistoryHash
+from etcdops.formats.etcd_state.hashkv import HistoryHash
 
 # The file lives as long as one run, so it needs no protection against a crash.
 SCHEMA = """

@@ -16,7 +16,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.encodings import decompress
 from etcdops.formats.kubernetes.keys import NAMESPACES, ONLY_DATA
 from etcdops.formats.kubernetes.objects import Object, read_object
-from etcdops.formats.kubernetes.way_back import Relations
+from etcdops.formats.kubernetes.restore_order import Relations
 
 UID = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 

@@ -24,8 +24,8 @@ from etcdops.formats.kubernetes.keys import (
     REGISTRY,
     container_keys,
 )
+from etcdops.formats.kubernetes.object_selector import Target, target_of
 from etcdops.formats.kubernetes.objects import Object, read_object, summary
-from etcdops.formats.kubernetes.target import Target, target_of
 
 SERIES = 4  # from so many deletions in a row on, they count as one
 OF_KUBERNETES = (REGISTRY, COMPACTION_KEY)  # how its keys begin

@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain
 
-from etcdops.answers import Answers
 from etcdops.errors import (
     DiskFull,
     HostError,
@@ -22,6 +21,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.host_results import Answers
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
@@ -35,19 +35,19 @@ from etcdops.recovery.plan.recovery_target import (
     Wanted,
 )
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.replay.etcd_locator import Sites
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     known_loss,
 )
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Backup
+from etcdops.recovery.snapshots.snapshot_ref import Backup
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import AccessDenied
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 
 
 class PlanFailed(Exception):

@@ -13,7 +13,7 @@ from etcdops.recovery.plan.planner import Plan, Refusal
 from etcdops.recovery.plan.recovery_target import AtRevision, command_for
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Backup, Latest, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, Stored
 from etcdops.recovery.store.manifest import Manifest, describe_age
 from etcdops.remote.runs.run import Run
 

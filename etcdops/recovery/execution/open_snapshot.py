@@ -15,7 +15,7 @@ from etcdops.recovery.snapshots.snapshot_file import (
     encrypted_backup_in,
     open_file,
 )
-from etcdops.recovery.snapshots.stored import Backup, LocalFile, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile, Stored
 from etcdops.remote.runs.run import Run
 
 

@@ -16,9 +16,9 @@ from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, AtRevision, command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay import replay
-from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData
-from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import Replayer, WalReplay
+from etcdops.recovery.replay.replay_input import Recording
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store import revision_times

@@ -26,19 +26,19 @@ from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_lef
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import EndOfWal, Wanted
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData
 from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.etcd_locator import EtcdFailed
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
-from etcdops.recovery.replay.sites import EtcdFailed
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import Contradiction
-from etcdops.remote.runs import typed_times
+from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 
 MOST_TIMES = 5000  # records in a manifest, whose size is limited
@@ -107,8 +107,8 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
         written = revision_times.time_of(snapshot.info.revision, plan.timeline.times())
         ui.line(
             f"the WAL archive has all writes until about"
-            f" {typed_times.show(plan.end.time)};"
-            f" the last one was made by {typed_times.show(written or plan.end.time)}"
+            f" {time_args.show(plan.end.time)};"
+            f" the last one was made by {time_args.show(written or plan.end.time)}"
         )
     return snapshot
 
@@ -171,7 +171,7 @@ def _without_wal(
     if manifest and is_new and not run.dry_run:
         backups.repository.add_rescue(later.path, manifest)
     saved, short_lived = rewind(executor.sites, later, revision)
-    when = typed_times.show(manifest.taken) if manifest else later.name
+    when = time_args.show(manifest.taken) if manifest else later.name
     run.ui.warn(
         f"only the keys go back; users, roles, passwords and leases are those of"
         f" {when}: {why.message}"

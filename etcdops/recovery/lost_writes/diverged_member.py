@@ -22,7 +22,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.workspace import workspace
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 

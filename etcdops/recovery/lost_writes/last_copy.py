@@ -8,7 +8,7 @@ from etcdops.errors import OpsError, Reason, Refused
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 
 

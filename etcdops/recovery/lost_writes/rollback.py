@@ -13,18 +13,18 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.errors import HostError, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
-from etcdops.recovery.plan.reached import Reached
+from etcdops.host_results import Answers
+from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.repository.last_seen import FellBehind, LastBackup
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import FellBehind, LastBackup
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.snapshots.take_snapshot import DATABASE_SIZE
 from etcdops.recovery.store.manifest import Manifest, by_age
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
 from etcdops.remote.runs.run import Run
@@ -88,7 +88,7 @@ def _parse_record(report: Report) -> Reached | None:
     return Reached(int(cluster), int(revision), "", optional_time(since))
 
 
-RECORD = Probe(_parse_record, programs.HIGHEST_REVISION)
+RECORD = Probe(_parse_record, host_scripts.HIGHEST_REVISION)
 PROBES = (SCHEDULE, RECORD)  # what ``find`` reads in the views
 
 
@@ -280,7 +280,7 @@ def data_of(host: Host, seconds: int = 0) -> Reached | None:
     if not seconds:
         seconds = READ_SECONDS + seconds_for(int(host.run(DATABASE_SIZE).stdout))
     done = host.run_with_credentials(
-        programs.DATA_REVISION, str(seconds), timeout=Limit(seconds)
+        host_scripts.DATA_REVISION, str(seconds), timeout=Limit(seconds)
     )
     values = Report(done.stdout)
     if not values.get("revision") and done.seconds >= seconds:

@@ -15,14 +15,14 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
+from etcdops.recovery.plan.high_water_mark import Reached
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
-from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_history import TimelineHistory, history_of
 from etcdops.recovery.plan.timeline_record import OVERLAP, TimelineRecord
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import ArchiveFile, is_stopped
-from etcdops.recovery.store.key_fit import KeyFit
+from etcdops.recovery.store.key_check import KeyFit
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest, by_age, is_ahead
 from etcdops.recovery.store.revision_times import RevisionTime
 

@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd_files import wal
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.revision_times import PERIOD
@@ -133,5 +133,5 @@ def _parse_times(report: Report) -> list[tuple[str, str]]:
     ]
 
 
-WALS = Probe(_parse_wals, programs.MEMBER_WALS)
-TIMES = Probe(_parse_times, programs.RECORDED_TIMES)
+WALS = Probe(_parse_wals, host_scripts.MEMBER_WALS)
+TIMES = Probe(_parse_times, host_scripts.RECORDED_TIMES)

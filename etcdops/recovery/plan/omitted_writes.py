@@ -14,7 +14,7 @@ from etcdops.recovery.plan.planner import OTHERS, Refusal, describe, plan
 from etcdops.recovery.plan.recovery_target import AtRevision, Typed, command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import LONGEST_RESTORE, OVERLAP
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import Manifest, describe_other
 
 

@@ -30,7 +30,7 @@ from etcdops.recovery.plan.recovery_target import (
     flags_of,
 )
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
@@ -40,7 +40,7 @@ from etcdops.recovery.store.archive.file_names import (
 )
 from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
 from etcdops.recovery.store.revision_times import by_revision
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 OTHERS = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"

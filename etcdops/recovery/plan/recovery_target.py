@@ -17,10 +17,10 @@ from operator import attrgetter
 from etcdops.errors import Refused, UsageError
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile, Stored
 from etcdops.recovery.store.revision_times import MAX_GAP, RevisionTime
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.typed_times import parse_by_hosts, show
+from etcdops.remote.runs.time_args import parse_by_hosts, show
 
 END = sys.maxsize  # as a revision: as far as the WAL goes
 

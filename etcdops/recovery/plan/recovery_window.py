@@ -13,7 +13,7 @@ from etcdops.recovery.plan.member_wal import FOREVER, MemberWal
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.hosts.revision_times import PERIOD
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 Span = tuple[datetime, datetime]
 GAPS_SHOWN = 3

@@ -1,6 +1,6 @@
 """Which timeline has replaced which, and which one the operator has chosen.
 
-deploy, restore and recover leave a record in the store. older_stores.py has the rules
+deploy, restore and recover leave a record in the store. legacy_stores.py has the rules
 for a timeline without one.
 """
 
@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from operator import attrgetter
 
-from etcdops.recovery.plan import older_stores
+from etcdops.recovery.plan import legacy_stores
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import (
     INFERRED,
@@ -61,12 +61,12 @@ def history_of(
     """
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
     unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
-    inferred = [older_stores.inferred_record(one) for one in unrecorded if one.backups]
+    inferred = [legacy_stores.inferred_record(one) for one in unrecorded if one.backups]
     ordered = sorted([*records, *inferred], key=attrgetter("order", "cluster_id"))
     clusters = _by_cluster(ordered, stored)
     ours = [one for marks, one in clusters if not marks.isdisjoint(own_marks)]
     is_ours = any(
-        _is_established(one, stored) and not older_stores.may_stand_in(one, stored)
+        _is_established(one, stored) and not legacy_stores.may_stand_in(one, stored)
         for one in ours
     )
     possible = ours if is_ours else [one for _, one in clusters]
@@ -155,7 +155,7 @@ def _rivals_of(
         return before.chosen
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
-    if older_stores.was_restored(record, stored[record.cluster_id], earlier):
+    if legacy_stores.was_restored(record, stored[record.cluster_id], earlier):
         # Old hosts have come back, or the restore was undone: the files look the same.
         return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
     return None if before.switches and before.switches[-1].chosen else before.chosen

@@ -14,10 +14,10 @@ from etcdops.config.load import ConfigError
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
 from etcdops.output import printable
-from etcdops.pki.folder import CLIENTS
+from etcdops.pki.layout import CLIENTS
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.history import History
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.records import (
     CONFIG,
     StoredRecord,

@@ -18,8 +18,8 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.pki.folder import PkiFolder
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.pki.layout import PkiFolder
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.records import CONFIG, MAX_SIZE, NAME, PKI, Files
 from etcdops.recovery.store.age_keys import AgeKeys
 

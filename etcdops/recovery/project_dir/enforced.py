@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from etcdops.pki.folder import PkiFolder
-from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, fingerprint, read_all
+from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS, fingerprint, read_all
+from etcdops.pki.layout import PkiFolder
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord
 from etcdops.recovery.store.host_trust import HostTrust
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.records import (
     BrokenRecord,
     FolderRecord,

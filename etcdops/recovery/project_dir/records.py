@@ -19,7 +19,7 @@ from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
 from etcdops.errors import DamagedData, OpsError
 from etcdops.recovery.project_dir import seals
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.seals import Seal
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.host_trust import HostTrust

@@ -15,12 +15,12 @@ from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison, init_command
 from etcdops.recovery.project_dir.directory import Origin, store_settings
 from etcdops.recovery.project_dir.history import NO_FACTS, History
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord, digest_of, digests
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store.address import address_of
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import FILE_NAME
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run

@@ -27,12 +27,12 @@ from etcdops.pki import passwords
 from etcdops.recovery.project_dir import save
 from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import ProjectDir
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import digest_of
 from etcdops.recovery.project_dir.three_way import UNKNOWN, Relation, describe
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from etcdops.pki.folder import CLIENTS, MEMBERS, NEXT, OLD
+from etcdops.pki.layout import CLIENTS, MEMBERS, NEXT, OLD
 
 # ("config.yaml", "backup", "compress") or ("pki", "clients", "shop", "client.pem")
 Key = tuple[str, ...]

@@ -21,7 +21,7 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Refused
 from etcdops.pki import revocation
-from etcdops.pki.folder import CLIENTS, MEMBERS, REVOKED
+from etcdops.pki.layout import CLIENTS, MEMBERS, REVOKED
 from etcdops.recovery.project_dir import git, records, settings, three_way
 from etcdops.recovery.project_dir.directory import (
     Origin,

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, contextmanager, suppress
 
+from etcdops.host_scripts import ShellProgram
 from etcdops.output import MIB
-from etcdops.programs import ShellProgram
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.limits import WEEK
+from etcdops.remote.ssh.timeouts import WEEK
 
 STOP_TIMEOUT = 10  # seconds
 # A command like all others, so that a restore does not depend on SSH's port forwarding.

@@ -11,9 +11,9 @@ from etcdops.formats.etcd.key_format import range_end
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.state import DISARM, RAISE
-from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData, etcd_replayer
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import own_request
-from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 

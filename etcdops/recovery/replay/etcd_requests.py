@@ -8,7 +8,7 @@ from etcdops.formats.etcd_files.protobuf import all_strings, message
 from etcdops.formats.etcd_files.wal_entries import HEADER, KINDS
 from etcdops.formats.etcd_state.operations import Get, Transaction
 from etcdops.formats.etcd_state.state import CHANGES_USERS
-from etcdops.recovery.replay.recording import MAY_WRITE, Logged
+from etcdops.recovery.replay.replay_input import MAY_WRITE, Logged
 
 NUMBERS = {kind: number for number, kind in KINDS.items()}
 CHANGES_DATA = {

@@ -28,7 +28,7 @@ from etcdops.formats.etcd_state.operations import DECODERS, Delete, Put, parts_o
 from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import CHANGES_USERS, DISARM, RAISE
 from etcdops.formats.etcd_state.users import Doubt
-from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.replay_input import Recording
 from etcdops.recovery.store.witnesses import Witness
 
 

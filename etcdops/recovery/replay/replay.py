@@ -17,12 +17,12 @@ from etcdops.formats.etcd_state.state import CHANGES_USERS
 from etcdops.formats.etcd_state.users import Doubt
 from etcdops.output import MIB
 from etcdops.recovery.plan.recovery_target import END
-from etcdops.recovery.replay.by_etcd import EtcdReplayer, etcd_replayer
-from etcdops.recovery.replay.by_python import python_replayer
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import LEFT_OUT, new_cluster_version
 from etcdops.recovery.replay.first_entry import first_entries
-from etcdops.recovery.replay.recording import MAY_WRITE, Logged, Recording
-from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.replay.python_replayer import python_replayer
+from etcdops.recovery.replay.replay_input import MAY_WRITE, Logged, Recording
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import Contradiction, Witness, Witnesses
 from etcdops.remote.runs.run import Run

@@ -14,9 +14,9 @@ from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.keys import place_of
-from etcdops.recovery.replay.by_etcd import SavedData
 from etcdops.recovery.replay.edit import editing
-from etcdops.recovery.replay.sites import EtcdFailed, Sites
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, Sites
+from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
 

@@ -23,13 +23,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files.raft_messages import RaftMessage
 from etcdops.formats.etcd_state.snapshots import has_unfinished_compaction
 from etcdops.output import MIB, Reporter
 from etcdops.recovery.replay import channels
-from etcdops.recovery.replay.sites import EtcdCrashed, EtcdFailed, Site
+from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed, Site
 from etcdops.recovery.snapshots.temporary_certificates import (
     START_TIMEOUT,
     certificates,
@@ -37,7 +37,7 @@ from etcdops.recovery.snapshots.temporary_certificates import (
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, seconds_for
-from etcdops.remote.ssh.packing import is_worth_packing, packed, packed_bytes
+from etcdops.remote.ssh.compression import is_worth_packing, packed, packed_bytes
 
 # Seconds for one step, such as a compaction. A large database gets more.
 TIMEOUT = 1800
@@ -137,7 +137,9 @@ class _Script:
     def fetch(self, host: Host, source: str, target: Path, size: int) -> None:
         """Move a file of at most ``size`` bytes to the control machine."""
         require_free_space(target.parent, size)
-        send = partial(host.run, programs.PACK.then('pack "$1" && rm -- "$1"'), source)
+        send = partial(
+            host.run, host_scripts.PACK.then('pack "$1" && rm -- "$1"'), source
+        )
         with self._ui.transfer("fetch from") as progress:
             fetch_file(host, send, target, progress)
 
@@ -320,7 +322,7 @@ def running(
     words = site.folder, str(START_TIMEOUT + seconds_for(size)), site.programs, name
     keys = certificates()
     with ExitStack() as stack:
-        channel = channels.to_script(site.host, programs.REPLAY, *words)
+        channel = channels.to_script(site.host, host_scripts.REPLAY, *words)
         script = _Script(site, stack.enter_context(channel), ui or Reporter())
         script.give_time_for(size)
         script.ask(f"{keys.decode()}room 0")

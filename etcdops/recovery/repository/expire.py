@@ -9,13 +9,13 @@ from operator import attrgetter
 
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
-from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.repository.last_seen import (
+    known_loss,
+)
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import Retention, retention_of
 from etcdops.recovery.repository.scrub import check_files
-from etcdops.recovery.repository.seen_here import (
-    known_loss,
-)
 from etcdops.recovery.repository.shared_retention import longest_retention
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage

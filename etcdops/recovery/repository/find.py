@@ -11,9 +11,9 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
-from etcdops.answers import Answers
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.host_results import Answers
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -22,9 +22,9 @@ from etcdops.recovery.snapshots.snapshot_file import (
     folder_error,
     read_file,
 )
-from etcdops.recovery.snapshots.stored import Backup, LocalFile
+from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.folder import FolderStore, keep
+from etcdops.recovery.store.local import FolderStore, keep
 from etcdops.recovery.store.manifest import (
     FILE_NAME,
     Manifest,

@@ -18,14 +18,14 @@ from etcdops.recovery.plan.timeline_record import (
     UNREADABLE,
     TimelineRecord,
 )
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     LastBackup,
 )
 from etcdops.recovery.store.archive.wal_archive import archive_files
-from etcdops.recovery.store.key_fit import fit_keys
+from etcdops.recovery.store.key_check import fit_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import NO_MANIFEST, Store
-from etcdops.remote.runs.local_record import LocalRecord
+from etcdops.remote.runs.local_state import LocalRecord
 
 MAX_SIZE = 65536  # bytes of a timeline record
 

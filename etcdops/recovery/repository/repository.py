@@ -13,22 +13,22 @@ from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.recovery_target import flags_of
 from etcdops.recovery.plan.recovery_window import stored_window
-from etcdops.recovery.repository.listing import (
-    UnsentRecords,
-    read_listing,
-)
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     MOUNT_IT,
     KnownWindow,
     LastBackup,
     Scrubbed,
 )
+from etcdops.recovery.repository.listing import (
+    UnsentRecords,
+    read_listing,
+)
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage
-from etcdops.recovery.snapshots.stored import Latest
-from etcdops.recovery.store.choose import store_of
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.factory import store_of
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.archiver_record import LastTry

@@ -13,14 +13,14 @@ from etcdops.formats.etcd.releases import minor
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.planner import Plan, Refusal, plan
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import (
     STOP,
     ArchiveFile,
     WalRange,
     end_of,
 )
-from etcdops.recovery.store.key_fit import OTHER_RECIPIENTS
+from etcdops.recovery.store.key_check import OTHER_RECIPIENTS
 from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.recovery.store.revision_times import by_revision
 

@@ -13,14 +13,14 @@ from etcdops.output import MIB, count
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.planner import plan_or_none
-from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     Scrubbed,
 )
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import (
     present_key_since,
 )
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.recovery.store.manifest import Manifest

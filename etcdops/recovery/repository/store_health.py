@@ -23,11 +23,11 @@ from etcdops.recovery.repository.unreadable_files import (
     in_cold_storage,
     unreadable_reasons,
 )
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import End, is_stopped
 from etcdops.recovery.store.manifest import CLOCK_SKEW
 from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 FOLLOW = (
     "to store it, or to see why that fails: `inv backup --follow`; to install or"

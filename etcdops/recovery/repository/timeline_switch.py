@@ -13,19 +13,19 @@ from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.recovery_target import command_for
 from etcdops.recovery.plan.timeline_history import TimelineHistory
 from etcdops.recovery.plan.timeline_record import FOLDER, TimelineRecord
-from etcdops.recovery.repository.listing import UnsentRecords
-from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     MOUNT_IT,
 )
+from etcdops.recovery.repository.listing import UnsentRecords
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import (
     KEEP_RUNNING,
     unchosen,
 )
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 
 _what = attrgetter("cluster_id", "cause")

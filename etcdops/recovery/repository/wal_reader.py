@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import OpsError, raise_local
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry
 from etcdops.output import MIB, Reporter
@@ -232,7 +232,7 @@ def fetch_wal_file(
     ui: Reporter, host: Host, member_wal: MemberWal, number: int, path: Path
 ) -> bool:
     """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
-    send = partial(host.run, programs.SEND_WAL_FILE, member_wal.folder, str(number))
+    send = partial(host.run, host_scripts.SEND_WAL_FILE, member_wal.folder, str(number))
     with ui.transfer("fetch a WAL file from") as progress:
         report = fetch_file(host, send, path, progress)
     return "goes_on" in report

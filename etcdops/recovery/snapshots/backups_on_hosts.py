@@ -7,10 +7,10 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd_files.verify import SnapshotInfo, verify_snapshot
+from etcdops.host_results import Answers
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.script_report import Report
@@ -32,7 +32,7 @@ def manifests_by_host(run: Run) -> Answers[list[Manifest]]:
 
     def read(host: Host) -> list[Manifest]:
         text = host.run(
-            programs.COMMON.then(LIST), run.config.backup.schedule.dir
+            host_scripts.COMMON.then(LIST), run.config.backup.schedule.dir
         ).stdout
         manifests = []
         for name, document in Report(text).texts("manifest").items():
@@ -55,7 +55,7 @@ def copy(
     require_free_space(work, manifest.size)
 
     def fetch(host: Host) -> None:
-        send = partial(host.run, programs.PACK.then('pack "$1"'), source)
+        send = partial(host.run, host_scripts.PACK.then('pack "$1"'), source)
         fetch_file(host, send, path, progress)
 
     with run.ui.transfer("fetch from") as progress:

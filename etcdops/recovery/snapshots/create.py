@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -16,7 +16,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.recovery.snapshots.take_snapshot import take
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.fetch_file import require_free_space
@@ -76,7 +76,7 @@ def require_one_cluster(views: Views) -> None:
 
 def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
     """At which revision the cluster was when, as each of these members has recorded."""
-    words = programs.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
+    words = host_scripts.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
     answers = run.fleet.try_all(lambda host: host.run(*words), names)
     return [done.stdout for done in answers.values()]
 

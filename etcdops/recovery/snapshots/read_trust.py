@@ -6,15 +6,15 @@ import base64
 from collections import Counter
 from collections.abc import Sequence
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.pki import revocation
-from etcdops.pki.other_cas import fingerprints_in
+from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.store.host_trust import HostTrust, as_serials
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 
 # An adopted etcd keeps its files elsewhere until the first deploy.
-READ_FILES = programs.COMMON.then(
+READ_FILES = host_scripts.COMMON.then(
     f"[ -e {paths.IDENTITY} ] && [ ! -e {paths.ADOPTED} ] || exit 0\n"
     'for path; do [ ! -s "$path" ] || report "$path" "$(base64 -w0 "$path")"; done'
 )

@@ -6,7 +6,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Literal
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.runs.run import Run
 
@@ -25,7 +25,7 @@ def record(
         if value is not None
     ]
     run.fleet.try_all(
-        lambda host: host.run(programs.RECORD_METRICS, what, *numbers), names
+        lambda host: host.run(host_scripts.RECORD_METRICS, what, *numbers), names
     )
 
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 from typing import Any
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import OpsError, Reason
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.output import format_duration
@@ -63,7 +63,7 @@ def parse(report: Report) -> HostSchedule | None:
     )
 
 
-SCHEDULE = Probe(parse, programs.SCHEDULE_STATUS)
+SCHEDULE = Probe(parse, host_scripts.SCHEDULE_STATUS)
 
 
 @dataclass(frozen=True)

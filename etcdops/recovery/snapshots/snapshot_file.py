@@ -16,7 +16,7 @@ from etcdops.formats.etcd_files.damaged_database import find_readable, is_databa
 from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
 from etcdops.output import Reporter
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import LocalFile
+from etcdops.recovery.snapshots.snapshot_ref import LocalFile
 from etcdops.recovery.store import unpack
 from etcdops.recovery.store.manifest import (
     FILE_NAME,

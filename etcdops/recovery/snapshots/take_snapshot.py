@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from etcdops import __version__, programs
+from etcdops import __version__, host_scripts
 from etcdops.errors import DamagedData, HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.formats.etcd_files import wal
@@ -29,7 +29,7 @@ from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.script_report import decode
 from etcdops.remote.ssh import Completed, Host, seconds_for
 
-DATABASE_SIZE = programs.MEMBER.then(
+DATABASE_SIZE = host_scripts.MEMBER.then(
     'find_member; stat -c %s -- "$member_data/member/snap/db" || echo 0'
 )
 
@@ -51,7 +51,7 @@ def take(
     """
     script = partial(
         host.run_with_credentials,
-        programs.SNAPSHOT,
+        host_scripts.SNAPSHOT,
         "l" if quorum else "s",
     )
     report, info = fetch(host, script, target, progress)
@@ -96,7 +96,7 @@ def save_stopped_member(
     seconds = temporary_certificates.START_TIMEOUT + seconds_for(size)
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
-        programs.SAVE_STOPPED_MEMBER,
+        host_scripts.SAVE_STOPPED_MEMBER,
         str(seconds),
         str(log_end),
         record,

@@ -14,7 +14,7 @@ from etcdops.output import MIB, Progress, format_size
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Completed, Host, Limit
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.packing import Unpacker
+from etcdops.remote.ssh.compression import Unpacker
 
 SYNC_INTERVAL = 0.2  # seconds
 MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine

@@ -16,7 +16,7 @@ from operator import attrgetter
 
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.revision_times import PERIOD
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 # a record counts for this long; then nobody knows what was written after it
 MAX_GAP = 5 * PERIOD

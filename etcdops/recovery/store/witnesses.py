@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from etcdops.errors import Refused
 from etcdops.recovery.store.revision_times import RevisionTime
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 # Two looks that lie this far apart were not made during the same write.
 APART = timedelta(seconds=2)

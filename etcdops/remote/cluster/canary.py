@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import by_line
@@ -132,7 +132,7 @@ class Canary:
                 key = f"{PREFIX}{secrets.token_hex(8)}"
                 try:
                     self._run.fleet[name].run_with_credentials(
-                        programs.CANARY,
+                        host_scripts.CANARY,
                         later if self._switched.is_set() else now,
                         key,
                         str(PAUSE),

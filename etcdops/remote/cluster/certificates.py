@@ -8,8 +8,8 @@ from functools import partial
 
 from etcdops.errors import UsageError
 from etcdops.output import MANY_CHANGES, count
-from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import MISSING, FileAction
+from etcdops.pki.layout import MEMBERS
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run

@@ -9,10 +9,10 @@ import threading
 from collections.abc import Iterable
 from typing import Any
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed, Host
@@ -21,7 +21,7 @@ from etcdops.remote.ssh import Completed, Host
 # etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
 # rest of the message. Older ones warn that they do not know the variable, so only a
 # transaction gets it: KeyClient does not show the warning.
-SCRIPT = programs.ETCDCTL.then("""
+SCRIPT = host_scripts.ETCDCTL.then("""
 if ! command -v etcdctl >/dev/null; then
     echo 'Error: nothing is deployed here; inv deploy' >&2
     exit 127

@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from etcdops.answers import Answers
 from etcdops.errors import Reason, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import parse_hashkv
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum, statuses_of
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run

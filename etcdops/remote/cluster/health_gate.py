@@ -16,7 +16,7 @@ from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, is_without_quorum
 from etcdops.formats.etcd.why_unhealthy import no_member
-from etcdops.remote.cluster.ask_members import ask_member, ask_members
+from etcdops.remote.cluster.query_members import ask_member, ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 

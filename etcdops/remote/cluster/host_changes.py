@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused, UsageError, reason_lines
 from etcdops.formats.etcd.etcdctl_output import View
@@ -16,18 +16,18 @@ from etcdops.formats.etcd.messages import explain_failure
 from etcdops.formats.etcd.releases import Archive, architecture
 from etcdops.remote.hosts import (
     apply,
+    config_drift,
     desired,
-    hand_edits,
-    hand_made,
     newer_certificates,
     tls_stage,
+    unmanaged_files,
 )
 from etcdops.remote.hosts.facts import Facts, HostFacts
-from etcdops.remote.hosts.hand_made import HandMade
-from etcdops.remote.hosts.refusals.member_list import token_time
-from etcdops.remote.hosts.refusals.settings import files_to_read
+from etcdops.remote.hosts.preflight.member_list import token_time
+from etcdops.remote.hosts.preflight.settings import files_to_read
 from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.resources import Change, File, Release, diff
+from etcdops.remote.hosts.unmanaged_files import HandMade
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
@@ -204,7 +204,7 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
 
     def test(host: Host) -> str:
         words = [etcd.get(host.name, program), *map(host.member.fill_in, files)]
-        done = host.run(programs.TEST_CONFIG, *words, stdin=confs[host.name])
+        done = host.run(host_scripts.TEST_CONFIG, *words, stdin=confs[host.name])
         return done.stdout.strip()
 
     errors = run.fleet.all(test, confs)
@@ -231,9 +231,11 @@ def warn_of_hand_edits(
     ``files``: those that the run replaces, if it knows them.
     """
     edits = [
-        edit for fact in facts.values() for edit in hand_edits.find(run.config, fact)
+        edit for fact in facts.values() for edit in config_drift.find(run.config, fact)
     ]
-    edits += hand_made.reasons(made_by_hand(run, facts) if files is None else files)
+    edits += unmanaged_files.reasons(
+        made_by_hand(run, facts) if files is None else files
+    )
     for line in reason_lines(dict.fromkeys(edits)):
         run.ui.warn(line)
 
@@ -244,7 +246,9 @@ def made_by_hand(run: Run, facts: Facts) -> list[HandMade]:
     except UsageError:  # a restart needs no pki.dir, and other tasks report this
         return []
     return [
-        made for want in wanted.values() for made in hand_made.find(want, run.now())
+        made
+        for want in wanted.values()
+        for made in unmanaged_files.find(want, run.now())
     ]
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops.remote.cluster.host_changes import on_hosts
-from etcdops.remote.hosts import apply, refusals
+from etcdops.remote.hosts import apply, preflight
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.resources import Resource, diff, written_paths
 from etcdops.remote.runs.run import Run
@@ -34,10 +34,10 @@ def install(
     ``then``: a command for each of these hosts after that.
     """
     changes = {name: diff(timer.files, timer.facts) for name, timer in timers.items()}
-    refusals.refuse(
+    preflight.refuse(
         reason
         for name, timer in timers.items()
-        for reason in refusals.host.read_only_folders(
+        for reason in preflight.host.read_only_folders(
             timer.facts, (*timer.writes_to, *written_paths(changes[name]))
         )
     )

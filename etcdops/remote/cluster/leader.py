@@ -9,7 +9,7 @@ from etcdops.formats.etcd import cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from etcdops import atomic_file, paths
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.pki import revocation
-from etcdops.pki.folder import MEMBERS, REVOKED
+from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.desired import REVOCATION_SETTINGS
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.resources import File, diff
@@ -46,8 +46,8 @@ def refuse_older_list(run: Run, others: Facts) -> None:
     keystore = run.keystore
     if run.config.cluster.tls and keystore.folder.exists():
         here = keystore.read(REVOKED)
-        refusals.refuse_hosts(
-            others, lambda fact: refusals.tls.revocation_list_lost(fact, here)
+        preflight.refuse_hosts(
+            others, lambda fact: preflight.tls.revocation_list_lost(fact, here)
         )
 
 

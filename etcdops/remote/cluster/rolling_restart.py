@@ -11,14 +11,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts import apply
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, do_all, lines_of
 
@@ -191,7 +191,7 @@ def wait_until_safe(run: Run, name: str) -> None:
     if views[name].is_leader and len(views) > 1:
         leader.hand_over(run, views)
     # An upgrade that was killed may have left its temporary setting there.
-    run.fleet.on(name, lambda host: host.run(programs.RAFT_SNAPSHOT, "end"))
+    run.fleet.on(name, lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"))
 
 
 def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:

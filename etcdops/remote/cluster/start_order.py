@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed
 from etcdops.formats.etcd.messages import is_damage
@@ -32,7 +32,7 @@ def start_members(
     """
     # An upgrade that was killed may have left its temporary setting there, which makes
     # etcd slow.
-    run.fleet.all(lambda host: host.run(programs.RAFT_SNAPSHOT, "end"), verbs)
+    run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
     for name in start_first(run.config, verbs, with_data):
         run.fleet.on(
             name, lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER)

@@ -17,7 +17,7 @@ from pathlib import Path
 from etcdops.config.types import HostPort
 from etcdops.errors import NoForwarding, Reason, Refused
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.pki.folder import MEMBERS, PEER_CA
+from etcdops.pki.layout import MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.remote.cluster import handshake, health_gate
 from etcdops.remote.cluster.handshake import HTTP1_REQUEST, Served

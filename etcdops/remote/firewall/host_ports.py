@@ -6,15 +6,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_network
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.config.settings import Member
 from etcdops.errors import HostError
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
 from etcdops.remote.firewall import firewalld, ufw
 from etcdops.remote.firewall.rules import Firewall, Resolved
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, retry_if_lost
-from etcdops.remote.ssh.completed import saying
+from etcdops.remote.ssh.command_result import saying
 
 # seconds; a firewall drops packets to a port that does not answer in this time
 CONNECT_TIMEOUT = 2
@@ -61,7 +61,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
     A firewall that cannot be read is a ``HostError`` only without ``targets``, because
     it must not hide a closed port.
     """
-    program = with_targets(programs.PORTS, host.member, targets).given(
+    program = with_targets(host_scripts.PORTS, host.member, targets).given(
         NAMES=" ".join(host.dns_names),
         WITH_FIREWALL="yes" if with_firewall else "",
     )

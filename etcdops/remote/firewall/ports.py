@@ -6,15 +6,15 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
-from etcdops.answers import Answers
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.host_results import Answers
 from etcdops.remote.firewall import closed_ports, host_ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.rules import RuleCommands, due_commands
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
@@ -98,7 +98,7 @@ def harmful(closed: Iterable[ClosedPort], member: str = "") -> list[Reason]:
 
 
 def refuse(reasons: Iterable[Reason]) -> None:
-    refusals.refuse(
+    preflight.refuse(
         Refused(reason.message, host=reason.host, hint=reason.hint, kind="port-closed")
         for reason in reasons
     )

@@ -12,7 +12,7 @@ import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import HostError, Reason
 from etcdops.formats.etcd import why_down
@@ -47,7 +47,7 @@ def push(
         limit = Limit.for_transfer(UNPACKED * archive.size)
     retry_if_lost(
         lambda: host.run(
-            programs.APPLY,
+            host_scripts.APPLY,
             stdin=_tar_stream(changes, archive, version, progress),
             timeout=limit,
         )
@@ -119,7 +119,11 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     """
     done = retry_if_lost(
         lambda: host.run(
-            programs.SERVICE, action, str(seconds), timeout=seconds + 240, check=False
+            host_scripts.SERVICE,
+            action,
+            str(seconds),
+            timeout=seconds + 240,
+            check=False,
         )
     )
     if done.rc != 0:
@@ -133,7 +137,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
 
 def _why_failed(host: Host, said: str) -> Reason:
     """Why etcd has not started or stopped; ``said``: what the script itself says."""
-    report = host.run(programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)).stdout
+    report = host.run(host_scripts.SERVICE_STATUS.given(QUERIES="", WAIT=1)).stdout
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""

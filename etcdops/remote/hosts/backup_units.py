@@ -11,7 +11,7 @@ import hashlib
 import shlex
 from datetime import UTC, datetime, timedelta
 
-from etcdops import __version__, paths, programs
+from etcdops import __version__, host_scripts, paths
 from etcdops.config.notify_url import with_real_url
 from etcdops.config.settings import Config
 from etcdops.formats.etcd.quota_and_defrag import quota_in_config
@@ -27,7 +27,7 @@ from etcdops.remote.hosts.resources import (
     Resource,
     Symlink,
 )
-from etcdops.remote.ssh.limits import WEEK, seconds_for
+from etcdops.remote.ssh.timeouts import WEEK, seconds_for
 
 NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
 PASSES = 3  # how often a backup reads or writes the whole database
@@ -82,7 +82,7 @@ def notifications(config: Config, facts: HostFacts) -> list[File]:
     notify = with_real_url(config)
     values = {**notify.urls("backup"), "command": notify.command}
     lines = [f"{name}={shlex.quote(value)}" for name, value in values.items()]
-    script = programs.NOTIFY.after("\n".join(lines)).text
+    script = host_scripts.NOTIFY.after("\n".join(lines)).text
     group = owner(facts).partition(":")[0]
     unit = render("etcdops-notify.service.j2", cluster=config.cluster.name)
     return [
@@ -94,7 +94,7 @@ def notifications(config: Config, facts: HostFacts) -> list[File]:
 def program() -> File:
     """What makes one backup. It finds out by itself how to reach etcd."""
     # the unit of the first release starts it without a shell
-    script = programs.BACKUP.after("#!/bin/sh").text
+    script = host_scripts.BACKUP.after("#!/bin/sh").text
     return File(paths.BACKUP, script.encode(), 0o755)
 
 

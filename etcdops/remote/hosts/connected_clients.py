@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Fleet, Host
@@ -26,7 +26,7 @@ def describe(fleet: Fleet) -> str:
 
 
 def ask(host: Host) -> set[str]:
-    return parse(Report(host.run(programs.CONNECTIONS).stdout))
+    return parse(Report(host.run(host_scripts.CONNECTIONS).stdout))
 
 
 def parse(report: Report) -> set[str]:
@@ -35,7 +35,7 @@ def parse(report: Report) -> set[str]:
     return {_address(there) for here, there in connections if here != there}
 
 
-CONNECTED = Probe(parse, programs.CONNECTIONS)
+CONNECTED = Probe(parse, host_scripts.CONNECTIONS)
 
 
 def _address(text: str) -> str:

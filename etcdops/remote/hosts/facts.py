@@ -17,18 +17,18 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
-from etcdops import paths, programs
-from etcdops.answers import Answers
+from etcdops import host_scripts, paths
 from etcdops.config.types import is_ip_address
 from etcdops.errors import Refused
 from etcdops.formats.etcd import restore_state, runtime, why_down
 from etcdops.formats.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.formats.etcd.runtime import Runtime
+from etcdops.host_results import Answers
+from etcdops.host_scripts import ShellProgram
 from etcdops.paths import STATE_DIR
-from etcdops.programs import ShellProgram
-from etcdops.remote.hosts import next_start, task_table
-from etcdops.remote.hosts.next_start import NextStart
+from etcdops.remote.hosts import restart_state, runtime_support
 from etcdops.remote.hosts.probe import Probes
+from etcdops.remote.hosts.restart_state import NextStart
 from etcdops.remote.hosts.script_report import Report, parse_conf
 from etcdops.remote.ssh import Host, retry_if_lost
 
@@ -390,7 +390,10 @@ def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
 
 
 def read_output_and_facts(
-    host: Host, *more: str, also: Probes = (), program: ShellProgram = programs.FACTS
+    host: Host,
+    *more: str,
+    also: Probes = (),
+    program: ShellProgram = host_scripts.FACTS,
 ) -> tuple[Report, HostFacts]:
     """Like ``read_facts``, but return the output of ``program`` before the facts, and
     ignore whether etcd rejects our user."""
@@ -420,7 +423,7 @@ def read_output_and_facts(
     report = Report(retry_if_lost(script).stdout)
     facts = parse(host.name, report, asked=before, answered=time.time(), also=also)
     host.record_time(sum(facts.clock) / 2)
-    task_table.require(host.task, facts.runtime, host.name)
+    runtime_support.require(host.task, facts.runtime, host.name)
     return report, facts
 
 
@@ -523,7 +526,7 @@ def parse(
             for socket, pid, *program in report.of_kind("listen")
         ),
         view=parse_answers(report, also),
-        next_start=next_start.parse(report),
+        next_start=restart_state.parse(report),
         replaced_ca_files=report.texts("replaced"),
         package_manager=report.get("package_manager", ""),
     )

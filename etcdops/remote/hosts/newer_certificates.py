@@ -11,9 +11,9 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.pki import revocation
-from etcdops.pki.folder import MEMBERS
+from etcdops.pki.extra_cas import certificates_in
 from etcdops.pki.keystore import MemberPki
-from etcdops.pki.other_cas import certificates_in
+from etcdops.pki.layout import MEMBERS
 from etcdops.pki.read_certificate import CertInfo, inspect, signed_by, wrong_dates
 from etcdops.pki.serial_numbers import generation_of
 from etcdops.remote.hosts.facts import HostFacts

@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
 from etcdops.remote.hosts.script_report import Report
 
 T = TypeVar("T")
@@ -20,7 +20,7 @@ class Probe(Generic[T]):
     parses its lines in the report."""
 
     parse: Callable[[Report], T]
-    program: ShellProgram = programs.COMMON
+    program: ShellProgram = host_scripts.COMMON
     query: str = ""
 
     def of(self, view: View) -> T:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.remote.hosts.render import render
 from etcdops.remote.hosts.resources import Directory, File, Resource, Symlink
@@ -25,7 +25,7 @@ def resources(config: Config, *, in_container: bool = False) -> list[Resource]:
     """
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)
-    script = programs.RECORD_TIMES.given(
+    script = host_scripts.RECORD_TIMES.given(
         records=KEPT_FOR // PERIOD,
         minutes=KEPT_FOR // minute,
         percent=config.backup.old_wal_percent,

@@ -9,7 +9,7 @@ from pydantic import AwareDatetime
 
 from etcdops.errors import Reason
 from etcdops.output import format_duration
-from etcdops.remote.runs.local_record import LocalRecord
+from etcdops.remote.runs.local_state import LocalRecord
 
 
 class LastTry(LocalRecord):

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from types import FrameType
 from typing import Self
 
-from etcdops.output import discard, sign_of_life
+from etcdops.output import discard, spinner
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 STOPPING = (
@@ -155,7 +155,7 @@ class Interrupts:
         if self._asking or not (self.planned or self._deferred):
             raise KeyboardInterrupt
         self._requested = True
-        with contextlib.suppress(OSError), sign_of_life.paused():
+        with contextlib.suppress(OSError), spinner.paused():
             # the signal may have interrupted a print, which cannot be entered twice
             os.write(2, STOPPING)
 

@@ -26,7 +26,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.remote.runs.lock_owner import Held, Owner, refusal
 from etcdops.remote.runs.record import RunRecord
@@ -72,7 +72,7 @@ class Lock:
         run that has it."""
         self.owner = owner
         # goes before each command of the run
-        self.check_script = programs.CHECK_LOCK.given(LOCK=owner.run).text
+        self.check_script = host_scripts.CHECK_LOCK.given(LOCK=owner.run).text
         self._record = record
         self._say = say
         self._command = command
@@ -303,10 +303,10 @@ class HostLock:
     def _run(self, owner: Owner, how: str) -> None:
         args = (owner.run, f"{SILENCE:g}", f"{LINGER:g}", how)
         relay = (by_line(self._read_line), self._read_stderr)
-        echo.announce(self.host, programs.LOCK, args)
+        echo.announce(self.host, host_scripts.LOCK, args)
         try:
             self._session.execute(
-                programs.LOCK.text, args, self._stdin(owner), LONGEST, relay
+                host_scripts.LOCK.text, args, self._stdin(owner), LONGEST, relay
             )
         except HostError as error:
             self._stderr = self._stderr or str(error).encode()

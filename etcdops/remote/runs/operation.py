@@ -10,9 +10,9 @@ from typing import Any
 
 from etcdops import __version__
 from etcdops.errors import OpsError, exit_code, refusal_kinds
+from etcdops.host_scripts import ShellProgram
 from etcdops.output import Reporter, error_lines
 from etcdops.output.markup import plain
-from etcdops.programs import ShellProgram
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.lock import Lock
 from etcdops.remote.runs.lock_owner import Owner, minority_warning

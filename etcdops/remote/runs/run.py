@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import (
@@ -27,10 +26,11 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.output import Reporter, sign_of_life
+from etcdops.host_results import Answers
+from etcdops.output import Reporter, spinner
 from etcdops.remote.hosts.facts import HostFacts, changes_since, read_facts
-from etcdops.remote.runs import local_record
-from etcdops.remote.runs.effects import Effect
+from etcdops.remote.runs import local_state
+from etcdops.remote.runs.client_impact import Effect
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.operation import Operation
 from etcdops.remote.runs.sync_state import SyncState
@@ -65,7 +65,7 @@ class Run:
     without: str | None = None
     words: tuple[str, ...] = ()  # of the command line, after `--`
     command: str = ""  # as the operator typed it, for hints
-    task: str = ""  # its row in hosts/task_table.py
+    task: str = ""  # its row in hosts/runtime_support.py
     # seconds that the canary's writes may wait; 0: there is no canary
     max_gap: float = 0.0
     # raises if the canary's writes have waited for longer
@@ -141,7 +141,7 @@ class Run:
                 file = config.shown(self.path.name)
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
-            local_record.delete_unfinished(config)
+            local_state.delete_unfinished(config)
             self.sync.on_lock()
             if self._loaded is config and not again:
                 self._refuse_changed_config(
@@ -443,7 +443,7 @@ def password_prompt() -> Callable[[str], str] | None:
 
     def ask(prompt: str) -> str:
         try:
-            with sign_of_life.paused():
+            with spinner.paused():
                 return getpass(prompt)
         except EOFError:  # Ctrl-D
             return ""

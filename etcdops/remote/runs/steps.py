@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from etcdops.remote.runs.effects import Effect
+from etcdops.remote.runs.client_impact import Effect
 from etcdops.remote.runs.run import Run
 
 

@@ -13,7 +13,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.output.markup import plain
-from etcdops.remote.runs.local_record import LocalRecord
+from etcdops.remote.runs.local_state import LocalRecord
 
 AGAIN = "then `inv upkeep`"
 ABOUT_DATA = "restore|recover|check-data"  # obsolete once the data is replaced

@@ -6,7 +6,7 @@ Fabric and paramiko are slow to import, so that happens when the first host is u
 
 from etcdops.remote.ssh.background import by_line, endless_input
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.completed import Completed
+from etcdops.remote.ssh.command_result import Completed
 from etcdops.remote.ssh.fleet import Fleet
 from etcdops.remote.ssh.host import (
     CommandHooks,
@@ -14,8 +14,8 @@ from etcdops.remote.ssh.host import (
     Stream,
     retry_if_lost,
 )
-from etcdops.remote.ssh.limits import Limit, seconds_for
 from etcdops.remote.ssh.sudo import Session
+from etcdops.remote.ssh.timeouts import Limit, seconds_for
 
 __all__ = [
     "Clock",

@@ -28,8 +28,8 @@ from paramiko.ssh_exception import NoValidConnectionsError
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
+from etcdops.remote.ssh.connection import Link, close
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_name
-from etcdops.remote.ssh.link import Link, close
 from etcdops.remote.ssh.login import KeyLogin, agent_socket
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 from etcdops.remote.ssh.ssh_config import (

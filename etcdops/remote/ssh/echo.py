@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
 
 HIDDEN = "<hidden>"
 # Shared by all threads and fleets of the running task

@@ -10,16 +10,16 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeVar
 
-from etcdops.answers import Answers
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
+from etcdops.host_results import Answers
 from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.host import CommandHooks, Host, HostAccess
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
-    from etcdops.remote.ssh.link import Link
+    from etcdops.remote.ssh.connection import Link
 
 OF_ALL = (Denied, LockLost, WrongRuntime)  # errors that all hosts have, if one has
 
@@ -43,7 +43,7 @@ class Fleet:
     ``shared``: another fleet, whose connections are used for the hosts that both have.
         They stay open when this one is closed.
     ``clock``: is told the time of the hosts.
-    ``task``: what the run does, as hosts/task_table.py names it.
+    ``task``: what the run does, as hosts/runtime_support.py names it.
     """
 
     def __init__(

@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.config.settings import Member
 from etcdops.errors import CommandTimeout, ConnectionLost, HostError
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
 from etcdops.remote.ssh import echo
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.completed import Completed, last_words, saying
-from etcdops.remote.ssh.limits import Limit, Timeout
+from etcdops.remote.ssh.command_result import Completed, last_words, saying
 from etcdops.remote.ssh.sudo import Session, become_root
+from etcdops.remote.ssh.timeouts import Limit, Timeout
 
 if TYPE_CHECKING:
-    from etcdops.remote.ssh.link import Link, Relay
+    from etcdops.remote.ssh.connection import Link, Relay
 
 T = TypeVar("T")
 
@@ -200,7 +200,7 @@ class Host:
         user of this run). A program includes it; other commands are put after it.
         """
         return self.run(
-            programs.CLIENT.then(script) if isinstance(script, str) else script,
+            host_scripts.CLIENT.then(script) if isinstance(script, str) else script,
             *args,
             stdin=(user or self.credentials).prepend_to(stdin),
             timeout=timeout,

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import UsageError
-from etcdops.remote.ssh.completed import last_words
+from etcdops.remote.ssh.command_result import last_words
 
 TIMEOUT = 30.0  # seconds. A name server or the program of a ``Match exec`` may be slow
 

@@ -23,7 +23,7 @@ from paramiko.message import Message
 from etcdops.config.settings import SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.remote.ssh.connect import Connector
-from etcdops.remote.ssh.limits import seconds_for
+from etcdops.remote.ssh.timeouts import seconds_for
 
 PIECE = 32 << 10  # bytes: as many as paramiko reads with one request
 AHEAD = 256 * PIECE  # bytes that are requested at once

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from etcdops.errors import HostError
-from etcdops.remote.ssh.completed import Completed, saying
-from etcdops.remote.ssh.limits import WEEK
+from etcdops.remote.ssh.command_result import Completed, saying
+from etcdops.remote.ssh.timeouts import WEEK
 
 if TYPE_CHECKING:
-    from etcdops.remote.ssh.link import Link, Relay
+    from etcdops.remote.ssh.connection import Link, Relay
 
 # No other variable is passed on: a proxy variable would redirect etcdctl, and an ETCD_*
 # variable would change etcd.

@@ -16,7 +16,7 @@ from datetime import datetime
 from textwrap import indent
 from typing import Any
 
-from etcdops import atomic_file, file_encoding, output, paths, programs
+from etcdops import atomic_file, file_encoding, host_scripts, output, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
@@ -26,17 +26,17 @@ from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import ANSWER_SECONDS, QUERIES
-from etcdops.remote.hosts.refusals import refuse
+from etcdops.remote.hosts.preflight import refuse
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 from etcdops.tasks.adopt import (
     certificates,
     config_yaml,
-    deployed,
     differences,
-    former_owner,
-    refusals,
+    inferred_config,
+    preflight,
+    previous_installer,
 )
 from etcdops.tasks.adopt.certificates import FoundCertificates
 from etcdops.tasks.adopt.config_yaml import OldConfig
@@ -49,8 +49,8 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_member,
 )
 from etcdops.tasks.deploy import deploy
-from etcdops.tasks.init.folder_script import missing_script
 from etcdops.tasks.init.new_config import is_practice
+from etcdops.tasks.init.wrapper_script import missing_script
 
 OTHER_FILE = "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
 LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"
@@ -122,7 +122,7 @@ class Adoption:
             )
         yield from self.ca_key_lines()
         if not self.manager:
-            yield former_owner.advice(self.members)
+            yield previous_installer.advice(self.members)
 
     def ca_key_lines(self) -> Iterator[str]:
         """Where the key of each CA was found, and what to do about it."""
@@ -167,7 +167,9 @@ class Adoption:
                 {"what": what, "why": why, "members": names}
                 for (what, why), names in left.items()
             ],
-            "former_owner": None if self.manager else former_owner.advice(self.members),
+            "former_owner": None
+            if self.manager
+            else previous_installer.advice(self.members),
             "ca_keys": {ca.stem: ca.key_at for ca in self.certificates.cas},
             "certificates_end": f"{min(kept):%Y-%m-%dT%H:%M:%SZ}" if kept else None,
             "deploy": deploy,
@@ -284,8 +286,8 @@ def _find_members(run: Run) -> list[RunningMember]:
         run.ui.step(f"Look at {', '.join(missing)}, too")
         running += _ask(run, [_member(address, address) for address in missing])
         running.sort(key=lambda member: member.name)
-    reasons = [reason for member in running for reason in refusals.of_member(member)]
-    refuse([*reasons, *refusals.of_cluster(running)])
+    reasons = [reason for member in running for reason in preflight.of_member(member)]
+    refuse([*reasons, *preflight.of_cluster(running)])
     return running
 
 
@@ -306,14 +308,14 @@ def _ask(run: Run, members: Sequence[Member]) -> list[RunningMember]:
 
 def _ask_host(host: Host) -> RunningMember:
     """What runs on a host; ``Refused`` if it cannot be asked about itself."""
-    report = parse_host(host.name, host.run(programs.FIND_ETCD).stdout)
-    refuse(refusals.of_host(report))
+    report = parse_host(host.name, host.run(host_scripts.FIND_ETCD).stdout)
+    refuse(preflight.of_host(report))
     (process,) = report.processes
     files = process.tls_flags.replace("=/", f"={process.root}/")
     client = (
         f"{report.etcdctl} --endpoints={process.client_url} {files} --dial-timeout=4s"
     )
-    script = programs.INSPECT_ETCD.given(
+    script = host_scripts.INSPECT_ETCD.given(
         ROOT=process.root,
         QUERIES=QUERIES,
         WAIT=ANSWER_SECONDS,
@@ -325,7 +327,7 @@ def _ask_host(host: Host) -> RunningMember:
         "--",
         *process.certificate_files,
         paths.ADOPTED,
-        *(deployed.FILES if process.is_ours else ()),
+        *(inferred_config.FILES if process.is_ours else ()),
         stdin=host.credentials.prepend_to(b""),
     )
     member = parse_member(report, process, done.stdout)
@@ -347,7 +349,7 @@ def _describe_deployed(
     written = []
     if not old.has("members"):
         members = _describe_members([], running)
-        name = deployed.cluster_name(running[0])
+        name = inferred_config.cluster_name(running[0])
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
         script = missing_script(old.path)
         written = [str(old.path), *(str(file.path) for file in script)]
@@ -444,8 +446,8 @@ def _describe_members(
         data_dir = member.data_folder
         wal_dir = member.log_folder
         if member.is_ours:
-            data_dir = deployed.data_folder(member)
-            wal_dir = deployed.log_folder(member)
+            data_dir = inferred_config.data_folder(member)
+            wal_dir = inferred_config.log_folder(member)
         is_apart = member.address != member.client_address
         members.append(
             _member(

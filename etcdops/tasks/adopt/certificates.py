@@ -12,7 +12,7 @@ from etcdops.config.types import ANY, certificate_name
 from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest, Pair, Role
-from etcdops.pki.folder import CLIENT_CA, MEMBERS, PEER_CA
+from etcdops.pki.layout import CLIENT_CA, MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.revocation import SERIALS
 from etcdops.tasks.adopt.running_etcd import (

@@ -20,8 +20,8 @@ from etcdops.config.yaml_edit import PLAIN
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import minor, parse_version
-from etcdops.tasks.adopt import deployed
-from etcdops.tasks.adopt.kept_settings import (
+from etcdops.tasks.adopt import inferred_config
+from etcdops.tasks.adopt.imported_settings import (
     common_limits,
     common_settings,
     for_release,
@@ -129,7 +129,7 @@ def describe(
     service = {**limits, **cluster.unit.get("Service", {})}
     unit = {**cluster.unit, "Service": service} if service else cluster.unit
     if running[0].is_ours:
-        unit = {**deployed.unit(running[0]), **cluster.unit}
+        unit = {**inferred_config.unit(running[0]), **cluster.unit}
     settings = {**common_settings(running), **cluster.settings}
     wanted = {
         "version": version,

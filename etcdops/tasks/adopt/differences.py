@@ -21,7 +21,7 @@ from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.known_bugs import data_loss_bug
 from etcdops.remote.hosts.effective_settings import NOT_SETTINGS, as_flag
 from etcdops.remote.hosts.unit_file import unit_lines
-from etcdops.tasks.adopt.kept_settings import (
+from etcdops.tasks.adopt.imported_settings import (
     OWN_LIMITS,
     common_settings,
     for_release,

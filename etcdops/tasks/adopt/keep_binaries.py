@@ -3,7 +3,7 @@ download. Many Kubernetes clusters reach only a mirror of images."""
 
 from __future__ import annotations
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 
@@ -16,7 +16,7 @@ def keep_binaries(run: Run, version: str) -> None:
         run.ui.line(f"for a restore, the hosts get etcd's binaries in {folder}")
         return
     answers = run.fleet.try_all(
-        lambda host: Report(host.run(programs.KEEP_BINARIES, version).stdout)
+        lambda host: Report(host.run(host_scripts.KEEP_BINARIES, version).stdout)
     )
     if copied := [name for name, report in answers.items() if "copied" in report]:
         run.ui.step(f"Copy etcd's binaries to {folder} on {', '.join(copied)}")

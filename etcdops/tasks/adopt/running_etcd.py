@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from etcdops import paths
 from etcdops.config.types import ANY, LOOPBACK6, SHARED, HostPort
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View, parse_view
-from etcdops.pki.folder import CLIENT_CA, PEER_CA
+from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.remote.hosts import effective_settings
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import Report, decode

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from cryptography import x509
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.pki.read_certificate import UNREADABLE, signed_by
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
@@ -63,13 +63,13 @@ def parse(report: Report) -> ApiServer | None:
     )
 
 
-API_SERVER = Probe(parse, programs.API_SERVER_LOGIN)
+API_SERVER = Probe(parse, host_scripts.API_SERVER_LOGIN)
 
 
 def on_hosts(run: Run) -> dict[str, ApiServer]:
     """Those on the hosts that answer; a warning names the other hosts."""
     answers = run.fleet.try_all(
-        lambda host: parse(Report(host.run(programs.API_SERVER_LOGIN).stdout))
+        lambda host: parse(Report(host.run(host_scripts.API_SERVER_LOGIN).stdout))
     )
     for error in answers.errors.values():
         run.ui.warn(f"{error}; an API server there is left out")

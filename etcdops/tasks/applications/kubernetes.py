@@ -18,12 +18,12 @@ from etcdops.errors import Reason, Refused
 from etcdops.output import printable
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS
-from etcdops.remote.runs.effects import Effect, KeyEdit, OnClients, Revoked
+from etcdops.remote.runs.client_impact import Effect, KeyEdit, OnClients, Revoked
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.adopt.leave_kubeadm import USUAL_PKI, command_for_kubeadm
-from etcdops.tasks.applications import api_server, own_keys
+from etcdops.tasks.adopt.migrate_from_kubeadm import USUAL_PKI, command_for_kubeadm
+from etcdops.tasks.applications import api_server, state_keys
 from etcdops.tasks.applications.api_server import ApiServer
-from etcdops.tasks.applications.known import KeysByName, Recovered, wait_at_most
+from etcdops.tasks.applications.base import KeysByName, Recovered, wait_at_most
 
 LONGEST_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
 ITS_NAMESPACE = "namespaces/kube-system"
@@ -111,7 +111,7 @@ class Kubernetes:
 
         def ready() -> list[str]:
             nonlocal first
-            reading = own_keys.below(run, [f"{self.prefix}masterleases/"])
+            reading = state_keys.below(run, [f"{self.prefix}masterleases/"])
             if not reading:
                 return []
             first = first or reading.revision

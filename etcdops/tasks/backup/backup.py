@@ -19,7 +19,7 @@ from etcdops.formats.etcd.running_restore import refuse_during_restore, running_
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.expire import expire, retention_here
-from etcdops.recovery.repository.metric import record_recovery_point
+from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import unchosen
 from etcdops.recovery.repository.timeline_switch import (
@@ -30,7 +30,7 @@ from etcdops.recovery.repository.timeline_switch import (
 from etcdops.recovery.snapshots.create import require_one_cluster
 from etcdops.recovery.snapshots.record_metrics import exporting, record
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.save import StoreAttempt, save
 

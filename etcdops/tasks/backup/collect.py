@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 from etcdops.errors import HostsFailed, OpsError, raise_local
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
-from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     LastBackup,
 )
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.read_trust import read_trust

@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from etcdops.answers import Answers
 from etcdops.errors import Unhealthy
 from etcdops.formats.etcd.releases import (
     NEWEST,
@@ -16,15 +15,16 @@ from etcdops.formats.etcd.releases import (
     minor,
     too_new,
 )
-from etcdops.recovery.replay.by_etcd import etcd_replayer
-from etcdops.recovery.replay.sites import Sites
+from etcdops.host_results import Answers
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_replayer import etcd_replayer
 from etcdops.recovery.snapshots.record_metrics import record
 from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
 from etcdops.recovery.store.archive.segments import RELEASE
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import compare_data
-from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.cluster.compare_data import MemberData
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 
 

@@ -10,14 +10,14 @@ from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.plan_replay import PlanReplay, witness_of
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import AtPoint, RecoveryPoint
-from etcdops.recovery.replay.by_etcd import EtcdReplayer
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.scrub import check_files
 from etcdops.recovery.repository.store_health import REPAIR
 from etcdops.recovery.repository.unreadable_files import bases_for_present_key
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import STOP, ranges_of
 
 

@@ -19,14 +19,14 @@ from etcdops.recovery.plan.recovery_window import (
     stored_window,
     window_document,
 )
+from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import describe_age
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 
 
 def list_(run: Run) -> None:

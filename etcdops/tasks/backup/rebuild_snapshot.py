@@ -10,23 +10,23 @@ from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
-from etcdops.recovery.data_folder.files import member_directory
-from etcdops.recovery.data_folder.folder_wal import FolderWal
-from etcdops.recovery.data_folder.rebuild import Rebuilt, rebuild
-from etcdops.recovery.data_folder.restored_base import restore_again
-from etcdops.recovery.data_folder.salvage import Salvaged, salvage
-from etcdops.recovery.data_folder.source import (
+from etcdops.recovery.data_dir.files import member_directory
+from etcdops.recovery.data_dir.rebuild import Rebuilt, rebuild
+from etcdops.recovery.data_dir.repeat_restore import restore_again
+from etcdops.recovery.data_dir.salvage import Salvaged, salvage
+from etcdops.recovery.data_dir.source import (
     FolderFlags,
     FolderSource,
     open_source,
     typed_path,
 )
-from etcdops.recovery.replay.by_etcd import SavedData
-from etcdops.recovery.replay.sites import EtcdFailed, Site
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site
+from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import temporary_folder
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.new_file import new_snapshot_path, put_in_place
+from etcdops.tasks.backup.output_file import new_snapshot_path, put_in_place
 
 KEEP_DATA = "keep the data directory until you have checked the restored cluster"
 

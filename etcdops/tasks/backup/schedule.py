@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config import edit_config
 from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config, NotifySection
@@ -22,7 +22,7 @@ from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.cluster import host_timers
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.cluster.host_timers import HostTimer
-from etcdops.remote.hosts import backup_units, refusals
+from etcdops.remote.hosts import backup_units, preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
@@ -52,8 +52,8 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     if edit:
         run = run.with_config(edit.config)
     facts = _read_hosts(run)
-    refusals.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
-    refusals.refuse(_folders_of_others(run, facts))
+    preflight.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
+    preflight.refuse(_folders_of_others(run, facts))
     warn_of_v2_keys(run)
     steps = [_install(run, facts), first_backup(run, facts)]
     if edit and edit.new != edit.old:
@@ -85,7 +85,7 @@ def update(run: Run, hosts: Sequence[str]) -> Step:
     A machine that cannot read notify.url leaves the script with the URL as it is.
     """
     facts = _read_hosts(run, hosts)
-    refusals.refuse(_folders_of_others(run, facts))
+    preflight.refuse(_folders_of_others(run, facts))
     if why_unreadable(run.config):
         some = {"notify": NotifySection(command=":")}
         other = run.with_config(run.config.model_copy(update=some))
@@ -127,7 +127,7 @@ def unschedule(run: Run) -> None:
         run,
         "Remove the schedule from",
         lines,
-        lambda host: host.run(programs.REMOVE_SCHEDULE, *installed[host.name]),
+        lambda host: host.run(host_scripts.REMOVE_SCHEDULE, *installed[host.name]),
     )
     carry_out(run, [step], effects=())
     if not run.dry_run:
@@ -163,13 +163,13 @@ def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostF
     facts = run.fleet.all(
         lambda host: read_facts(host, folder, also=(SCHEDULE,)), names
     )
-    refusals.refuse_other_members(run.config, facts)
+    preflight.refuse_other_members(run.config, facts)
     return facts
 
 
 def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    yield from refusals.host.nothing_to_start(config, facts)
-    yield from refusals.host.missing_programs(facts)
+    yield from preflight.host.nothing_to_start(config, facts)
+    yield from preflight.host.missing_programs(facts)
     has_certificate = facts.runtime.in_container or paths.CLIENT in facts.paths
     if config.cluster.tls and not has_certificate:
         yield facts.refused(

@@ -21,9 +21,9 @@ from etcdops.formats.kubernetes.object_names import (
     place_in_any_cluster,
 )
 from etcdops.output import format_size
-from etcdops.output.long_json import print_json
+from etcdops.output.json_stream import print_json
 from etcdops.recovery.execution.open_snapshot import open_snapshot
-from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_stored
 from etcdops.remote.runs.run import Run
 
 ROWS = 20

@@ -9,19 +9,19 @@ from typing import Any
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
-from etcdops.recovery.data_folder.local_sites import LocalSites
+from etcdops.recovery.data_dir.local_etcd import LocalSites
 from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.execution.open_snapshot import open_snapshot
-from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.replay.etcd_locator import Sites
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import Tolerates, temporary_folder
-from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_stored
 from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.drill import drill
 from etcdops.tasks.backup.drill_archive import drill_archive
-from etcdops.tasks.backup.new_file import new_snapshot_path, write_copy
+from etcdops.tasks.backup.output_file import new_snapshot_path, write_copy
 
 WITH_CONFIG = (
     "release.archive in a config.yaml can name an etcd; to write one: `inv init`"

@@ -13,7 +13,7 @@ from cryptography import x509
 from etcdops.errors import UsageError
 from etcdops.output import count
 from etcdops.pki import revocation
-from etcdops.pki.folder import CLIENT_CA, OLD
+from etcdops.pki.layout import CLIENT_CA, OLD
 from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
 from etcdops.pki.read_certificate import UNREADABLE, inspect, to_pem
 from etcdops.remote.cluster import certificates

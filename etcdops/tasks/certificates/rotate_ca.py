@@ -25,7 +25,7 @@ from etcdops.pki.ca_rollover import (
     RolloverStage,
     is_made_here,
 )
-from etcdops.pki.folder import CLIENT_CA
+from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.cluster import (
     certificates,
     compare_data,
@@ -37,13 +37,13 @@ from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
 from etcdops.remote.cluster.start_order import start_members
-from etcdops.remote.hosts import connected_clients, desired, refusals
+from etcdops.remote.hosts import connected_clients, desired, preflight
 from etcdops.remote.hosts.facts import Facts, fingerprints, read_facts, views_of
 from etcdops.remote.hosts.resources import File, diff
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.tasks.certificates import given_ca
+from etcdops.tasks.certificates import external_ca
 from etcdops.tasks.certificates.rotate_certs import look_at_cluster, send_certificates
 from etcdops.tasks.deploy import deploy
 
@@ -84,7 +84,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     """Replace the CA for clients and the one for peers in pki.dir by new ones; the
     first by that in the files ``ca_cert`` and ``ca_key``, if they are named."""
     certificates.require_tls(run)
-    rotation = Rotation(run, given_ca.read(run, ca_cert, ca_key))
+    rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
     facts = look_at_cluster(run)
     rotation.check(facts)
     by_hand = host_changes.made_by_hand(run, facts)
@@ -147,14 +147,14 @@ class Rotation:
         """``Refused`` with every reason not to change anything."""
         run = self.run
         if self.given:
-            refusals.refuse(given_ca.reasons_against(run, self.files, self.given))
+            preflight.refuse(external_ca.reasons_against(run, self.files, self.given))
         elif not self.files.stage:
             _warn_of_own_ca(run)
         written = (paths.SERVER, paths.UNPACKING)
-        refusals.refuse_hosts(
-            facts, lambda fact: refusals.host.read_only_folders(fact, written)
+        preflight.refuse_hosts(
+            facts, lambda fact: preflight.host.read_only_folders(fact, written)
         )
-        refusals.refuse(refusals.next_start.unsafe_restart(facts, run.names))
+        preflight.refuse(preflight.restart_safety.unsafe_restart(facts, run.names))
         self.expired = self._is_expired(facts)
         if self.expired:
             return
@@ -169,7 +169,7 @@ class Rotation:
             raise Refused(
                 f"nothing was changed: {verdict}", hint=hint, kind="unhealthy"
             )
-        refusals.refuse(tls_checks.hosts_without_forwarding(run))
+        preflight.refuse(tls_checks.hosts_without_forwarding(run))
         require_third_member(run, views_of(facts), run.names)
 
     def _is_expired(self, facts: Facts) -> bool:

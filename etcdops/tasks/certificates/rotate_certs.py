@@ -9,18 +9,18 @@ from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.output import count
-from etcdops.pki.folder import CLIENTS
+from etcdops.pki.layout import CLIENTS
 from etcdops.remote.cluster import (
     certificates,
+    excluded_hosts,
     health_gate,
     host_changes,
     tls_checks,
-    without_hosts,
 )
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, views_of
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy, trust_changes
 
@@ -38,7 +38,7 @@ def rotate_certs(run: Run) -> None:
     keystore = run.keystore.for_rotation(now)
     run.keystore = keystore
     plan = _plan(run, facts)
-    refusals.refuse(tls_checks.hosts_without_forwarding(run))
+    preflight.refuse(tls_checks.hosts_without_forwarding(run))
     run.announce(OnClients.INTERRUPTION)
     deploy.record_plan(run, plan)
     if run.dry_run:
@@ -47,7 +47,7 @@ def rotate_certs(run: Run) -> None:
     certificates.issue(run, facts)
     send_certificates(run, facts, _plan(run, facts).changes)
     keystore.end_rotation()
-    without_hosts.remind(run)
+    excluded_hosts.remind(run)
     seconds = time.monotonic() - began
     run.ui.result(
         f"done in {seconds:.1f} s: the certificates of the members and yours are new,"
@@ -76,7 +76,7 @@ def look_at_cluster(run: Run) -> Facts:
             hint="to create one, with its CAs and certificates: `inv deploy`",
             kind="no-cluster",
         )
-    refusals.refuse_hosts(facts, refusals.tls.peer_port_without_tls)
+    preflight.refuse_hosts(facts, preflight.tls.peer_port_without_tls)
     return facts
 
 

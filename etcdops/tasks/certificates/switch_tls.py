@@ -12,11 +12,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config import edit_config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.host_results import Answers
 from etcdops.pki import ca_rollover
 from etcdops.remote.cluster import (
     auth_state,
@@ -34,14 +34,14 @@ from etcdops.remote.cluster.rolling_restart import (
     restart_and_wait,
     restart_member,
 )
-from etcdops.remote.hosts import desired, refusals, tls_stage
+from etcdops.remote.hosts import desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change, diff
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, do_all, host_lines, lines_of
-from etcdops.tasks.clients import auth_refusals
+from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.members import member_list
 
 
@@ -66,7 +66,7 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
     longer serve https."""
     change = plan(run, TlsStage.PLAIN if close_https else TlsStage.BOTH)
     if auth_state.is_on(run):
-        refusals.refuse(auth_refusals.cut_off_without_tls(run, change.facts))
+        preflight.refuse(lockout_checks.cut_off_without_tls(run, change.facts))
     if change.is_due:
         if close_https:
             run.announce(OnClients.CLOSED_HTTPS)
@@ -88,9 +88,9 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
     """Look at every host; ``Refused`` with every reason against the change."""
     run.announce_look()
     facts = run.fleet.all(read_facts)
-    refusals.refuse(refusals.for_tls_change(run.config, facts))
+    preflight.refuse(preflight.for_tls_change(run.config, facts))
     change = TlsChange(run, goal, facts, _find_failed(run, facts))
-    refusals.refuse(_reasons_against(change))
+    preflight.refuse(_reasons_against(change))
     host_changes.warn_of_hand_edits(run, facts)
     if run.config.cluster.tls != change.tls:
         # not written yet: it raises now if it cannot be written later
@@ -165,7 +165,7 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
     for want in wants:
         # unused certificates on members without TLS are replaced
         if change.tls and want.stage and want.pki:
-            yield from refusals.trusted_cas.unfit(want.facts, want.pki)
+            yield from preflight.trusted_cas.unfit(want.facts, want.pki)
 
 
 def _change(change: TlsChange) -> None:

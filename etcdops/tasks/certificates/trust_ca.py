@@ -10,11 +10,11 @@ from cryptography import x509
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
-from etcdops.pki import other_cas
-from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
+from etcdops.pki import extra_cas
+from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
 from etcdops.pki.read_certificate import extension, to_pem
 from etcdops.remote.cluster import certificates
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
@@ -30,10 +30,10 @@ def trust_ca(run: Run, source: str) -> None:
     own = [ca for _, files in keystore.cas() if files for ca in files.bundle]
     steps = []
     for folder, for_folder in cas.items():
-        trusted = [*own, *other_cas.read_all(keystore, folder)]
+        trusted = [*own, *extra_cas.read_all(keystore, folder)]
         for ca in dict.fromkeys(for_folder):
             if ca not in trusted:
-                name = f"{folder}/{other_cas.file_name(ca)}"
+                name = f"{folder}/{extra_cas.file_name(ca)}"
                 line = f"here  write {run.config.pki.dir}/{name}"
                 steps.append(Step([line], partial(_write, run, name, ca)))
     if carry_out(run, steps, effects=()) is None:
@@ -58,7 +58,7 @@ def _of_file(path: Path) -> Cas:
             hint="name the file with the certificate of the CA",
         )
     with atomic_file.file_errors(path, "read"):
-        cas = other_cas.parse_file(path.read_bytes(), path)
+        cas = extra_cas.parse_file(path.read_bytes(), path)
     for ca in cas:
         constraints = extension(ca, x509.BasicConstraints)
         if ca.subject != ca.issuer and not (constraints and constraints.ca):
@@ -74,7 +74,7 @@ def _of_member(run: Run, name: str) -> Cas:
     replaced."""
     facts = run.fleet.on(name, read_facts)
     pki = run.keystore.member_files(run.config.member(name), run.now())
-    refusals.refuse(refusals.trusted_cas.unfit(facts, pki))
+    preflight.refuse(preflight.trusted_cas.unfit(facts, pki))
     rotated_out = certificates_in(pki.replaced_cas)
     folders = {FOR_CLIENTS: paths.CLIENT_CA, FOR_PEERS: paths.PEER_CA}
     return {

@@ -9,10 +9,10 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import passwords
-from etcdops.pki.folder import APPLICATION
+from etcdops.pki.layout import APPLICATION
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates, host_changes
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
@@ -51,7 +51,7 @@ def add(
     now = run.now()
     planned = certificate.plan(keystore, wanted, now, request)
     if not known:
-        refusals.refuse(users_and_roles.reasons_against(wanted, present))
+        preflight.refuse(users_and_roles.reasons_against(wanted, present))
 
     password, is_new = _password(run, wanted, known)
     commands = users_and_roles.plan(wanted, present, known, new_password=is_new)

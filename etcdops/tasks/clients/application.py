@@ -18,8 +18,8 @@ from etcdops.config.types import Name, PlainText
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
 from etcdops.pki import revocation
-from etcdops.pki.folder import APPLICATION, CLIENTS
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.layout import APPLICATION, CLIENTS
 from etcdops.pki.passwords import PASSWORD
 from etcdops.remote.hosts.render import render
 

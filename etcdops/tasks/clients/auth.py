@@ -22,13 +22,13 @@ from etcdops.formats.etcd.credentials import ROOT, Credentials
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.pki import passwords
 from etcdops.remote.cluster import auth_state
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.run_etcdctl import etcdctl
-from etcdops.remote.runs.effects import NewLogin, OnClients
+from etcdops.remote.runs.client_impact import NewLogin, OnClients
 from etcdops.remote.runs.run import Run, password_prompt
 from etcdops.remote.runs.steps import Step, carry_out, within
-from etcdops.tasks.clients import application, auth_refusals, users_and_roles
+from etcdops.tasks.clients import application, lockout_checks, users_and_roles
 
 # temporary, with the role root: it can turn authentication off again
 RESCUE_USER = "etcdops-rescue"
@@ -79,10 +79,10 @@ def auth_enable(run: Run) -> None:
             _rescue_file(run).unlink(missing_ok=True)
         run.ui.result(f"nothing to do: authentication is on, and {shown}")
         return
-    used = auth_refusals.look(run, facts)
+    used = lockout_checks.look(run, facts)
     own_users = [user.user, RESCUE_USER]
-    reasons = auth_refusals.programs_cut_off(used, present, own_users=own_users)
-    refusals.refuse([*auth_refusals.tasks_cut_off(run, facts, states), *reasons])
+    reasons = lockout_checks.programs_cut_off(used, present, own_users=own_users)
+    preflight.refuse([*lockout_checks.tasks_cut_off(run, facts, states), *reasons])
     for client in used.applications:
         if client.kind.uses_gateway:
             folder = application.shown_folder(run.config, client.name)

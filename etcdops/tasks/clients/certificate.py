@@ -13,8 +13,8 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest
-from etcdops.pki.folder import CLIENT_CA, CLIENTS
 from etcdops.pki.keystore import MISSING, FileAction, Keystore
+from etcdops.pki.layout import CLIENT_CA, CLIENTS
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates

@@ -8,7 +8,7 @@ from etcdops import atomic_file
 from etcdops.errors import Refused, UsageError
 from etcdops.pki import passwords
 from etcdops.remote.cluster import certificates
-from etcdops.remote.runs.effects import NewLogin
+from etcdops.remote.runs.client_impact import NewLogin
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.tasks.clients import application, users_and_roles

@@ -13,15 +13,15 @@ from etcdops import paths
 from etcdops.errors import HostError, HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.pki import revocation
-from etcdops.pki.folder import REVOKED
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.layout import REVOKED
 from etcdops.remote.cluster import certificates, handshake, revoke_member, tls_checks
 from etcdops.remote.cluster.rolling_restart import require_third_member
-from etcdops.remote.hosts import refusals, revision_times
+from etcdops.remote.hosts import preflight, revision_times
 from etcdops.remote.hosts.desired import CLIENTS_LIST, REVOCATION_SETTINGS
 from etcdops.remote.hosts.facts import views_of
 from etcdops.remote.hosts.resources import Reloaded
-from etcdops.remote.runs.effects import Effect, OnClients, Revoked
+from etcdops.remote.runs.client_impact import Effect, OnClients, Revoked
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.remote.ssh import Host
@@ -41,13 +41,15 @@ def revoke(run: Run, name: str) -> None:
     plan = deploy.decide(run, deploy.look_and_check(run))
     # An earlier run may have written the list, and this one sends the rest.
     resumes = bool(own) and own <= revocation.read(keystore.folder)
-    refusals.refuse(_reasons_against(run, plan, resumes=resumes))
+    preflight.refuse(_reasons_against(run, plan, resumes=resumes))
     restarts = dict(plan.restart)
     if own:
         without_list = _without_list(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_list, "revocation list")
-    refusals.refuse(tls_checks.hosts_without_forwarding(run))
-    refusals.refuse(refusals.next_start.unsafe_restart(plan.facts, restarts, restarts))
+    preflight.refuse(tls_checks.hosts_without_forwarding(run))
+    preflight.refuse(
+        preflight.restart_safety.unsafe_restart(plan.facts, restarts, restarts)
+    )
     require_third_member(run, views_of(plan.facts), [*restarts])
     member, known_access = users_and_roles.read(run, [name])
     commands: list[users_and_roles.Command] = []

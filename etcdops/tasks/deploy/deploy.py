@@ -26,27 +26,27 @@ from etcdops.pki.keystore import MemberPki
 from etcdops.remote.cluster import (
     certificates,
     compare_data,
+    excluded_hosts,
     health_gate,
     host_changes,
     rolling_restart,
-    without_hosts,
 )
-from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.cluster.rolling_restart import Rollback
 from etcdops.remote.cluster.start_order import restart_hanging, start_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import desired, hand_made, refusals, tls_stage
+from etcdops.remote.hosts import desired, preflight, tls_stage, unmanaged_files
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
-from etcdops.remote.hosts.hand_made import HandMade
 from etcdops.remote.hosts.resources import (
     Change,
     Directory,
     Release,
     written_paths,
 )
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.hosts.unmanaged_files import HandMade
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, do_all, host_lines, lines_of
 from etcdops.tasks.deploy import trust_changes, unused_settings
@@ -73,7 +73,7 @@ def deploy(
     if is_new:
         before_first(run)
     plan = decide(run, facts)
-    without_hosts.refuse_if_unsafe(run, facts, plan.restart)
+    excluded_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = check_ports(run, plan)
     of_timers = update_timers(run, facts, timers)
     plan = issue_certificates(run, plan)
@@ -96,7 +96,7 @@ def deploy(
     do_all(plan.timers)
     report(run, plan, began, is_checked=True)
     warn_of_config(run, facts)
-    without_hosts.remind(run)
+    excluded_hosts.remind(run)
     return is_new
 
 
@@ -174,7 +174,7 @@ class DeployPlan:
         changes = {}
         for name, of_host in self.changes.items():
             files = [made for made in self.by_hand if made.reason.host == name]
-            changes[name] = hand_made.sparing(of_host, files)
+            changes[name] = unmanaged_files.sparing(of_host, files)
         return replace(self, changes=changes, by_hand=())
 
     def host_lines(self) -> dict[str, list[str]]:
@@ -219,13 +219,13 @@ def look_and_check(
     run.announce_look()
     facts = run.fleet.try_all(read_facts)
     if not (skip_silent and facts):
-        without_hosts.require_others(run, facts)
-    if skip_empty and (empty := refusals.data.empty_hosts(run.config, facts)):
+        excluded_hosts.require_others(run, facts)
+    if skip_empty and (empty := preflight.data.empty_hosts(run.config, facts)):
         run.ui.line(
             f"{', '.join(empty)}: no data here, so only the other members are started"
         )
         facts = facts.without(empty)
-    refusals.refuse(refusals.for_deploy(run.config, facts))
+    preflight.refuse(preflight.for_deploy(run.config, facts))
     return facts
 
 
@@ -240,7 +240,7 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
     starts = desired.start in groups
     restarts = groups == desired.GROUPS
     if desired.configure in groups:
-        refusals.refuse(refusals.settings.would_not_work(run.config, facts))
+        preflight.refuse(preflight.settings.would_not_work(run.config, facts))
     token = host_changes.find_token(run.config, facts)
     wanted = host_changes.desired_states(run, facts, token)
     lacks_pki = restarts and _looks_without_pki(run, facts)
@@ -254,10 +254,10 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
     if (is_sent or starts) and not lacks_pki:
         refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
     changes = host_changes.changes_for(wanted, *groups)
-    refusals.refuse(
+    preflight.refuse(
         reason
         for name, of_host in changes.items()
-        for reason in refusals.host.read_only_folders(
+        for reason in preflight.host.read_only_folders(
             facts[name], written_paths(of_host)
         )
     )
@@ -267,12 +267,12 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
     start = members_to_start(facts, reasons) if starts else {}
     restart = members_to_restart(facts, reasons) if restarts else {}
     deployed = facts if restarts else ()
-    refusals.refuse(refusals.next_start.data_in_danger(facts, start, deployed))
-    refusals.refuse(refusals.next_start.unsafe_restart(facts, restart, deployed))
+    preflight.refuse(preflight.restart_safety.data_in_danger(facts, start, deployed))
+    preflight.refuse(preflight.restart_safety.unsafe_restart(facts, restart, deployed))
     by_hand = [
         made
         for name, want in wanted.items()
-        for made in hand_made.in_changes(want, changes[name], run.now())
+        for made in unmanaged_files.in_changes(want, changes[name], run.now())
         if is_sent or not made.locks_out
     ]
     newer = [name for name, want in wanted.items() if want.has_newer_certificates]
@@ -361,11 +361,11 @@ def refuse_unfit_pki_folder(
     ``restarts``: the members restart where they need to, so new files do not cut them
     off. ``is_sent``: the certificates in pki.dir are sent to the hosts.
     """
-    folder = refusals.trusted_cas
+    folder = preflight.trusted_cas
     checks = [folder.unfit, folder.new_ca_not_loaded] if is_sent else []
     if not restarts:
         checks.append(folder.cut_off)
-    refusals.refuse(
+    preflight.refuse(
         reason
         for want in wanted.values()
         if want.pki

@@ -24,7 +24,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
 from etcdops.output import count
-from etcdops.remote.cluster import health_gate, without_hosts
+from etcdops.remote.cluster import excluded_hosts, health_gate
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import (
     in_turn,
@@ -32,9 +32,9 @@ from etcdops.remote.cluster.rolling_restart import (
     wait_until_safe,
 )
 from etcdops.remote.firewall import closed_ports, ports
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, within
 from etcdops.remote.ssh import Host
@@ -66,8 +66,8 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     """
     chosen = run.config.chosen(members)
     facts = run.fleet.try_all(read_facts)
-    without_hosts.require_others(run, facts)
-    refusals.refuse(refusals.between_hosts.same_machine(facts))
+    excluded_hosts.require_others(run, facts)
+    preflight.refuse(preflight.cross_host.same_machine(facts))
     names = chosen or run.names
     if if_needed and not before:
         names = [name for name in names if facts[name].wants_reboot]
@@ -86,7 +86,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
             "nothing to do: no host asks for a reboot",
         )
         return
-    refusals.refuse(refusals.next_start.unsafe_reboot(facts, names))
+    preflight.refuse(preflight.restart_safety.unsafe_reboot(facts, names))
     views = views_of(facts)
     health = check_health(run.names, views)
     if run.dry_run and not health:
@@ -168,7 +168,7 @@ class Reboots:
             return
         # the operator's command may have deleted or changed files of etcd
         now = {**self.facts, name: fact}
-        if reasons := [*refusals.next_start.unsafe_reboot(now, [name])]:
+        if reasons := [*preflight.restart_safety.unsafe_reboot(now, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the operator's command may have taken hours
         _reboot_host(run, name)

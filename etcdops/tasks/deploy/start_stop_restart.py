@@ -15,9 +15,9 @@ from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
 from etcdops.remote.cluster import (
     compare_data,
+    excluded_hosts,
     health_gate,
     host_changes,
-    without_hosts,
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
@@ -26,9 +26,9 @@ from etcdops.remote.cluster.start_order import (
     restart_hanging,
     start_members,
 )
-from etcdops.remote.hosts import apply, desired, refusals
+from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, within
 from etcdops.tasks.deploy.deploy import (
@@ -79,10 +79,10 @@ def start(run: Run, members: Collection[str] = ()) -> None:
             " change: `inv upgrade`; or `inv downgrade`"
         )
         return
-    refusals.refuse(refusals.for_deploy(run.config, facts))
+    preflight.refuse(preflight.for_deploy(run.config, facts))
     plan = decide(run, facts, desired.start)
-    refusals.refuse_hosts(
-        facts, lambda fact: refusals.host.nothing_to_start(run.config, fact)
+    preflight.refuse_hosts(
+        facts, lambda fact: preflight.host.nothing_to_start(run.config, fact)
     )
     views = views_of(facts)
     is_stuck = any(view.hangs or view.waits_for_disk for view in views.values())
@@ -108,7 +108,7 @@ def _is_down_between_releases(config: Config, facts: Facts) -> bool:
     starts with the release that it has, because the change can only go on with it."""
     hosts = facts.values()
     return (
-        any(any(refusals.host.runs_other_minor(config, fact)) for fact in hosts)
+        any(any(preflight.host.runs_other_minor(config, fact)) for fact in hosts)
         and any(fact.may_serve and _is_down(fact) for fact in hosts)
         and len({fact.token for fact in hosts}) == 1
     )
@@ -125,7 +125,7 @@ def _require_data(facts: Facts) -> None:
     lost = [
         reason
         for fact in facts.values()
-        for reason in refusals.data.data_is_gone(fact, facts)
+        for reason in preflight.data.data_is_gone(fact, facts)
     ]
     hosts = {reason.host for reason in lost}
     if lost and any(
@@ -143,13 +143,15 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     One that hangs is restarted. Returns whether there was any of these.
     """
     facts = run.fleet.all(read_facts, [name for name in run.names if name not in away])
-    refusals.refuse_other_members(run.config, facts)
-    refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
+    preflight.refuse_other_members(run.config, facts)
+    preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
     members = {name: fact for name, fact in facts.items() if fact.may_serve}
     wanted = [name for name in members if name in (chosen or members)]
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
-    refusals.refuse(refusals.next_start.data_in_danger(facts, [*stopped, *hanging]))
+    preflight.refuse(
+        preflight.restart_safety.data_in_danger(facts, [*stopped, *hanging])
+    )
     has_quorum = len(members) >= quorum(len(run.names))
     start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
     steps = [
@@ -189,7 +191,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     names = members or [
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
-    refusals.refuse(refusals.next_start.data_in_danger(facts, names))
+    preflight.refuse(preflight.restart_safety.data_in_danger(facts, names))
     step = stopping(run, names, facts)
     if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
         return
@@ -240,21 +242,21 @@ def restart(run: Run, members: str = "") -> None:
     """
     chosen = run.config.chosen(members)
     facts = run.fleet.try_all(read_facts)
-    without_hosts.require_others(run, facts, restarts=True)
+    excluded_hosts.require_others(run, facts, restarts=True)
     _require_deployed(run, facts)
-    without_hosts.refuse_if_unsafe(run, facts, restart=facts)
-    refusals.refuse(refusals.data.members_in_different_clusters(facts))
+    excluded_hosts.refuse_if_unsafe(run, facts, restart=facts)
+    preflight.refuse(preflight.data.members_in_different_clusters(facts))
     # The hint is to replace a member, which needs a quorum.
     if any(fact.view.has_quorum for fact in facts.values()):
-        refusals.refuse_hosts(
-            facts, lambda fact: refusals.data.data_is_gone(fact, facts)
+        preflight.refuse_hosts(
+            facts, lambda fact: preflight.data.data_is_gone(fact, facts)
         )
     views = views_of(facts).map(View.without_nospace)
     names = chosen or run.names
     hanging = [name for name in hanging_members(views) if name in names]
     # a member that hangs is restarted first
     _require_healthy(run, views.without(hanging), "restarted")
-    refusals.refuse(refusals.next_start.unsafe_restart(facts, names))
+    preflight.refuse(preflight.restart_safety.unsafe_restart(facts, names))
     serving = [name for name in names if name in views and name not in hanging]
     others = leader_last(serving, views)
     require_third_member(run, views, others)
@@ -282,7 +284,7 @@ def restart(run: Run, members: str = "") -> None:
         },
         f"{count(len(order), 'member')} restarted and healthy in {seconds:.1f} s",
     )
-    without_hosts.remind(run)
+    excluded_hosts.remind(run)
 
 
 def _require_deployed(run: Run, facts: Facts) -> None:
@@ -295,7 +297,7 @@ def _require_deployed(run: Run, facts: Facts) -> None:
             hint="`inv deploy`",
             kind="not-deployed",
         )
-    refusals.refuse_other_members(run.config, facts)
+    preflight.refuse_other_members(run.config, facts)
 
 
 def require_running(run: Run, facts: Facts, version: str) -> None:

@@ -17,20 +17,20 @@ from etcdops.errors import OpsError, Refused
 from etcdops.output import group_by_line
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import connected_clients, refusals
+from etcdops.remote.hosts import connected_clients, preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.deploy.start_stop_restart import stopping
-from etcdops.tasks.destroy import host_remains
+from etcdops.tasks.destroy import leftovers
 from etcdops.tasks.destroy.final_backup import FinalBackup
-from etcdops.tasks.destroy.host_remains import Remains
+from etcdops.tasks.destroy.leftovers import Remains
 from etcdops.tasks.members import clean_host
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
-from etcdops.tasks.restore.restore_refusals import running_members_not_in_config
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.restore_preflight import running_members_not_in_config
 
 LOST_HOSTS = (
     "nothing is removed while a host may still run etcd; if it is lost for good, take"
@@ -52,7 +52,7 @@ class Destruction:
     def plan(cls, run: Run, deletes_data: bool) -> Destruction:
         facts = run.fleet.try_all(read_facts)
         facts.raise_errors(LOST_HOSTS)
-        remains = run.fleet.all(partial(host_remains.read, run.config))
+        remains = run.fleet.all(partial(leftovers.read, run.config))
         old = OldCluster(facts)
         return cls(run, old, remains, deletes_data, FinalBackup(run, old, deletes_data))
 
@@ -87,7 +87,7 @@ class Destruction:
             name: [f"remove {path}" for path in remains.installed]
             for name, remains in self.remains.items()
         }
-        uninstall = partial(host_remains.uninstall, self.run.config)
+        uninstall = partial(leftovers.uninstall, self.run.config)
         return on_hosts(self.run, "Uninstall etcd from", lines, uninstall)
 
     def _deleting(self) -> Step:
@@ -95,7 +95,7 @@ class Destruction:
             name: list(_deletions(self.old.facts[name], remains))
             for name, remains in self.remains.items()
         }
-        delete = partial(host_remains.delete_data, self.run.config)
+        delete = partial(leftovers.delete_data, self.run.config)
         return on_hosts(self.run, "Delete the data on", lines, delete)
 
     def ask(self, steps: list[Step]) -> None:
@@ -121,8 +121,8 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
     run.announce_look()
     destruction = Destruction.plan(run, delete_data)
     old = destruction.old
-    refusals.refuse_hosts(old.facts, lambda fact: _reasons_against(run, fact))
-    refusals.refuse(running_members_not_in_config(run, old.facts, "status"))
+    preflight.refuse_hosts(old.facts, lambda fact: _reasons_against(run, fact))
+    preflight.refuse(running_members_not_in_config(run, old.facts, "status"))
     steps = destruction.steps()
     if not steps and not run.dry_run:
         _show_what_stays(run, destruction.remains)
@@ -142,7 +142,7 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
 
 
 def _reasons_against(run: Run, fact: HostFacts) -> Iterator[Refused]:
-    yield from refusals.host.is_other_member(run.config, fact)
+    yield from preflight.host.is_other_member(run.config, fact)
     if belongs_to_other_tool(fact):
         yield fact.refused(
             "has an etcd that etcdops did not set up",
@@ -152,7 +152,7 @@ def _reasons_against(run: Run, fact: HostFacts) -> Iterator[Refused]:
         )
     # A recovery that has only saved the data has not changed it.
     if fact.view.restore.unfinished != paths.RECOVERY:
-        yield from refusals.host.interrupted_restore(fact)
+        yield from preflight.host.interrupted_restore(fact)
     clean_host.leftovers(fact)  # refuses data that cannot be set aside
 
 

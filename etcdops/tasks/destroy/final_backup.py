@@ -21,9 +21,9 @@ from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.create import snapshot_cluster
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import save_stopped
 
 KEEP_DATA = "omit --delete-data to leave the data on the hosts"

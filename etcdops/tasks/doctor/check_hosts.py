@@ -7,9 +7,9 @@ from statistics import median_high
 from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.doctor import checkup
-from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup
+from etcdops.tasks.doctor import inspection
 from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, Checkup
 from etcdops.tasks.doctor.rules import (
     backups,
     certificates,
@@ -41,7 +41,9 @@ CHECK = {
 def check(run: Run) -> None:
     """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
     care."""
-    cluster = checkup.with_release_errors(run, checkup.collect(run, WRITE_SECONDS))
+    cluster = inspection.with_release_errors(
+        run, inspection.collect(run, WRITE_SECONDS)
+    )
     report(run, CHECK, cluster, _row_with_disk)
 
 

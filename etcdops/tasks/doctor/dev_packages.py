@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import sign_of_life
+from etcdops.output import spinner
 from etcdops.paths import ROOT
 
 if TYPE_CHECKING:
@@ -97,7 +97,7 @@ def _install(lock: str) -> None:
         call([*pip, str(DEV_LOCK)])
 
 
-@sign_of_life.paused()
+@spinner.paused()
 def call(argv: Sequence[str], stdout: TextIO | None = sys.stderr) -> None:
     """Run a tool, and show its output. ``OpsError`` if it fails."""
     code = subprocess.run(argv, cwd=ROOT, stdout=stdout, check=False).returncode

@@ -19,10 +19,10 @@ from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications.api_server import API_SERVER
 from etcdops.tasks.deploy import unused_settings
-from etcdops.tasks.doctor import checkup
+from etcdops.tasks.doctor import inspection
 from etcdops.tasks.doctor.check_hosts import HOSTS, _host_row
-from etcdops.tasks.doctor.checkup import Checkup
 from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.doctor.rules import (
     applications,
@@ -73,12 +73,12 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 def doctor(run: Run, *, show_all: bool = False) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
-    cluster = checkup.collect(
+    cluster = inspection.collect(
         run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, API_SERVER, CONNECTED
     )
     cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
-    cluster = checkup.with_applications(run, cluster)
-    cluster = checkup.with_newest_backup(run, cluster)
+    cluster = inspection.with_applications(run, cluster)
+    cluster = inspection.with_newest_backup(run, cluster)
     health = cluster.store_health
     is_empty = cluster.is_new and not running_restore(cluster.answers)
     if lost := is_empty and health and lost_cluster(health.catalog):

@@ -11,9 +11,9 @@ from etcdops.errors import NeedsCare, Unhealthy, reason_lines
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
 from etcdops.output.markup import plain_document
-from etcdops.remote.hosts import task_table
+from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
@@ -155,7 +155,7 @@ def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
                 summary = summary or answer
             elif answer not in seen:
                 seen.add(answer)
-                hint = task_table.fitting_advice(answer.hint, cluster.runtime)
+                hint = runtime_support.fitting_advice(answer.hint, cluster.runtime)
                 findings.append(replace(answer, hint=hint))
         results.append(RuleResult(name, tuple(findings), "" if findings else summary))
     return results

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.output import printable
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
@@ -53,4 +53,4 @@ def _rejection(count: int, entry: dict[str, str]) -> Rejection:
     )
 
 
-REJECTIONS = Probe(parse, programs.REJECTIONS)
+REJECTIONS = Probe(parse, host_scripts.REJECTIONS)

@@ -11,10 +11,10 @@ from pathlib import Path
 from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.extras import extra_missing
-from etcdops.output import sign_of_life
-from etcdops.pki.folder import CLIENT_CA
+from etcdops.output import spinner
+from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.hosts.facts import read_facts
-from etcdops.remote.hosts.refusals.trusted_cas import NEWEST_COPY
+from etcdops.remote.hosts.preflight.trusted_cas import NEWEST_COPY
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import dev_packages
 
@@ -78,7 +78,7 @@ def verify(run: Run) -> int:
     # The single file imports nothing from the working directory or from PYTHONPATH.
     python = [sys.executable, "-I"] if paths.IS_BUNDLED else [sys.executable]
     # A child process rather than exec(): more tasks may follow on the command line.
-    with sign_of_life.paused():
+    with spinner.paused():
         code = subprocess.call(
             [*python, "-m", "pytest", *words, *run.words],
             env={**os.environ, "ETCDOPS_VERIFY": str(run.config.path)},

@@ -20,17 +20,17 @@ from etcdops.errors import NeedsCare, OpsError, Refused
 from etcdops.output import count
 from etcdops.recovery.project_dir import git, settings
 from etcdops.recovery.project_dir.directory import ProjectDir
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.recovery.project_dir.sync import Syncer, one_at_a_time
 from etcdops.recovery.project_dir.three_way import describe
 from etcdops.recovery.project_dir.update import Update
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import ConfigText
-from etcdops.tasks.init.folder_script import missing_script
 from etcdops.tasks.init.from_store import FoundFolder, present_config, read_source
 from etcdops.tasks.init.new_config import logins_in
+from etcdops.tasks.init.wrapper_script import missing_script
 
 
 def fetch_directory(

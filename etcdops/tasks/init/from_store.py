@@ -14,7 +14,7 @@ from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST
-from etcdops.pki.other_cas import fingerprints_in
+from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
 from etcdops.recovery.project_dir.history import History
@@ -26,7 +26,7 @@ from etcdops.recovery.project_dir.records import (
 )
 from etcdops.recovery.store.address import FORMS, settings_of
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run

@@ -16,7 +16,7 @@ from etcdops.config.yaml_edit import written
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.output import Reporter
-from etcdops.tasks.init.folder_script import missing_script
+from etcdops.tasks.init.wrapper_script import missing_script
 
 DEFAULT_NAME = "etcd-cluster"
 EXAMPLE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")

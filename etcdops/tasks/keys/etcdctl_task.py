@@ -15,8 +15,8 @@ from typing import BinaryIO
 from etcdops.errors import (
     UsageError,
 )
-from etcdops.output import printable, sign_of_life
-from etcdops.programs import ShellProgram
+from etcdops.host_scripts import ShellProgram
+from etcdops.output import printable, spinner
 from etcdops.remote.cluster.cluster_etcdctl import (
     LASTING,
     ONCE,
@@ -110,13 +110,13 @@ def _relay(
 ) -> int:
     relay = (show, _writer(sys.stderr.buffer))
     name = choose_host(run)
-    with sign_of_life.paused():
+    with spinner.paused():
         return run_etcdctl(
             run, name, words, stdin, script=script, relay=relay, timeout=DAY
         ).rc
 
 
-@sign_of_life.paused()
+@spinner.paused()
 def _new_password(user: Sequence[str]) -> bytes:
     """A line with the password that the user has typed twice."""
     password = getpass(f"New password of {' '.join(user)}: ")

@@ -34,10 +34,10 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.formats.kubernetes.encodings import BINARY
 from etcdops.formats.kubernetes.objects import describe, read_object
-from etcdops.output import count, format_size, one_line, sign_of_life
+from etcdops.output import count, format_size, one_line, spinner
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.remote.cluster.key_client import KeyClient
-from etcdops.remote.runs.effects import KeyEdit
+from etcdops.remote.runs.client_impact import KeyEdit
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import yaml_hint
 
@@ -168,7 +168,7 @@ def show_value(
 
 
 def write_bytes(data: bytes) -> None:
-    with sign_of_life.paused():
+    with spinner.paused():
         sys.stdout.buffer.write(data)
         sys.stdout.flush()
 
@@ -263,7 +263,7 @@ def put(
                 "missing: 'value'", hint=f"`inv put {shlex.quote(key)} - < FILE`"
             )
         value = "-"
-    with sign_of_life.paused():  # the value may be typed
+    with spinner.paused():  # the value may be typed
         content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
     name = parse_name(key, in_hex)
     # an empty time is that of a script whose variable is not set

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue, as_argument
 from etcdops.formats.kubernetes.encryption import decrypt
-from etcdops.formats.kubernetes.for_kubectl import (
+from etcdops.formats.kubernetes.export_manifest import (
     Document,
     api_path,
     to_document,
@@ -23,7 +23,7 @@ from etcdops.formats.kubernetes.object_names import (
     object_in_any_cluster,
     place_in_any_cluster,
 )
-from etcdops.formats.kubernetes.target import Target, parse_target
+from etcdops.formats.kubernetes.object_selector import Target, parse_target
 from etcdops.output import count, one_line
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks

@@ -22,7 +22,7 @@ from etcdops.formats.kubernetes.encryption import EncryptionKey, parse_keys
 from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import Tolerates
-from etcdops.recovery.snapshots.stored import LocalFile, parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import LocalFile, parse_stored
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.key_tasks import refuse_negative
 

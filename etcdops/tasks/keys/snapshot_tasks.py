@@ -18,7 +18,7 @@ from etcdops.formats.kubernetes.object_names import (
     name_of,
     place_in_any_cluster,
 )
-from etcdops.output.long_json import print_json
+from etcdops.output.json_stream import print_json
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks, yaml_hint
 from etcdops.tasks.keys.snapshot_objects import is_in_namespace, why_no_objects

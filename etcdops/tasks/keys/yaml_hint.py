@@ -10,7 +10,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.encodings import BINARY
 from etcdops.formats.kubernetes.keys import ONLY_DATA, is_plural
 from etcdops.formats.kubernetes.object_names import name_of, object_in_any_cluster
-from etcdops.formats.kubernetes.target import SHORT_NAMES
+from etcdops.formats.kubernetes.object_selector import SHORT_NAMES
 
 # Keys of other programs may have the form KIND/NAME, too.
 USUAL_RESOURCES = {*SHORT_NAMES.values(), *ONLY_DATA, "ingresses", "jobs", "pods"}

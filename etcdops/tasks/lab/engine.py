@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal
 
 from etcdops.errors import OpsError
-from etcdops.remote.ssh.completed import last_words
+from etcdops.remote.ssh.command_result import last_words
 
 Say = Callable[[str], None]
 Power = Literal["on", "off", "cut"]  # cut: it runs without a network

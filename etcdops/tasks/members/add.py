@@ -21,7 +21,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import even_number, without_quorum
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.tasks.members import member_list

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, cause
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
 
@@ -49,7 +49,7 @@ def why_not(config: Config, fact: HostFacts) -> str:
     if fact.is_running and not fact.is_ours:
         return f"runs an etcd that etcdops did not set up ({fact.executable})"
     return next(
-        (reason.message for reason in refusals.host.is_other_member(config, fact)), ""
+        (reason.message for reason in preflight.host.is_other_member(config, fact)), ""
     )
 
 
@@ -93,7 +93,7 @@ def remove_all(run: Run, name: str, fact: HostFacts) -> None:
     if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
         run.fleet.on(
             name,
-            lambda host: host.run(programs.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
+            lambda host: host.run(host_scripts.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
         )
     if is_installed(fact):
         remove_member(run, name)
@@ -116,7 +116,7 @@ def remove_member(run: Run, name: str) -> None:
     id_ = f"{run.now():%Y%m%dT%H%M%SZ}-{name}"
     done = run.fleet.on(
         name,
-        lambda host: host.run(programs.CLEAN_HOST, id_, *MEMBER_FILES),
+        lambda host: host.run(host_scripts.CLEAN_HOST, id_, *MEMBER_FILES),
     )
     where = f"its data, if it had any, is in {paths.STATE_DIR}/aside-{id_} there"
     run.ui.line(done.stdout.strip() or where)

@@ -28,9 +28,9 @@ from etcdops.remote.cluster import (
     host_changes,
     revoke_member,
 )
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import apply, desired, refusals, tls_stage
+from etcdops.remote.hosts import apply, desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.remote.hosts.resources import Change, Enabled, diff
 from etcdops.remote.runs.run import Run
@@ -76,10 +76,10 @@ class Join:
         """
         name = member.name
         token = host_changes.find_token(run.config, survey.facts.without([name]))
-        reasons = refusals.for_new_member(
+        reasons = preflight.for_new_member(
             run.config, name, survey.facts, {listed.id for listed in members}, token
         )
-        refusals.refuse([*reasons, *member_list.unfit_pki(run, member, survey.facts)])
+        preflight.refuse([*reasons, *member_list.unfit_pki(run, member, survey.facts)])
         entry = find_entry(run.config, members, member, survey.facts[name])
         return cls(run, member, survey, entry, token, edit)
 

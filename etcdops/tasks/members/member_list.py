@@ -15,7 +15,6 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config, Member
 from etcdops.errors import HostError, Reason, Refused
@@ -28,10 +27,11 @@ from etcdops.formats.etcd import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
-from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import (
     Facts,
     HostFacts,
@@ -102,7 +102,7 @@ def unfit_pki(run: Run, member: Member, facts: Facts) -> list[Refused]:
     return [
         reason
         for fact in facts.values()
-        for reason in refusals.trusted_cas.unfit(fact, pki)
+        for reason in preflight.trusted_cas.unfit(fact, pki)
     ]
 
 
@@ -147,13 +147,13 @@ def look(run: Run, changed: str) -> Survey:
     """
     run.announce_look()
     facts = run.fleet.try_all(read_facts)
-    older = {*refusals.member_list.hosts_of_older_cluster(facts)} - {changed}
+    older = {*preflight.member_list.hosts_of_older_cluster(facts)} - {changed}
     facts = facts.without(older)
     others = facts.without([changed])
-    refusals.refuse_other_members(run.config, others)
-    refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
-    if refusals.split.of_hosts(others):
-        refusals.refuse(refusals.split.separate_clusters(facts))
+    preflight.refuse_other_members(run.config, others)
+    preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
+    if preflight.split_brain.of_hosts(others):
+        preflight.refuse(preflight.split_brain.separate_clusters(facts))
     views = views_of(others)
     survey = Survey(facts, listed(views))
     if not survey.members:

@@ -12,8 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from urllib.parse import urlsplit
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
@@ -21,15 +20,16 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import certificates, host_changes
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change, diff
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, lines_of
 from etcdops.tasks.members import member_list
@@ -222,12 +222,12 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
         )
     host_changes.warn_of_hand_edits(run, {name: facts[name]})
     reasons = [
-        *refusals.for_moved_member(run.config, old, member, facts),
+        *preflight.for_moved_member(run.config, old, member, facts),
         *member_list.unfit_pki(run, member, facts),
     ]
     if run.config.cluster.tls:
         reasons += _rejected_connections(run, old, member, facts)
-    refusals.refuse(reasons)
+    preflight.refuse(reasons)
     return Move(run, member, facts, *_find_listed(run, old, member, facts), edit)
 
 
@@ -240,7 +240,7 @@ def _rejected_connections(
     The old address is left out: if the host still has it, that is a reason of its own.
     """
     others = [other for other in run.config.members if other.name != member.name]
-    script = programs.COMMON.then(
+    script = host_scripts.COMMON.then(
         'for each; do report "$each" "$(source_to "$each")"; done'
     )
     done = run.fleet.on(
@@ -260,7 +260,7 @@ def _rejected_connections(
         for address in fact.resolved.get(dns_name, ())
     }
     names = {*run.keystore.peer_names(member, run.now()), *by_name, old.address}
-    yield from refusals.tls.connects_from_unnamed_address(
+    yield from preflight.tls.connects_from_unnamed_address(
         member.name, sources, names, "the same command again"
     )
 
@@ -300,7 +300,7 @@ def _find_listed(
     )
     is_needed = serving < quorum(voters)
     if is_needed:
-        refusals.refuse(
-            refusals.data.stays_without_quorum(run.config, facts, name, voters)
+        preflight.refuse(
+            preflight.data.stays_without_quorum(run.config, facts, name, voters)
         )
     return listed, is_needed

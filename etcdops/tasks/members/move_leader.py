@@ -6,9 +6,9 @@ from __future__ import annotations
 from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd import quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.cluster_health import check_health
-from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.cluster.leader import hand_over, successor
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 

@@ -18,10 +18,10 @@ from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.output import count
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import host_changes, revoke_member
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts.facts import Facts, HostFacts
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.tasks.members import clean_host, member_list

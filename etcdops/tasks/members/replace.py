@@ -23,9 +23,9 @@ from etcdops.formats.etcd.releases import adds_members_only_if_all_run
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.tasks.members import add, clean_host, member_list
@@ -204,9 +204,9 @@ def _plan(
     will_be = (member.name, member_list.peer_url(run.config, member))
     moves = any(
         [
-            *refusals.host.data_in_other_folder(run.config, fact),
+            *preflight.host.data_in_other_folder(run.config, fact),
             # it serves only until it stops
-            *refusals.data.data_is_gone(fact, survey.facts),
+            *preflight.data.data_is_gone(fact, survey.facts),
             *fact.next_start.lost,
         ]
     )
@@ -221,7 +221,9 @@ def _plan(
         join.look_at_old_data()
     if not join.entry.listed:
         staying = [other for other in members if other != join.entry.remove_first]
-        refusals.refuse(refusals.member_list.at_unknown_addresses(run.config, staying))
+        preflight.refuse(
+            preflight.member_list.at_unknown_addresses(run.config, staying)
+        )
         _refuse_if_others_are_down(join, staying)
     return Replacement(old_run, old, listed, own, join)
 

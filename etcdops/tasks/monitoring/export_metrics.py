@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.config.types import UNQUOTED_PATH
 from etcdops.errors import Refused
 from etcdops.remote.cluster import host_timers
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.cluster.host_timers import HostTimer
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.remote.hosts.render import render
 from etcdops.remote.hosts.resources import (
@@ -55,7 +55,7 @@ def install(run: Run) -> None:
     A host where it runs as configured is left alone.
     """
     hosts = _read_hosts(run)
-    refusals.refuse(
+    preflight.refuse(
         reason for host in hosts.values() for reason in not_ready(run.config, host)
     )
     step = _install(run, hosts)
@@ -78,7 +78,7 @@ def update(run: Run, names: Sequence[str]) -> Step:
     hosts = {name: host for name, host in asked.items() if host.textfiles}
     for name, host in hosts.items():
         if diff(resources(run.config, name, host.textfiles), host):
-            refusals.refuse(_unusable_folder(host))
+            preflight.refuse(_unusable_folder(host))
     return _install(run, hosts)
 
 
@@ -110,7 +110,7 @@ def remove(run: Run) -> None:
         run,
         "Remove the metrics from",
         lines,
-        lambda host: host.run(programs.REMOVE_METRICS),
+        lambda host: host.run(host_scripts.REMOVE_METRICS),
     )
     carry_out(run, [step], effects=())
     if not run.dry_run:
@@ -121,11 +121,11 @@ def remove(run: Run) -> None:
 
 def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
-    state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
+    state = host_scripts.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
     hosts = run.fleet.all(
         lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state)), names
     )
-    refusals.refuse_other_members(run.config, hosts)
+    preflight.refuse_other_members(run.config, hosts)
     return hosts
 
 
@@ -140,7 +140,7 @@ def parse(report: Report, facts: HostFacts) -> HostMetrics:
 
 
 def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
-    yield from refusals.host.nothing_to_start(config, host)
+    yield from preflight.host.nothing_to_start(config, host)
     yield from _unusable_folder(host)
 
 
@@ -180,7 +180,7 @@ def resources(config: Config, member: str, textfiles: str) -> list[Resource]:
     )
     return [
         Directory(paths.LIBRARY, 0o755),
-        File(paths.METRICS, programs.METRICS.text.encode(), 0o755),
+        File(paths.METRICS, host_scripts.METRICS.text.encode(), 0o755),
         File(paths.METRICS_SERVICE, service),
         File(paths.METRICS_TIMER, render("etcdops-metrics.timer.j2", cluster=cluster)),
         Directory(paths.ENABLED_TIMERS, 0o755),

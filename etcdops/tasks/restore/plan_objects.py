@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops.formats.etcd.key_format import KeyValue, range_end
-from etcdops.formats.kubernetes import conflicts, way_back
+from etcdops.formats.kubernetes import conflicts, restore_order
 from etcdops.formats.kubernetes.conflicts import Living, Overwrite
 from etcdops.formats.kubernetes.keys import (
     DEFAULT_NAMESPACE,
@@ -17,7 +17,7 @@ from etcdops.formats.kubernetes.keys import (
     container_keys,
 )
 from etcdops.formats.kubernetes.objects import Object, read_objects
-from etcdops.formats.kubernetes.way_back import Objects, Relations, is_there
+from etcdops.formats.kubernetes.restore_order import Objects, Relations, is_there
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.tasks.restore.write_keys import Stage
 
@@ -52,10 +52,10 @@ def make_plan(
     taken = conflicts.taken(objects, others)
     services = [one for one in (*objects, *others) if one.key.startswith(SERVICE_KEYS)]
     free = [one for one in objects if one not in taken]
-    left_out = {**taken, **way_back.left_out(old, free, present, asked_for)}
+    left_out = {**taken, **restore_order.left_out(old, free, present, asked_for)}
     coming = [one for one in objects if one not in left_out]
     stages = [[[entry] for entry in wanted if entry.key not in old.objects]]
-    for stage in way_back.stages(old, coming, present):
+    for stage in restore_order.stages(old, coming, present):
         stages.append([[entries[one.key] for one in group] for group in stage])
     # A key that was missing is only written if it still is.
     replacing = [one for one in coming if entries[one.key].changed]

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.errors import (
     DiskFull,
     HostError,
@@ -48,25 +48,25 @@ from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import certificates, host_changes
-from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.cluster.query_members import ask_member
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
-from etcdops.remote.hosts.refusals.settings import exceeds_quota
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.hosts.preflight.settings import exceeds_quota
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import (
-    afterwards,
-    hosts_with_old_data,
-    on_host,
+    host_steps,
+    old_cluster,
+    post_restore,
     recover_from_wal,
     swap_data,
 )
-from etcdops.tasks.restore.handover import Handover
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster, only_on_hosts
-from etcdops.tasks.restore.restore_refusals import (
+from etcdops.tasks.restore.application_cutover import Handover
+from etcdops.tasks.restore.old_cluster import OldCluster, only_on_hosts
+from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
 )
@@ -78,17 +78,17 @@ FOR_PATRONI = "restore Patroni paused, without its leader and nodes, if the data
 def recover(run: Run) -> None:
     """Make a new cluster of what the survivors hold, on all hosts that can be
     reached."""
-    hosts = hosts_with_old_data.read_reachable(run)
+    hosts = old_cluster.read_reachable(run)
     part = run.only(list(hosts.facts))
     if hosts.unfinished_swap:
         if not _end_unfinished(run, part, hosts):
             return
-        hosts = hosts_with_old_data.read_reachable(run)
+        hosts = old_cluster.read_reachable(run)
     not_lost = list(quorum_not_lost(run, hosts))
     if not_lost and hosts.stopped_by_recover:
         _cancel(run, part, hosts, not_lost[0])
         return
-    refusals.refuse(_reasons_against(run, part, hosts, not_lost))
+    preflight.refuse(_reasons_against(run, part, hosts, not_lost))
     firewall = ports.for_restore(run, hosts.facts)
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
@@ -98,7 +98,7 @@ def recover(run: Run) -> None:
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
             recovery.read_wals()
-        later = afterwards.steps(
+        later = post_restore.steps(
             backups.repository, hosts.facts, executor.stored, recovery.hand_over
         )
         steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
@@ -118,8 +118,8 @@ def _reasons_against(
         yield from no_data_to_recover(hosts)
         yield from exceeds_quota(run.config, min(sizes, default=0))
     yield from data_cannot_be_replaced(part, hosts)
-    yield from refusals.tls.restore_changes_scheme(run.config, hosts.facts)
-    yield from refusals.member_list.members_at_other_addresses(run.config, hosts.facts)
+    yield from preflight.tls.restore_changes_scheme(run.config, hosts.facts)
+    yield from preflight.member_list.members_at_other_addresses(run.config, hosts.facts)
     yield from running_members_not_in_config(run, hosts.facts, "health")
 
 
@@ -175,7 +175,7 @@ class Recovery:
                 ),
                 kind="no-data",
             )
-        refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
+        preflight.refuse(exceeds_quota(self.run.config, snapshot.info.size))
         self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
         self.from_wals = snapshot
 
@@ -194,7 +194,7 @@ class Recovery:
             answer=run.config.cluster.name,
         )
         # pki.dir may be another one by now
-        refusals.refuse(data_cannot_be_replaced(self.part, hosts))
+        preflight.refuse(data_cannot_be_replaced(self.part, hosts))
         self.began = time.monotonic()
 
     def steps(self) -> list[Step]:
@@ -231,7 +231,7 @@ class Recovery:
         swap.commit(self.backups.repository, "recover")
         seconds = time.monotonic() - self.began
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
-        hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
+        old_cluster.warn_of_given_up(self.run, self.hosts)
 
     def hand_over(self) -> list[Reason]:
         return self._handover.finish()
@@ -264,7 +264,7 @@ class Recovery:
         part = self.part
         hosts = self.hosts
         snapshot = self._newest_data()
-        refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
+        preflight.refuse(exceeds_quota(run.config, snapshot.info.size))
         do_all(new_keys)
         old = replace(hosts, facts=part.fleet.all(read_facts))
         seen = swap_data.newest_revision(run, self.backups.repository.manifests(), {})
@@ -275,7 +275,7 @@ class Recovery:
         with swap.discard_on_error():
             # saving and sending may have taken long
             _refuse_if_any_answers(run, list(hosts.facts.errors))
-            refusals.refuse(running_members_not_in_config(run, hosts.facts, "health"))
+            preflight.refuse(running_members_not_in_config(run, hosts.facts, "health"))
         swap.start_new_cluster()
         return swap
 
@@ -325,7 +325,7 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
 
     def end() -> None:
         if is_blocked:
-            part.fleet.all(lambda host: on_host.step(host, "undo", id_))
+            part.fleet.all(lambda host: host_steps.step(host, "undo", id_))
         else:
             _keep_restored_data(run, part, hosts)
 
@@ -354,7 +354,7 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
     if hosts.with_quorum:
         with closing(Repository(part, is_optional=True)) as repository:
             begin_timeline(repository, "recover")
-            afterwards.catch_up(repository, hosts.facts)
+            post_restore.catch_up(repository, hosts.facts)
         run.ui.result(
             f"recovery {id_} was interrupted in its last step, and is complete now"
         )
@@ -405,7 +405,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
             or fact.unit.active == "activating"
             or host.name in hosts.stopped_by_recover
         )
-        on_host.step(host, "resume" if has_run else "undo", paths.RECOVERY)
+        host_steps.step(host, "resume" if has_run else "undo", paths.RECOVERY)
         return True
 
     part.reconnect()  # Ctrl-C has closed every connection
@@ -447,11 +447,11 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
             hint="`inv status`",
             kind="has-quorum",
         )
-        split = list(refusals.data.members_in_different_clusters(hosts.facts))
+        split = list(preflight.data.members_in_different_clusters(hosts.facts))
         yield from split or [has]
         return
-    total = refusals.member_list.members_at_start(run.config, hosts.facts)
-    have_moved = refusals.member_list.too_many_have_moved(run.config, hosts.facts)
+    total = preflight.member_list.members_at_start(run.config, hosts.facts)
+    have_moved = preflight.member_list.too_many_have_moved(run.config, hosts.facts)
     # one without its WAL cannot start, but its database can be saved
     whole = [
         name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
@@ -476,7 +476,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     yield Refused(
         f"{names} have their data, and {quorum(total)} of {total} are a quorum: nothing"
         " is lost",
-        hint=refusals.member_list.way_to_new_addresses(run.config, hosts.facts)
+        hint=preflight.member_list.way_to_new_addresses(run.config, hosts.facts)
         or (
             "`inv start`; or on those hosts: `systemctl start etcd`; if they run and"
             " still do not serve, the cluster has members that config.yaml lacks, such"
@@ -541,7 +541,7 @@ def save_stopped(
     with its snapshot and the end of its WAL."""
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
-    run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
+    run.fleet.all(lambda host: host_steps.step(host, "halt", paths.RECOVERY), names)
     with run.ui.transfer("fetch the WAL from") as progress:
         wals = run.fleet.try_all(
             lambda host: _read_wal(host, work / f"{host.name}.wal", progress), names
@@ -633,7 +633,7 @@ def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
-    script = partial(host.run, programs.PACK.then(READ_WAL))
+    script = partial(host.run, host_scripts.PACK.then(READ_WAL))
     report = fetch_file(host, script, path, progress)
     with path.open("rb") as stream:
         log = wal.read(stream)

@@ -20,10 +20,10 @@ from etcdops.recovery.plan.recovery_target import END, command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 
 
 def show_stored(executor: Executor, hosts: OldCluster) -> None:

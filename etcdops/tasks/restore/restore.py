@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import (
     CommandTimeout,
     ConnectionLost,
@@ -25,9 +24,10 @@ from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd.restore_state import NO_RESTORE
 from etcdops.formats.etcd.runtime import KubeadmPods
-from etcdops.formats.etcd.separate_clusters import parts_of
+from etcdops.formats.etcd.split_brain import parts_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.host_results import Answers
 from etcdops.output import count, format_size
 from etcdops.recovery.execution.restored_snapshot import (
     latest_in_store,
@@ -39,32 +39,32 @@ from etcdops.recovery.plan.omitted_writes import command_to_undo
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.other_cluster import backups_of
 from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.source_cluster import backups_of
 from etcdops.recovery.repository.take_over import check_take_over
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.recovery.store.manifest import by_age, describe_age
 from etcdops.remote.cluster import auth_state, certificates, host_changes
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import connected_clients, desired, refusals
+from etcdops.remote.hosts import connected_clients, desired, preflight
 from etcdops.remote.hosts.facts import read_facts, views_of
-from etcdops.remote.runs import typed_times
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs import time_args
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
-    afterwards,
-    hosts_with_old_data,
-    restore_refusals,
+    old_cluster,
+    post_restore,
+    restore_preflight,
     swap_data,
 )
-from etcdops.tasks.restore.handover import Handover
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster, only_on_hosts
+from etcdops.tasks.restore.application_cutover import Handover
+from etcdops.tasks.restore.old_cluster import OldCluster, only_on_hosts
 from etcdops.tasks.restore.recover import restart_survivors, save_survivors
 from etcdops.tasks.restore.source import OfMember, Source, parse_source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
@@ -94,7 +94,7 @@ def restore(
     """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
     ``revision`` name."""
     source = parse_source(run, which, at, revision, raw, timeline)
-    old = hosts_with_old_data.read(run)
+    old = old_cluster.read(run)
     if old.with_quorum and not isinstance(source, OfMember):
         diverged_member.warn(run, old.stopped)
     _refuse_other_time(old, source)
@@ -169,7 +169,7 @@ def _complete(
     finally:  # last, so that `latest` means what it meant to the first run
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         begin_timeline(repository, "restore", *fork)
-    afterwards.catch_up(repository, old.facts, handover.finish, stale.timers)
+    post_restore.catch_up(repository, old.facts, handover.finish, stale.timers)
     stale.require_access(handover)
 
 
@@ -236,8 +236,8 @@ def _replace_data(
     snapshot = handover.snapshot
     stale = stale.with_backup(snapshot.manifest)
     stale.warn()
-    restore_refusals.check(run, old, snapshot, of_cluster)
-    refusals.refuse(handover.reasons_against())
+    restore_preflight.check(run, old, snapshot, of_cluster)
+    preflight.refuse(handover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
     repository = backups.repository
     _show(repository, old, snapshot)
@@ -249,7 +249,7 @@ def _replace_data(
         run.ui.line(f"it will {line}")
     patroni.warn_of_lost_login(run, handover.postgres)
     restoration = Restoration(backups, old, snapshot, handover)
-    later = afterwards.steps(
+    later = post_restore.steps(
         repository,
         old.facts,
         stored,
@@ -274,7 +274,7 @@ def _refuse_other_time(old: OldCluster, source: Source) -> None:
     """``UsageError`` if the same command means another time than it did when it was
     interrupted."""
     at = source.typed if isinstance(source, AtTime) else ""
-    if old.unfinished_swap and typed_times.AGO.fullmatch(at.strip()):
+    if old.unfinished_swap and time_args.AGO.fullmatch(at.strip()):
         raise UsageError(
             f"restore {old.unfinished_swap} was interrupted, and --at={at} means a"
             " later time now than it did then",
@@ -304,7 +304,7 @@ class Restoration:
             answer=run.config.cluster.name,
         )
         # pki.dir may be another one by now
-        refusals.refuse(restore_refusals.data_cannot_be_replaced(run, old))
+        preflight.refuse(restore_preflight.data_cannot_be_replaced(run, old))
         self.began = time.monotonic()
 
     def steps(self) -> list[Step]:
@@ -326,7 +326,7 @@ class Restoration:
         run = self.backups.run
         old = self.old
         if old.unfinished:  # it is undone now
-            old = hosts_with_old_data.read(run)
+            old = old_cluster.read(run)
         stopped = {name: old.facts[name] for name in old.stopped}
         seen = swap_data.newest_revision(
             run, self.backups.repository.manifests(), {} if old.statuses else stopped
@@ -344,14 +344,14 @@ class Restoration:
             swap.commit(self.backups.repository, "restore")
         seconds = time.monotonic() - self.began
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
-        hosts_with_old_data.warn_of_given_up(run, self.old)
+        old_cluster.warn_of_given_up(run, self.old)
 
     def _save_old_cluster(self) -> OldCluster:
         """Sending may have taken long, and somebody may have started etcd since."""
         run = self.backups.run
-        now = hosts_with_old_data.read(run)
-        refusals.refuse(
-            restore_refusals.running_members_not_in_config(run, now.facts, "status")
+        now = old_cluster.read(run)
+        preflight.refuse(
+            restore_preflight.running_members_not_in_config(run, now.facts, "status")
         )
         save_last_snapshot(self.backups, now)
         return now
@@ -386,13 +386,13 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
 def undo(run: Run) -> None:
     """Put the old data back where a restore was interrupted, and start the members that
     have data."""
-    old = hosts_with_old_data.read(run)
+    old = old_cluster.read(run)
     if _is_sealed(old):
         _finish_interrupted(run, old)
         if not run.dry_run:
             with closing(Repository(run, is_optional=True)) as repository:
                 begin_timeline(repository, "restore")
-                afterwards.catch_up(repository, old.facts)
+                post_restore.catch_up(repository, old.facts)
             way = (
                 _way_back(run, old)
                 or "to list the -rescue backups: `inv snapshot.list`"

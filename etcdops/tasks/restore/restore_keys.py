@@ -17,18 +17,18 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, parse_wanted
-from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_stored
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.past.before_deletion import last_revision_with
-from etcdops.tasks.keys.past.past_keys import (
+from etcdops.tasks.keys.history.before_deletion import last_revision_with
+from etcdops.tasks.keys.history.historical_keys import (
     ELSEWHERE,
     read_backup,
     read_document,
     read_history,
 )
 from etcdops.tasks.restore import write_objects
-from etcdops.tasks.restore.next_commands import Commands, key_argument
+from etcdops.tasks.restore.hints import Commands, key_argument
 from etcdops.tasks.restore.plan_objects import (
     WritePlan,
     objects_among,

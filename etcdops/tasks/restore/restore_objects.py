@@ -9,20 +9,20 @@ from datetime import timedelta
 
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.kubernetes.keys import REGISTRY
+from etcdops.formats.kubernetes.object_selector import Target
 from etcdops.formats.kubernetes.objects import Object, read_objects, summary
-from etcdops.formats.kubernetes.target import Target
-from etcdops.formats.kubernetes.way_back import Relations
+from etcdops.formats.kubernetes.restore_order import Relations
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_wanted
 from etcdops.recovery.repository import find
-from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_stored
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.past.changes import time_of_change
-from etcdops.tasks.keys.past.past_keys import read_from
-from etcdops.tasks.keys.past.seen_changes import KeyFilter, Seen, seen_until_now
+from etcdops.tasks.keys.history.changes import time_of_change
+from etcdops.tasks.keys.history.collect_changes import KeyFilter, Seen, seen_until_now
+from etcdops.tasks.keys.history.historical_keys import read_from
 from etcdops.tasks.restore import write_objects
-from etcdops.tasks.restore.next_commands import Commands
+from etcdops.tasks.restore.hints import Commands
 from etcdops.tasks.restore.plan_objects import find_harmful
 from etcdops.tasks.restore.write_keys import compare
 from etcdops.tasks.restore.write_objects import Undo

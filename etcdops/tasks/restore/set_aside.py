@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from etcdops.answers import Answers
 from etcdops.errors import UsageError
+from etcdops.host_results import Answers
 from etcdops.output import format_duration, format_size
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.tasks.restore import on_host
+from etcdops.tasks.restore import host_steps
 
 # The size, time and name of each folder. Another run may delete it at this moment.
 SCRIPT = """
@@ -61,7 +61,7 @@ def drop(run: Run, name: str) -> None:
     where = ", ".join(hosts)
 
     def delete() -> None:
-        run.fleet.all(lambda host: on_host.step(host, "drop", name), hosts)
+        run.fleet.all(lambda host: host_steps.step(host, "drop", name), hosts)
         run.ui.result(f"{name} is deleted on {where}")
         answers.raise_errors()
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import Wanted, parse_wanted
-from etcdops.recovery.snapshots.stored import Latest, Stored, parse_stored
-from etcdops.remote.runs import typed_times
+from etcdops.recovery.snapshots.snapshot_ref import Latest, Stored, parse_stored
+from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 
 
@@ -35,7 +35,7 @@ def parse_source(
 
     With ``at`` or ``revision``, it names the backup whose history is used, or is None.
     """
-    if word and at is None and typed_times.is_time(word) and not _names_file(word):
+    if word and at is None and time_args.is_time(word) and not _names_file(word):
         at = word
         word = None
     stored = None if word is None else parse_stored(word, raw=raw)

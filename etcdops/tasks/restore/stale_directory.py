@@ -14,19 +14,19 @@ from typing import Self
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.output import count
 from etcdops.pki import revocation
-from etcdops.pki.folder import REVOKED
+from etcdops.pki.layout import REVOKED
 from etcdops.recovery.project_dir import enforced
 from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.enforced import Enforced
 from etcdops.recovery.project_dir.history import History
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients.application import PROGRAMS
-from etcdops.tasks.restore.handover import Handover
+from etcdops.tasks.restore.application_cutover import Handover
 
 OLD_COPY = "docs/restore.md#an-old-copy-of-the-folder"
 OTHER_CAS = Reason(

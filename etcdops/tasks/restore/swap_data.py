@@ -17,7 +17,6 @@ from functools import partial
 from typing import Self
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
@@ -25,13 +24,14 @@ from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of, without_q
 from etcdops.formats.etcd.releases import restore_tool
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.host_results import Answers
 from etcdops.output import count
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.hosts import desired, tls_stage
 from etcdops.remote.hosts.facts import Facts
@@ -46,9 +46,9 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
-from etcdops.tasks.restore import on_host
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
-from etcdops.tasks.restore.old_logins import raise_raft_index
+from etcdops.tasks.restore import host_steps
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.stale_tokens import raise_raft_index
 
 
 @dataclass(frozen=True)
@@ -87,7 +87,7 @@ class DataSwap:
         token = host_changes.new_token(config, old.facts)
         id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.fingerprint}"
         seen = max(old.revision, seen, info.revision)
-        first = on_host.first_revision(
+        first = host_steps.first_revision(
             config.cluster.version, seen, run.now().timestamp()
         )
         bump = first and first - info.stored_revision
@@ -160,7 +160,7 @@ class DataSwap:
         )
         with self.discard_on_error(), run.ui.transfer("send to") as progress:
             run.fleet.all(
-                lambda host: on_host.stage(
+                lambda host: host_steps.stage(
                     host,
                     self.id,
                     self.snapshot,
@@ -237,9 +237,9 @@ class DataSwap:
         try:
             self._stop_old_cluster()
             run.ui.step("Swap the data, and start the new cluster")
-            run.fleet.all(lambda host: on_host.step(host, "swap", id_))
+            run.fleet.all(lambda host: host_steps.step(host, "swap", id_))
             host_changes.push(run, late)
-            run.fleet.all(lambda host: on_host.step(host, "release"))
+            run.fleet.all(lambda host: host_steps.step(host, "release"))
             restored = run.without_password()
             views = start(restored, run.names, self.snapshot.info.size)
             self._check(restored, views)
@@ -265,7 +265,7 @@ class DataSwap:
         def record(host: Host) -> None:
             status = statuses_of(views)[host.name]
             ids = f"{status.cluster_id:x}", f"{status.member_id:x}"
-            on_host.step(host, "record_cluster", *ids, self.token)
+            host_steps.step(host, "record_cluster", *ids, self.token)
 
         self.run.fleet.all(record)
 
@@ -298,7 +298,7 @@ class DataSwap:
         )
         leader = running[-1:]
         for names in ([name for name in run.names if name not in leader], leader):
-            run.fleet.all(lambda host: on_host.step(host, "halt", self.id), names)
+            run.fleet.all(lambda host: host_steps.step(host, "halt", self.id), names)
 
     def _check(self, run: Run, views: Views) -> None:
         """Check that this is a new cluster, healthy, and with the snapshot's content on
@@ -383,7 +383,7 @@ def newest_revision(run: Run, stored: Iterable[Manifest], stopped: Facts) -> int
     ]
 
     def read(host: Host) -> int:
-        return on_host.stored_revision(host, stopped[host.name].database_size)
+        return host_steps.stored_revision(host, stopped[host.name].database_size)
 
     return max([0, *backups, *run.fleet.all(read, [*stopped]).values()])
 
@@ -400,7 +400,7 @@ def put_old_data_back(run: Run, id_: str) -> Answers[str]:
 
     It starts no unit, but the kubelet starts its pods again.
     """
-    return run.fleet.try_all(lambda host: on_host.step(host, "undo", id_))
+    return run.fleet.try_all(lambda host: host_steps.step(host, "undo", id_))
 
 
 def set_old_data_aside(
@@ -415,9 +415,9 @@ def set_old_data_aside(
     was the only one to commit, the next run must still know that the others are not to
     be undone. If the run is killed in ``when_sealed``, the next one still finds it.
     """
-    run.fleet.all(lambda host: on_host.step(host, "seal", id_), names)
+    run.fleet.all(lambda host: host_steps.step(host, "seal", id_), names)
     when_sealed()
-    run.fleet.all(lambda host: on_host.step(host, "commit", id_), names)
+    run.fleet.all(lambda host: host_steps.step(host, "commit", id_), names)
 
 
 def start(run: Run, names: Sequence[str], size: int) -> Views:

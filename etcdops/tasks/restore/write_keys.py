@@ -11,7 +11,7 @@ from etcdops.errors import HostsFailed, OpsError, extended
 from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.output import count
 from etcdops.remote.cluster.key_client import BATCH, KeyClient
-from etcdops.remote.runs.effects import OldValues
+from etcdops.remote.runs.client_impact import OldValues
 from etcdops.remote.runs.run import Run
 
 BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB

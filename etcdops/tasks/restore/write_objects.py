@@ -10,15 +10,15 @@ from dataclasses import dataclass
 
 from etcdops.errors import OpsError, Refused, reason_lines
 from etcdops.formats.etcd.key_format import KeyValue, on_one_line
-from etcdops.formats.kubernetes import way_back
+from etcdops.formats.kubernetes import restore_order
+from etcdops.formats.kubernetes.object_selector import target_of
 from etcdops.formats.kubernetes.objects import Object, count_of_kind, summary
-from etcdops.formats.kubernetes.target import target_of
-from etcdops.formats.kubernetes.way_back import Objects, Relations, is_there
+from etcdops.formats.kubernetes.restore_order import Objects, Relations, is_there
 from etcdops.output import count
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import write_keys
-from etcdops.tasks.restore.next_commands import Commands
+from etcdops.tasks.restore.hints import Commands
 from etcdops.tasks.restore.plan_objects import (
     WritePlan,
     find_harmful,
@@ -176,7 +176,7 @@ class Undo:
         gone = [
             one for one in objects if one.key in others or not is_there(one, present)
         ]
-        if replaced := set(way_back.replaced(gone, old, present)):
+        if replaced := set(restore_order.replaced(gone, old, present)):
             self.run.ui.line(f"replaced by their controllers: {summary(replaced)}")
         lost = [one for one in gone if one not in replaced]
         yield from self._ways_back(lost, missed, present)
@@ -214,7 +214,7 @@ class Undo:
         if skipped := [one for one in absent if one.key in missed]:
             yield OpsError(f"not written: {_some(skipped)}", hint=commands.again)
         if deleted := [one for one in absent if one.key not in missed]:
-            why = way_back.why_gone(deleted[0], self.old, present)
+            why = restore_order.why_gone(deleted[0], self.old, present)
             yield OpsError(
                 f"Kubernetes has deleted {summary(deleted)} again; the first,"
                 f" {deleted[0]}, because {why}",
@@ -244,7 +244,7 @@ def refuse_without_namespace(old: Relations, plan: WritePlan) -> None:
     """A prefix may leave out the deleted namespace of an object. The API server changes
     nothing in there, so an object with a finalizer could not even be deleted again."""
     for one in plan.left_out:
-        namespace = way_back.deleted_container(one, old, old.objects, plan.present)
+        namespace = restore_order.deleted_container(one, old, old.objects, plan.present)
         if namespace and not one.deletion:
             raise Refused(
                 f"{one} cannot be restored, because {namespace} is deleted",

@@ -9,7 +9,7 @@ from etcdops.formats.etcd.etcdctl_output import Alarm
 from etcdops.formats.etcd.quorum_and_leader import Views, raised_alarms, statuses_of
 from etcdops.formats.etcd.why_unhealthy import no_member
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 
 

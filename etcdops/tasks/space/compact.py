@@ -8,9 +8,9 @@ import time
 from etcdops.errors import UsageError
 from etcdops.formats.etcd import messages, quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.remote.ssh import Host, seconds_for

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.errors import Refused
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.cluster_health import check_health
@@ -19,17 +19,19 @@ from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, without_
 from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate, leader
-from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.cluster.query_members import ask_member
 from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.remote.ssh import Host, seconds_for
 
 MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
 # etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
-SYNC_FOLDER = programs.MEMBER.then('find_member; to_disk "$member_data/member/snap"')
+SYNC_FOLDER = host_scripts.MEMBER.then(
+    'find_member; to_disk "$member_data/member/snap"'
+)
 
 
 def defrag(run: Run, member: str, *, force: bool) -> None:

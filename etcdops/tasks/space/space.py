@@ -17,9 +17,9 @@ from etcdops.formats.etcd.quota_and_defrag import (
 )
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
 from etcdops.remote.ssh import Host

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from etcdops.errors import Unhealthy
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.remote.cluster import compare_data
-from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.cluster.compare_data import MemberData, compare
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 
 

@@ -11,12 +11,12 @@ from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.running_restore import running_restore
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.output.markup import plain_document
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
-from etcdops.remote.hosts import task_table
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
 
 YES_NO = {True: "yes", False: "no"}
@@ -63,7 +63,7 @@ def with_fitting_advice(reason: Reason, views: Views) -> Reason:
         return replace(restore, host=reason.host)
     manager = max((view.manager for view in views.values()), default="")
     kind = runtime.parse({"MANAGER": manager})
-    return replace(reason, hint=task_table.fitting_advice(reason.hint, kind))
+    return replace(reason, hint=runtime_support.fitting_advice(reason.hint, kind))
 
 
 def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:

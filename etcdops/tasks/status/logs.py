@@ -11,18 +11,18 @@ from datetime import UTC, datetime
 from functools import partial
 from operator import itemgetter
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import HostError, UsageError
-from etcdops.output import sign_of_life
-from etcdops.remote.hosts import task_table
+from etcdops.output import spinner
+from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.facts import read_runtime
-from etcdops.remote.runs import typed_times
+from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, by_line, endless_input
 
 # In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
 # ends journalctl itself, and not only a shell around it.
-JOURNAL = programs.JOURNAL.then("""
+JOURNAL = host_scripts.JOURNAL.then("""
 unit=$1
 shift
 journal() {
@@ -33,7 +33,7 @@ journal() {
 # The newest come first, so that it need not read more than it prints.
 NEWEST = JOURNAL.then('journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"')
 FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
-POD = programs.JOURNAL.then(
+POD = host_scripts.JOURNAL.then(
     "has_pod_log || give_up 'the kubelet has no log of etcd in /var/log/pods'"
 )
 NEWEST_OF_POD = POD.then(
@@ -79,11 +79,11 @@ def logs(
     names = members or run.names
     begin = "@0"
     if since:
-        time = typed_times.parse_by_hosts(run, since, "--since", names)
+        time = time_args.parse_by_hosts(run, since, "--since", names)
         begin = f"@{time.timestamp():.0f}"
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"
-        with suppress(KeyboardInterrupt), sign_of_life.paused():
+        with suppress(KeyboardInterrupt), spinner.paused():
             run.fleet.all(partial(_follow, run, which, errors), names)
         return
     left_out = "\n".join(HARMLESS) if errors else NOTHING
@@ -109,7 +109,7 @@ def _unit(host: Host) -> str:
     """The unit whose journal has the log; '' for a pod. If there is no way to the log,
     only this host fails."""
     runtime = read_runtime(host)
-    if not task_table.works("logs", runtime):
+    if not runtime_support.works("logs", runtime):
         raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
     return runtime.unit
 

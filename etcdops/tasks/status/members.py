@@ -5,7 +5,7 @@ from __future__ import annotations
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.why_unhealthy import no_member
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.health import raise_errors
 

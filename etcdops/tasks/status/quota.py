@@ -12,7 +12,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
 from etcdops.formats.etcd.quota_and_defrag import FULL, NEARLY_FULL, quota
 from etcdops.output import format_size
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
-from etcdops.remote.hosts.next_start import NEXT_START
+from etcdops.remote.hosts.restart_state import NEXT_START
 
 FREE_UP_SPACE = "to free space, unless the keys themselves fill it: `inv space`"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 
@@ -20,4 +20,4 @@ def parse(report: Report) -> SlowRequests | str:
     return report.get("log_unseen") or requests
 
 
-SLOW_REQUESTS = Probe(parse, programs.SLOW_REQUESTS)
+SLOW_REQUESTS = Probe(parse, host_scripts.SLOW_REQUESTS)

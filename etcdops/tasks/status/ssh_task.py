@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
-from etcdops.output import sign_of_life
+from etcdops.output import spinner
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.echo import Hidden
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
@@ -44,7 +44,7 @@ def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     from etcdops.remote.ssh.ssh_config import UserConfig
 
     argv = ssh_command(run.config, member, UserConfig().lookup)
-    with sign_of_life.paused():
+    with spinner.paused():
         os.execvp("ssh", [*argv, *command])  # noqa: S606 - as a user would
 
 

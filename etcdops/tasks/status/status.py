@@ -21,7 +21,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     has_quorum,
     is_without_quorum,
 )
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.output import Style, format_duration, format_size
 from etcdops.output.markup import plain_document
 from etcdops.recovery.plan.recovery_window import (
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     pass
 
 
-from etcdops.tasks.status.look import Situation, look
+from etcdops.tasks.status.collect import Situation, look
 from etcdops.tasks.status.verdict import Verdict, judge
 
 NO_BACKUP = "no backup yet"

@@ -36,8 +36,8 @@ from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
-from etcdops.remote.hosts import refusals, tls_stage
-from etcdops.remote.hosts.next_start import NEXT_START
+from etcdops.remote.hosts import preflight, tls_stage
+from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.tasks.status import quota
 from etcdops.tasks.status.health import with_fitting_advice
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 from dataclasses import dataclass
 
-from etcdops.tasks.status.look import CERTIFICATE, Situation
+from etcdops.tasks.status.collect import CERTIFICATE, Situation
 
 Row = dict[str, Any]  # of one member, as --json prints it
 
@@ -136,7 +136,7 @@ def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
     first: it says what not to do."""
     views = situation.views
     names = situation.config.names
-    risks = [*refusals.next_start.risks(views.map(NEXT_START.of), len(names))]
+    risks = [*preflight.restart_safety.risks(views.map(NEXT_START.of), len(names))]
     yield from (risk.reason for risk in risks if risk.endangers_data)
     yield from situation.lost_writes
     yield from _expired_certificates(situation.expired_ca, rows)

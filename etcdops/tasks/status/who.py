@@ -15,8 +15,7 @@ from datetime import datetime
 from operator import attrgetter
 from typing import Any
 
-from etcdops import paths, programs
-from etcdops.answers import Answers
+from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
@@ -27,14 +26,15 @@ from etcdops.formats.etcd.key_format import (
     to_text,
 )
 from etcdops.formats.etcd.why_unhealthy import no_member
+from etcdops.host_results import Answers
 from etcdops.output import format_size
 from etcdops.recovery.store import revision_times
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.runs import typed_times
+from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, by_line, endless_input
-from etcdops.tasks.keys.past.writers import (
+from etcdops.tasks.keys.history.writers import (
     Writer,
     followers_first,
     kind_of,
@@ -81,9 +81,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     had to wait."""
     start = parse_key(prefix, in_hex)
     views = ask_members(run)
-    wanted = typed_times.parse_time(since, run.now(), "--since")
+    wanted = time_args.parse_time(since, run.now(), "--since")
     reader, report = _sum_wal(run, views, wanted, start)
-    typed_times.say_taken(run, wanted, "--since")
+    time_args.say_taken(run, wanted, "--since")
     reached = report["since"]
     members = member_names(views)
     slow = _slow_requests(run, wanted, start)
@@ -99,7 +99,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.line(_how_far(reader, reached, wanted))
         if not clients:
             # not what was asked for, if the WAL begins later
-            begin = typed_times.show(datetime.fromisoformat(reached)) if reached else ""
+            begin = time_args.show(datetime.fromisoformat(reached)) if reached else ""
             where = f"since {begin}" if begin else f"in the WAL of {reader}"
             key = f"a key{that_begins_with(start, in_hex)}"
             run.ui.data(f"nobody has written {key} {where}")
@@ -113,10 +113,10 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.line("if etcd is slow, check its disks and its network: `inv doctor`")
 
 
-def wal_program() -> programs.ShellProgram:
+def wal_program() -> host_scripts.ShellProgram:
     """Return who-writes.sh, together with the awk program that it runs."""
     source = paths.script("who-writes.awk").read_text(encoding="utf-8")
-    return programs.WHO_WRITES.after(f"program={shlex.quote(source)}")
+    return host_scripts.WHO_WRITES.after(f"program={shlex.quote(source)}")
 
 
 def _sum_wal(
@@ -168,7 +168,7 @@ def _slow_requests(
     """By the member that took them."""
     # A script cannot have a NUL, and no key in the journal has one.
     text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
-    script = programs.SLOW_REQUESTS.given(
+    script = host_scripts.SLOW_REQUESTS.given(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
     ).after(EXIT_ON_DISCONNECT)
     answers = run.fleet.try_all(
@@ -227,7 +227,7 @@ def _how_far(reader: str, reached: str, wanted: datetime) -> str:
             " `inv snapshot.schedule`"
         )
     begin = datetime.fromisoformat(reached)
-    shown = f"since {typed_times.show(begin)}"
+    shown = f"since {time_args.show(begin)}"
     if begin - wanted > revision_times.MAX_GAP:
         return f"{shown}: the WAL of {reader} or its newest gigabyte begins there"
     return shown

@@ -11,7 +11,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views, voters
 from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step

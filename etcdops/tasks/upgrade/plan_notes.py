@@ -10,7 +10,7 @@ from etcdops.config.settings import Config
 from etcdops.formats.etcd.known_bugs import known_bugs
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.upgrade_path import VersionStep
-from etcdops.tasks.upgrade.other_release import config_for, translate_settings
+from etcdops.tasks.upgrade.target_release import config_for, translate_settings
 
 
 def documents(config: Config, path: Sequence[VersionStep]) -> list[dict[str, Any]]:

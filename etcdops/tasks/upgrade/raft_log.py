@@ -12,15 +12,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.messages import DELETE_V2_KEYS
 from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.rolling_restart import one_by_one, restart_member
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, within
@@ -47,7 +47,7 @@ class RaftLog:
 
 
 def read(host: Host) -> RaftLog:
-    return parse(host.run_with_credentials(programs.RAFT_LOG, "look").stdout)
+    return parse(host.run_with_credentials(host_scripts.RAFT_LOG, "look").stdout)
 
 
 def parse(text: str) -> RaftLog:
@@ -103,7 +103,7 @@ def new_snapshots(
             def prepare(name: str = name) -> None:
                 changed.append(name)
                 run.fleet.on(
-                    name, lambda host: host.run(programs.RAFT_SNAPSHOT, "begin")
+                    name, lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "begin")
                 )
 
             run.ui.step(
@@ -111,11 +111,12 @@ def new_snapshots(
             )
             restart_member(run, name, rest, prepare)
             run.fleet.on(
-                name, lambda host: host.run_with_credentials(programs.RAFT_LOG, "wait")
+                name,
+                lambda host: host.run_with_credentials(host_scripts.RAFT_LOG, "wait"),
             )
         if step.drops_api_v2:
             # Only now is every v2 write and deletion in the snapshot.
-            refusals.refuse(members_with_v2_keys(run, V2Content.KEYS_OR_DELETED))
+            preflight.refuse(members_with_v2_keys(run, V2Content.KEYS_OR_DELETED))
         yield
     except BaseException:
         if changed:

@@ -23,22 +23,22 @@ from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
-from etcdops.remote.cluster.ask_members import ask_member, ask_members
 from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.query_members import ask_member, ask_members
 from etcdops.remote.cluster.rolling_restart import (
     Rollback,
     in_turn,
     restart_and_wait,
     restart_member,
 )
-from etcdops.remote.hosts import apply, desired, refusals
+from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin
-from etcdops.tasks.upgrade.other_release import (
+from etcdops.tasks.upgrade.target_release import (
     changes_for_release,
     config_for,
     facts_with_release,
@@ -242,8 +242,8 @@ class RollingUpgrade:
                 hint=health.hint("`inv start`", "`inv status`"),
                 kind="unhealthy",
             )
-        has_no_space = partial(refusals.host.not_enough_space, self.new.config)
-        refusals.refuse_hosts(facts, has_no_space)
+        has_no_space = partial(preflight.host.not_enough_space, self.new.config)
+        preflight.refuse_hosts(facts, has_no_space)
 
     def _install(self) -> None:
         """Put the new release beside the old one, and let it test its settings."""
@@ -251,7 +251,7 @@ class RollingUpgrade:
         host_changes.test_config(self.new, self.changes)
 
     def _require_safe(self) -> None:
-        refusals.refuse(self._other_changes(self.run.fleet.all(read_facts)))
+        preflight.refuse(self._other_changes(self.run.fleet.all(read_facts)))
         self._require_possible(health_gate.wait_healthy(self.run), self.due)
 
     def _back_up(self) -> None:
@@ -309,12 +309,12 @@ class RollingUpgrade:
                 kind="auth-blocks-upgrade",
             )
         if step.drops_api_v2:
-            refusals.refuse(raft_log.members_with_v2_keys(run))
+            preflight.refuse(raft_log.members_with_v2_keys(run))
         if minor(step.end) in {"3.6", "3.7"}:
             ids = {
                 status.member_id for status in quorum_and_leader.voters(views).values()
             }
-            refusals.refuse(raft_log.members_noted_as_removed(run, ids))
+            preflight.refuse(raft_log.members_noted_as_removed(run, ids))
 
     def _restart(
         self, name: str, changes: Sequence[Change], rest: Sequence[str]

@@ -19,23 +19,23 @@ from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgra
 from etcdops.output import count
 from etcdops.remote.cluster import (
     compare_data,
+    excluded_hosts,
     health_gate,
     host_changes,
-    without_hosts,
 )
 from etcdops.remote.cluster.canary import running_canary
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, lines_of, within
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, plan_notes, version_pin
-from etcdops.tasks.upgrade.other_release import (
+from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade, failed_step
+from etcdops.tasks.upgrade.target_release import (
     edit_version,
     write_version,
 )
-from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade, failed_step
 
 HOW_TO_WRITE = "write --to=MAJOR.MINOR.PATCH"
 
@@ -163,9 +163,9 @@ def _look(run: Run) -> Facts:
     release."""
     run.announce_look()
     facts = run.fleet.try_all(read_facts)
-    without_hosts.require_others(run, facts)
-    refusals.refuse(refusals.for_upgrade(run.config, facts))
-    refusals.refuse(
+    excluded_hosts.require_others(run, facts)
+    preflight.refuse(preflight.for_upgrade(run.config, facts))
+    preflight.refuse(
         fact.refused(
             f"{paths.CURRENT} is missing", "first run `inv deploy`", kind="not-deployed"
         )
@@ -292,6 +292,6 @@ def _require_usable_releases(
     for step in path:
         # not written yet: it raises now if it cannot be written later
         edit_version(config, step.end)
-        refusals.refuse_hosts(
-            facts, partial(refusals.host.http_is_unreliable, step.end)
+        preflight.refuse_hosts(
+            facts, partial(preflight.host.http_is_unreliable, step.end)
         )

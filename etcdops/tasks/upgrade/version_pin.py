@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from etcdops.formats.etcd.etcdctl_output import VERSION_PIN_URL
 from etcdops.formats.etcd.releases import minor
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run

@@ -27,17 +27,17 @@ from etcdops.recovery.lost_writes.rollback import RECORD
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.expire import backups_with_lost_writes, retention_here
+from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.repository.scrub import scrub
-from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.store_health import FOLLOW, patience
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
-from etcdops.remote.hosts import desired, hand_made, task_table
+from etcdops.remote.hosts import desired, runtime_support, unmanaged_files
 from etcdops.remote.hosts.resources import diff
 from etcdops.remote.runs.local_units import Units, is_installed
 from etcdops.remote.runs.run import Run
@@ -47,8 +47,8 @@ from etcdops.tasks.backup.collect import collect
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy import deploy
-from etcdops.tasks.doctor import checkup
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor import inspection
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.doctor.rules import certificates, rejected
 from etcdops.tasks.doctor.rules.rule import first_and_count
@@ -104,9 +104,9 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
+    cluster = inspection.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
     with open_repository(run) as repository:
-        cluster = checkup.with_store(repository, cluster)
+        cluster = inspection.with_store(repository, cluster)
     state = UpkeepState(
         **vars(cluster),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
@@ -182,12 +182,14 @@ def certificates_due(state: UpkeepState) -> str:
 
 def _is_outdated(want: desired.DesiredHost, now: datetime) -> bool:
     changes = diff(desired.distribute(want), want.facts)
-    return bool(hand_made.sparing(changes, hand_made.in_changes(want, changes, now)))
+    return bool(
+        unmanaged_files.sparing(changes, unmanaged_files.in_changes(want, changes, now))
+    )
 
 
 def by_hand_due(state: UpkeepState) -> str:
     """Never: only a person can decide about files that somebody has changed."""
-    if reasons := hand_made.reasons(state.by_hand):
+    if reasons := unmanaged_files.reasons(state.by_hand):
         raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
     return ""
 
@@ -444,7 +446,7 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
     It gets its own when it is back.
     """
     for host in state.hosts.values():
-        task_table.require("distribute", host.runtime, host.name)
+        runtime_support.require("distribute", host.runtime, host.name)
     deploy.change_files(run, desired.distribute, unattended=True)
 
 

@@ -28,12 +28,12 @@ from etcdops.output.markup import plain_document
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import describe_begin, how_far_back
-from etcdops.recovery.repository.metric import record_recovery_point
+from etcdops.recovery.repository.freshness_metric import record_recovery_point
+from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.record_metrics import exporting, record
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
@@ -111,7 +111,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
                 " `inv restore latest`; to make a new, empty one: `inv deploy`"
             ),
         )
-    for split in refusals.split.separate_clusters(state.hosts):
+    for split in preflight.split_brain.separate_clusters(state.hosts):
         raise Unhealthy(split.message, hint=split.hint)
     lines = []
     for job in JOBS:
@@ -283,7 +283,7 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
         missing = rollback.find(repository, views, stored)
     if missing:
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
-    if risks := refusals.next_start.of_hosts(state.hosts):
+    if risks := preflight.restart_safety.of_hosts(state.hosts):
         raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
         error = OpsError(

@@ -19,8 +19,8 @@ from etcdops.config.load import (
     parse_config,
 )
 from etcdops.config.settings import Config, Member
+from etcdops.config.syntax_hints import UNKNOWN
 from etcdops.config.types import certificate_name
-from etcdops.config.typing_mistakes import UNKNOWN
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from tests.unit.build import config

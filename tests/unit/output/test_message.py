@@ -6,7 +6,7 @@ import pytest
 
 from etcdops import program_name
 from etcdops.output.message import lay_out
-from etcdops.output.screen import Screen
+from etcdops.output.terminal import Screen
 
 LONG = "inv restore-keys /registry/ --snapshot=prod-20261122T200000Z-r3051-4969"
 LAID_OUT = {

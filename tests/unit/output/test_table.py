@@ -11,7 +11,7 @@ import pytest
 from etcdops import program_name
 from etcdops.output import table
 from etcdops.output.markup import plain
-from etcdops.output.screen import Screen, width_of
+from etcdops.output.terminal import Screen, width_of
 from etcdops.paths import ROOT
 from tests.terminal import visible_lines
 

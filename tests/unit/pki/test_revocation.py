@@ -16,7 +16,7 @@ from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.refusals.tls import revocation_list_lost
+from etcdops.remote.hosts.preflight.tls import revocation_list_lost
 from etcdops.remote.hosts.resources import File
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application, folder_of

@@ -12,7 +12,7 @@ from etcdops.formats.etcd.etcdctl_output import parse_object
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.runs.effects import (
+from etcdops.remote.runs.client_impact import (
     Effect,
     KeyEdit,
     NewLogin,
@@ -21,8 +21,8 @@ from etcdops.remote.runs.effects import (
     Revoked,
 )
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.applications import own_keys
-from etcdops.tasks.applications.known import KeysByName, Recovered, wait_at_most
+from etcdops.tasks.applications import state_keys
+from etcdops.tasks.applications.base import KeysByName, Recovered, wait_at_most
 from etcdops.tasks.applications.patroni import postgres
 from etcdops.tasks.applications.patroni.postgres import Postgres
 
@@ -133,7 +133,9 @@ def _harm_of_edit(cluster: Postgres, edit: KeyEdit) -> Iterator[Reason]:
 def loses_login(run: Run, cluster: Postgres) -> bool:
     if postgres.keeps_login(cluster.version):
         return False
-    said = own_keys.ask_any(run, lambda host: run_client(host, auth_state.IS_ON_SCRIPT))
+    said = state_keys.ask_any(
+        run, lambda host: run_client(host, auth_state.IS_ON_SCRIPT)
+    )
     return "on" in Report(said or "")
 
 
@@ -154,7 +156,7 @@ class Locks:
     _renewed: set[int] = field(default_factory=set)  # leases
 
     def look(self) -> Self:
-        if reading := own_keys.below(self.run, self.before):
+        if reading := state_keys.below(self.run, self.before):
             self._first_revision = self._first_revision or reading.revision
             for folder in self.before:
                 self.now[folder] = postgres.in_folder(folder, reading.keys)
@@ -169,7 +171,7 @@ class Locks:
             self._renewed.add(lock.lease)
             return
         words = ("lease", "timetolive", f"{lock.lease:x}", "--write-out=json")
-        said = own_keys.ask_any(self.run, lambda host: etcdctl(host, *words))
+        said = state_keys.ask_any(self.run, lambda host: etcdctl(host, *words))
         left = parse_object(said or "").get("ttl", -1)
         if left >= 0:
             end = time.monotonic() + left

@@ -22,7 +22,7 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd.etcdctl_output import parse_object
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output import printable
-from etcdops.tasks.applications.known import KeysByName, Recovered
+from etcdops.tasks.applications.base import KeysByName, Recovered
 
 DEFAULT_TTL = 30  # seconds
 PRIMARY = {"primary", "master", "standby_leader"}

@@ -19,8 +19,8 @@ from etcdops.errors import OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.key_format import request, unchanged_since
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.applications import own_keys
-from etcdops.tasks.applications.known import KeysByName, Recovered, wait_at_most
+from etcdops.tasks.applications import state_keys
+from etcdops.tasks.applications.base import KeysByName, Recovered, wait_at_most
 from etcdops.tasks.applications.patroni import postgres
 from etcdops.tasks.applications.patroni.patroni import Patroni, loses_login
 from etcdops.tasks.applications.patroni.postgres import Postgres
@@ -126,7 +126,7 @@ def paused(run: Run, kept: Sequence[Kept]) -> Iterator[None]:
 def _wait_until_paused(run: Run, clusters: Mapping[str, Postgres]) -> None:
     """A node that does not notice it in time reads it in the restored data."""
 
-    def not_paused(reading: own_keys.Reading | None) -> list[Reason]:
+    def not_paused(reading: state_keys.Reading | None) -> list[Reason]:
         keys = reading.keys if reading else {}
         return [
             Reason(f"{cluster} is not paused on all nodes yet")
@@ -136,13 +136,13 @@ def _wait_until_paused(run: Run, clusters: Mapping[str, Postgres]) -> None:
         ]
 
     wait_at_most(
-        run, lambda: own_keys.below(run, clusters), not_paused, postgres.DEFAULT_TTL
+        run, lambda: state_keys.below(run, clusters), not_paused, postgres.DEFAULT_TTL
     )
 
 
 def _set_pause(run: Run, cluster: Postgres, *, pause: bool) -> None:
     """A failure is only a warning: the restore is safe without it, as under NOSPACE."""
-    reading = own_keys.below(run, [cluster.folder])
+    reading = state_keys.below(run, [cluster.folder])
     now = postgres.in_folder(cluster.folder, reading.keys if reading else {})
     why = "its key config cannot be read, or was changed at the same time"
     if config := now.keys.get("config"):
@@ -186,7 +186,7 @@ def resume(run: Run, kept: Sequence[Kept]) -> Iterator[Recovered]:
 def require_resumed(run: Run, kept: Sequence[Kept]) -> None:
     """``Unhealthy`` unless the restored cluster shows that our pause has ended."""
     for cluster in (one.cluster for one in kept if one.is_paused_by_us):
-        reading = own_keys.below(run, [cluster.folder])
+        reading = state_keys.below(run, [cluster.folder])
         if reading and not postgres.in_folder(cluster.folder, reading.keys).is_paused:
             continue
         state = "is still paused" if reading else "may still be paused"

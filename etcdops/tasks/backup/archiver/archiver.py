@@ -15,11 +15,11 @@ from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.running_restore import refuse_during_restore
-from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.split_brain import find_split
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline_record import FOLDER as TIMELINES
 from etcdops.recovery.repository import new_backup
-from etcdops.recovery.repository.metric import objective
+from etcdops.recovery.repository.freshness_metric import objective
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import (
     NotChosen,
@@ -38,9 +38,9 @@ from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.archive.wal_archive import add_segment, archive_files
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 from etcdops.tasks.backup.archiver.gaps import ArchiveGap, begin_at, gaps_in
 from etcdops.tasks.backup.archiver.remote_wal import Look, RemoteWal
 from etcdops.tasks.backup.archiver.tail import MissingEntry, OtherWrites, WalTail

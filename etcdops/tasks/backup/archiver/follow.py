@@ -13,22 +13,22 @@ from dataclasses import dataclass
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import MIB, format_duration, sign_of_life
+from etcdops.output import MIB, format_duration, spinner
 from etcdops.recovery.project_dir.polling import Poller
 from etcdops.recovery.repository.store_health import patience
 from etcdops.recovery.store.archive.file_names import ArchiveFile
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.store import DeletionRefused, Store
 from etcdops.recovery.store.workspace import delete_own_workspaces
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.clock import steady
 from etcdops.tasks.backup.archiver.archiver import NO_AGE, Archiver
-from etcdops.tasks.backup.archiver.new_start import Start
+from etcdops.tasks.backup.archiver.maintenance import tidy
 from etcdops.tasks.backup.archiver.notifications import Notifications
 from etcdops.tasks.backup.archiver.remote_wal import Look
-from etcdops.tasks.backup.archiver.tidy import tidy
+from etcdops.tasks.backup.archiver.self_restart import Start
 
 TIDY_EVERY = 3600.0  # seconds
 TIDY_SIZE = 64 * MIB  # or after so many bytes
@@ -46,7 +46,7 @@ def follow(run: Run) -> None:
             hint="`inv config backup.continuous.keep DURATION`",
         )
     start = Start.now()
-    with suppress(KeyboardInterrupt), sign_of_life.paused():
+    with suppress(KeyboardInterrupt), spinner.paused():
         while settings := run.config.backup.continuous:
             _warn_without_age(run)
             Loop(run, settings).until_config_changes(start)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import CommandTimeout, HostError
 from etcdops.formats.etcd.etcdctl_output import (
     EndpointStatus,
@@ -177,7 +177,7 @@ class RemoteWal:
 
         try:
             return self._host.run_with_credentials(
-                programs.FOLLOW_WAL,
+                host_scripts.FOLLOW_WAL,
                 stdin=iter(self._requests.get, b""),
                 timeout=LIFETIME,
                 relay=(receive, None),

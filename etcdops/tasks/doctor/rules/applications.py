@@ -7,7 +7,7 @@ from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.tasks.applications import api_server
 from etcdops.tasks.applications.api_server import API_SERVER
 from etcdops.tasks.applications.patroni.postgres import judge
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 

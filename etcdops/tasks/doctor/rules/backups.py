@@ -14,7 +14,7 @@ from etcdops.recovery.plan.recovery_window import describe_window
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.hosts import backup_units
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.certificates import of_applications, of_prometheus
 from etcdops.tasks.doctor.rules.rule import (
     Finding,

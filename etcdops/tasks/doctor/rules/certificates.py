@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 from etcdops import paths
 from etcdops.errors import NoForwarding, Reason
-from etcdops.pki.folder import CLIENT_CA, PEER_CA
+from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
 from etcdops.pki.renewal import renew_from
-from etcdops.remote.hosts import refusals, tls_stage
+from etcdops.remote.hosts import preflight, tls_stage
 from etcdops.remote.hosts.desired import CLIENTS_LIST, revocation_list
 from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.hosts.tls_stage import TlsStage
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 if TYPE_CHECKING:
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 RENEW = "to issue a new one: `inv distribute`; no restart is needed"
 TRUST = (
-    refusals.trusted_cas.other_cluster,
-    refusals.trusted_cas.older_copy,
-    refusals.trusted_cas.cut_off,
-    refusals.trusted_cas.new_ca_not_loaded,
+    preflight.trusted_cas.other_cluster,
+    preflight.trusted_cas.older_copy,
+    preflight.trusted_cas.cut_off,
+    preflight.trusted_cas.new_ca_not_loaded,
 )
 CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
 
@@ -166,7 +166,7 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
             f"files that are missing in {where}: {len(missing)}",
             hint=(
                 "if the cluster is new, create them: `inv deploy`; else"
-                f" {refusals.trusted_cas.NEWEST_COPY}"
+                f" {preflight.trusted_cas.NEWEST_COPY}"
             ),
         )
     elif not cluster.is_new:
@@ -177,7 +177,7 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
             yield Finding(
                 "error",
                 f"without {names} this cluster gets no new certificates",
-                hint=refusals.trusted_cas.NEWEST_COPY,
+                hint=preflight.trusted_cas.NEWEST_COPY,
             )
             return
     for item in wrong:
@@ -215,7 +215,7 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
         want = cluster.desired.get(name)
         if not want or not want.pki:
             continue
-        lost = [*refusals.tls.revocation_list_lost(want.facts, want.pki.revoked)]
+        lost = [*preflight.tls.revocation_list_lost(want.facts, want.pki.revoked)]
         yield from findings(lost)
         listed = revocation_list(want)
         if listed and not lost and diff([File(paths.REVOKED, listed)], want.facts):

@@ -6,8 +6,8 @@ from __future__ import annotations
 from etcdops import paths
 from etcdops.formats.etcd.quota_and_defrag import too_full
 from etcdops.output import MIB, format_size
-from etcdops.remote.hosts import refusals
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.remote.hosts import preflight
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.space.defrag import databases
 
@@ -57,7 +57,7 @@ def room(cluster: Checkup) -> FindingsAndSummary:
 
 def database(cluster: Checkup) -> FindingsAndSummary:
     """Databases that are nearly full, mostly empty, or too large for their disk."""
-    yield from findings(refusals.release.never_compacts(cluster.config))
+    yield from findings(preflight.release.never_compacts(cluster.config))
     by_member = databases(cluster.hosts)
     for name, text in too_full(by_member).items():
         yield Finding(

@@ -7,8 +7,8 @@ from datetime import timedelta
 from etcdops import paths
 from etcdops.output import count, format_duration
 from etcdops.recovery.store.manifest import CLOCK_SKEW
-from etcdops.remote.hosts import refusals
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.remote.hosts import preflight
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 # the oldest systemd that knows every setting of the unit; others ignore what they do
@@ -27,9 +27,9 @@ def machine(cluster: Checkup) -> FindingsAndSummary:
     """Hosts on which etcd cannot run."""
     facts = cluster.hosts
     for name, fact in facts.items():
-        yield from findings(refusals.host.unsuitable_host(cluster.config, fact))
+        yield from findings(preflight.host.unsuitable_host(cluster.config, fact))
         if not fact.runtime.in_container:
-            yield from findings(refusals.settings.cannot_listen(cluster.config, fact))
+            yield from findings(preflight.settings.cannot_listen(cluster.config, fact))
         if 0 < fact.systemd < FULL_SANDBOX:
             yield Finding(
                 "note",
@@ -46,8 +46,8 @@ def machine(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "`inv reboot --if-needed`",
             )
-    yield from findings(refusals.between_hosts.same_machine(facts))
-    yield from findings(refusals.between_hosts.wrong_dns_names(cluster.config, facts))
+    yield from findings(preflight.cross_host.same_machine(facts))
+    yield from findings(preflight.cross_host.wrong_dns_names(cluster.config, facts))
     if facts:
         machines = sorted({fact.machine for fact in facts.values()})
         versions = sorted({fact.systemd for fact in facts.values()})
@@ -89,7 +89,7 @@ def account(cluster: Checkup) -> FindingsAndSummary:
 
 
 def clock(cluster: Checkup) -> FindingsAndSummary:
-    yield from findings(refusals.between_hosts.clocks_differ(cluster.hosts))
+    yield from findings(preflight.cross_host.clocks_differ(cluster.hosts))
     offsets = [fact.clock[1] for fact in cluster.hosts.values()]
     least = min(offsets, key=abs, default=0.0)
     if abs(least) > CLOCK_SKEW.total_seconds():
@@ -129,10 +129,10 @@ def data(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 SAFE_RESET,
             )
-        yield from findings(refusals.host.differs_from_config(config, fact))
-        yield from findings(refusals.host.data_in_other_folder(config, fact))
-    yield from findings(refusals.data.data_of_other_cluster(config, facts))
-    yield from findings(refusals.data.member_lost_its_data(config, facts))
+        yield from findings(preflight.host.differs_from_config(config, fact))
+        yield from findings(preflight.host.data_in_other_folder(config, fact))
+    yield from findings(preflight.data.data_of_other_cluster(config, facts))
+    yield from findings(preflight.data.member_lost_its_data(config, facts))
     if with_data := sum(fact.has_data for fact in facts.values()):
         yield f"{with_data} of {len(facts)} hosts have data of one cluster"
     if facts:

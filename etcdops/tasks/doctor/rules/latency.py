@@ -9,8 +9,8 @@ from statistics import median_high
 from etcdops import paths
 from etcdops.formats.etcd.releases import minor
 from etcdops.output import count
-from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup, HostCheckup
 from etcdops.tasks.doctor.etcd_metrics import ENOUGH
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, Checkup, HostCheckup
 from etcdops.tasks.doctor.rules import network
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS

@@ -8,9 +8,15 @@ from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealth
 from etcdops.formats.etcd.why_down import changed_unit
 from etcdops.output import count
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.hosts import desired, hand_edits, hand_made, refusals, tls_stage
+from etcdops.remote.hosts import (
+    config_drift,
+    desired,
+    preflight,
+    tls_stage,
+    unmanaged_files,
+)
 from etcdops.remote.hosts.resources import Enabled, diff
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules import latency
 from etcdops.tasks.doctor.rules.rule import (
     Finding,
@@ -52,7 +58,7 @@ def service(cluster: Checkup) -> FindingsAndSummary:
 def restart(cluster: Checkup) -> FindingsAndSummary:
     """Members that would not come back from a restart, as the same member with the same
     data."""
-    risks = refusals.next_start.of_hosts(cluster.hosts, len(cluster.config.names))
+    risks = preflight.restart_safety.of_hosts(cluster.hosts, len(cluster.config.names))
     yield from findings(risk.refusal for risk in risks)
     for name, host in cluster.running.items():
         if host.next_start.running.values and not host.next_start.has_seen_files:
@@ -86,7 +92,7 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
         "`inv members`; on the host whose list is wrong: `systemctl stop etcd`",
     )
     yield from findings(
-        refusals.member_list.members_differ_from_config(config, cluster.hosts)
+        preflight.member_list.members_differ_from_config(config, cluster.hosts)
     )
     yield from findings(cluster_health.unfinished_members(config.names, views))
     if lists := [view.members for view in views.values() if view.members]:
@@ -100,13 +106,13 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
 
 def one_cluster(cluster: Checkup) -> FindingsAndSummary:
     """Hosts that have become separate clusters."""
-    yield from findings(refusals.split.separate_clusters(cluster.hosts))
+    yield from findings(preflight.split_brain.separate_clusters(cluster.hosts))
 
 
 def transport(cluster: Checkup) -> FindingsAndSummary:
     """An unfinished change between plain http and TLS."""
     for fact in cluster.hosts.values():
-        yield from findings(refusals.tls.peers_use_other_scheme(fact))
+        yield from findings(preflight.tls.peers_use_other_scheme(fact))
     stages = {name: tls_stage.of_host(fact) for name, fact in cluster.hosts.items()}
     if unfinished := tls_stage.unfinished_change(stages, cluster.config.cluster.tls):
         level: Level = "note" if unfinished.waits_for_clients else "warning"
@@ -176,7 +182,7 @@ def config(cluster: Checkup) -> FindingsAndSummary:
     by_hand = [
         made for made in cluster.by_hand if made.path not in (paths.CONF, paths.UNIT)
     ]
-    yield from findings(hand_made.reasons(by_hand), level="warning")
+    yield from findings(unmanaged_files.reasons(by_hand), level="warning")
     for name, want in cluster.desired.items():
         explained = {made.path for made in by_hand if made.reason.host == name}
         changes = [
@@ -202,7 +208,7 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "`inv restart`",
             )
-        yield from findings(hand_edits.find(cluster.config, want.facts), level="note")
+        yield from findings(config_drift.find(cluster.config, want.facts), level="note")
     if cluster.desired:
         yield f"{count(len(cluster.desired), 'host')} as in config.yaml"
 

@@ -15,8 +15,8 @@ from etcdops.formats.etcd import quorum_and_leader
 from etcdops.remote.firewall import closed_ports
 from etcdops.remote.firewall.host_ports import Connection
 from etcdops.remote.firewall.rules import due_commands
-from etcdops.remote.hosts import refusals
-from etcdops.tasks.doctor.checkup import Checkup, HostCheckup
+from etcdops.remote.hosts import preflight
+from etcdops.tasks.doctor.inspection import Checkup, HostCheckup
 from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
@@ -181,7 +181,7 @@ def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
         if port == config.member(other).for_peers.port
     }
     yield from findings(
-        refusals.tls.connects_from_unnamed_address(
+        preflight.tls.connects_from_unnamed_address(
             host.name, sources, known, "`inv deploy`"
         )
     )

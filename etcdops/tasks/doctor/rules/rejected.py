@@ -10,7 +10,7 @@ from datetime import timedelta
 
 from etcdops.formats.etcd.releases import minor
 from etcdops.output import count, format_duration
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 

@@ -14,9 +14,9 @@ from etcdops.formats.etcd.known_bugs import (
 )
 from etcdops.formats.etcd.releases import architecture, minor, parse_version
 from etcdops.formats.etcd.runtime import KubeadmPods
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.resources import Release
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 
@@ -26,7 +26,7 @@ def version(cluster: Checkup) -> FindingsAndSummary:
     running = cluster.versions
     for name, number in running.items():
         fact = cluster.hosts[name]
-        for changed in refusals.release.changed_since_adopt(fact):
+        for changed in preflight.release.changed_since_adopt(fact):
             yield Finding("warning", changed.message, name, "`inv adopt`")
         current = fact.paths.get(paths.CURRENT)
         if current and current.target != number:
@@ -70,7 +70,7 @@ def release(cluster: Checkup) -> FindingsAndSummary:
     wanted = cluster.config.cluster
     running = set(cluster.versions.values())
     yield from findings(
-        refusals.release.known_bad_release(cluster.config, cluster.hosts)
+        preflight.release.known_bad_release(cluster.config, cluster.hosts)
     )
     for number in sorted(running or {wanted.version}, key=parse_version):
         bugs = known_bugs(number, wanted.settings)

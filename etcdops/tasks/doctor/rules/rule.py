@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from etcdops.errors import OpsError, Reason
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 
 Level = Literal["error", "warning", "note"]
 # worst first; the exit code is 0 if there are only notes

@@ -19,7 +19,7 @@ from testinfra.host import Host
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.pki.folder import CLIENTS, REVOKED
+from etcdops.pki.layout import CLIENTS, REVOKED
 from etcdops.pki.read_certificate import (
     extension,
     inspect,
@@ -28,7 +28,7 @@ from etcdops.pki.read_certificate import (
 )
 from etcdops.remote import ssh
 from etcdops.remote.cluster import handshake
-from etcdops.tasks.doctor.checkup import get_by_http
+from etcdops.tasks.doctor.inspection import get_by_http
 
 Connect = Callable[..., handshake.Served]
 SSL = "/etc/etcd/ssl"

@@ -14,7 +14,7 @@ from etcdops.formats.etcd.releases import programs
 from etcdops.remote import ssh
 from etcdops.remote.hosts.facts import different_names
 from etcdops.remote.hosts.script_report import parse_conf
-from etcdops.tasks.doctor.checkup import get_by_http
+from etcdops.tasks.doctor.inspection import get_by_http
 
 # the mode and the owner of each, as `stat` shows them
 FILES = {

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.config.load import parse_config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.formats.etcd import credentials
@@ -27,15 +27,15 @@ from etcdops.formats.etcd.credentials import (
     Denied,
     get_credentials,
 )
-from etcdops.pki.folder import PkiFolder
+from etcdops.pki.layout import PkiFolder
 from etcdops.recovery.snapshots import temporary_certificates
 from etcdops.remote.cluster import auth_state
-from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.cluster.query_members import ask_member
 from etcdops.remote.runs.steps import lines_of
 from etcdops.remote.ssh import Completed, Fleet
 from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.restore import restore_refusals
+from etcdops.tasks.restore import restore_preflight
 from tests.unit import build, snapshots
 from tests.unit.shell import functions_of
 from tests.unit.snapshots import info
@@ -115,7 +115,7 @@ def test_user_and_password_reach_etcdctl_in_its_environment_and_the_rest_of_stdi
     given = who.prepend_to(iter([b"the ", b"value"]) if chunks else b"the value")
     stdin = given if isinstance(given, bytes) else b"".join(given)
     done = subprocess.run(
-        ["/bin/sh", "-c", f"{programs.CLIENT.text}\nclient put /a"],
+        ["/bin/sh", "-c", f"{host_scripts.CLIENT.text}\nclient put /a"],
         env={"PATH": str(tmp_path)},
         input=stdin,
         capture_output=True,
@@ -449,7 +449,7 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
     )
     messages = [
         reason.message
-        for reason in restore_refusals.snapshot_does_not_fit(
+        for reason in restore_preflight.snapshot_does_not_fit(
             config, snapshot, snapshots.manifest(cluster="etcd-cluster"), ""
         )
     ]
@@ -459,7 +459,7 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
 def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
     """Two lines, which temporary-etcd.sh makes files of."""
     body = (
-        f'programs=x seconds=1\n{functions_of(programs.SAVE_STOPPED_MEMBER)}\necho "$ca" | base64'
+        f'programs=x seconds=1\n{functions_of(host_scripts.SAVE_STOPPED_MEMBER)}\necho "$ca" | base64'
         ' -d; echo "$pair" | base64 -d\n'
     )
     done = subprocess.run(

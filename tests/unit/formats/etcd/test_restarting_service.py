@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd import messages
 from etcdops.remote.hosts.facts import parse_answers
 from etcdops.remote.hosts.script_report import Report
@@ -33,7 +33,7 @@ journalctl() { printf '%s\n' 'Starting etcd' 'panic: invalid database' 'Starting
 def look(folder, life=NEVER, ready=NEVER, restarts=10, age=0):
     """What is known about the member, and how often the script has paused."""
     (folder / "uptime").write_text("100.00 0\n")
-    script = programs.SERVICE_STATUS.text.replace("/proc/uptime", "uptime")
+    script = host_scripts.SERVICE_STATUS.text.replace("/proc/uptime", "uptime")
     values = f"LIFE={life} READY={ready} RESTARTS={restarts} AGE={age}"
     output = subprocess.check_output(
         ["sh", "-c", f"{values}{HOST}{script}\necho $pauses >pauses"],

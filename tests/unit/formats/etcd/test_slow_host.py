@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.hosts.facts import parse_answers
@@ -35,7 +35,7 @@ def ask(folder: Path, start: int, answer: int, killed: str = "") -> tuple[View, 
     (folder / "etcdctl").write_text(ETCDCTL)
     (folder / "etcdctl").chmod(0o755)
     (folder / "uptime").write_text("100.00 0\n")
-    script = programs.SERVICE_STATUS.text
+    script = host_scripts.SERVICE_STATUS.text
     script = script.replace("/proc/uptime", "uptime").replace("/run/", "./")
     done = subprocess.run(
         ["sh", "-c", f"pid=$$ QUERIES=status WAIT=4\n{script}"],

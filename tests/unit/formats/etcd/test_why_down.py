@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd.messages import is_damage
 from etcdops.formats.etcd.why_down import ServiceFacts, find_cause, parse
 from etcdops.remote.hosts.script_report import Report
@@ -209,7 +209,7 @@ def test_last_failure(
         (tmp_path / program).write_text("\n".join(lines))
         (tmp_path / program).chmod(0o755)
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
-    argv = ["sh", "-c", programs.SERVICE_STATUS.text]
+    argv = ["sh", "-c", host_scripts.SERVICE_STATUS.text]
     done = subprocess.run(
         argv, capture_output=True, text=True, env=env, timeout=60, check=True
     )
@@ -236,7 +236,9 @@ def test_only_the_main_process_of_a_unit_stands_for_it(
         for program, text in fakes.items():
             (tmp_path / program).write_text(f"#!/bin/sh\n{text}\n")
             (tmp_path / program).chmod(0o755)
-        script = programs.SERVICE_STATUS.text.replace("/proc/$each/cgroup", str(cgroup))
+        script = host_scripts.SERVICE_STATUS.text.replace(
+            "/proc/$each/cgroup", str(cgroup)
+        )
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
         done = subprocess.run(
             ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
@@ -256,7 +258,9 @@ def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
     drop_in = tmp_path / "my-etcd.service.d/flags.conf"
     drop_in.parent.mkdir()
     drop_in.touch()
-    script = programs.SERVICE_STATUS.text.replace("/etc/etcd/adopted.conf", str(record))
+    script = host_scripts.SERVICE_STATUS.text.replace(
+        "/etc/etcd/adopted.conf", str(record)
+    )
     script = script.replace("/etc/systemd/system", str(tmp_path))
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
     done = subprocess.run(
@@ -299,7 +303,7 @@ def reported(state: str, journal: str = "") -> ServiceFacts | None:
     systemctl() {{ printf '%s\n' {state}; }}
     journalctl() {{ printf %s "$JOURNAL"; }}
     QUERIES= WAIT=1
-    {programs.SERVICE_STATUS.text}
+    {host_scripts.SERVICE_STATUS.text}
     """
     done = subprocess.run(
         ["sh", "-c", program],
@@ -364,7 +368,7 @@ def test_a_denial_in_the_audit_log(
         "case $* in *AssertTimestamp*) echo Thu 2026-01-01 00:00:00 UTC ;;"
         " *) echo ActiveState=failed Result=exit-code MainPID=0 ;; esac",
     )
-    asking = programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)
+    asking = host_scripts.SERVICE_STATUS.given(QUERIES="", WAIT=1)
     service = parse(Report(fake_hosts.run().fleet["etcd01"].run(asking).stdout).rows)
     assert service
     assert service.denial == (denial if is_named else "")

@@ -17,8 +17,8 @@ from etcdops.formats.etcd_state import keys
 from etcdops.formats.etcd_state import snapshots as states
 from etcdops.formats.etcd_state.state import DISARM, NOSPACE, RAISE, State
 from etcdops.formats.etcd_state.users import Doubt, Users
-from etcdops.recovery.replay.by_python import PythonReplayer
-from etcdops.recovery.replay.recording import Logged
+from etcdops.recovery.replay.python_replayer import PythonReplayer
+from etcdops.recovery.replay.replay_input import Logged
 from tests.unit import snapshots
 from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
 

@@ -8,13 +8,13 @@ from datetime import UTC, datetime
 import pytest
 
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.kubernetes import way_back
+from etcdops.formats.kubernetes import restore_order
 from etcdops.formats.kubernetes.conflicts import Living, Overwrite, harmful
 from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
-from etcdops.remote.runs.typed_times import parse_time
-from etcdops.tasks.restore.next_commands import Commands
+from etcdops.remote.runs.time_args import parse_time
+from etcdops.tasks.restore.hints import Commands
 from tests.unit import registry
 from tests.unit.registry import made_up, one_by_one
 
@@ -100,7 +100,7 @@ def test_the_list_of_given_ports_is_not_overwritten() -> None:
     old = registry.relations(
         [registry.keys_at(522)[b"/registry/ranges/servicenodeports"]]
     )
-    assert way_back.left_out(old, old.objects.values(), old.objects)
+    assert restore_order.left_out(old, old.objects.values(), old.objects)
 
 
 def test_a_password_belongs_to_the_topmost_custom_object_of_its_name() -> None:

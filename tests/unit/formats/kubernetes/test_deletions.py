@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.change_groups import Group
-from etcdops.tasks.keys.past.changes import (
+from etcdops.tasks.keys.history.changes import (
     describe,
     find_mistake,
     largest_changes,
     ways_back,
 )
-from etcdops.tasks.keys.past.seen_changes import KeyFilter, sort_out
+from etcdops.tasks.keys.history.collect_changes import KeyFilter, sort_out
 from tests.unit import registry
 from tests.unit.registry import gone, made_up, one_by_one
 

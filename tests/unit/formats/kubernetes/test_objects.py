@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.encryption import EncryptionKey, decrypt
-from etcdops.formats.kubernetes.for_kubectl import to_document
+from etcdops.formats.kubernetes.export_manifest import to_document
 from etcdops.formats.kubernetes.keys import place_of
+from etcdops.formats.kubernetes.object_selector import parse_target
 from etcdops.formats.kubernetes.objects import count_of_kind, describe, read_object
-from etcdops.formats.kubernetes.target import parse_target
 from etcdops.tasks.backup.sizes import sizes
 from etcdops.tasks.keys.key_tasks import show_all, show_value
 from tests.unit import registry, snapshots

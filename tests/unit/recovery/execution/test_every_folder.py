@@ -11,19 +11,19 @@ from hypothesis import strategies as st
 
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.latest import plan_latest
+from etcdops.recovery.plan.high_water_mark import Reached
 from etcdops.recovery.plan.planner import Refusal
-from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.listing import UnsentRecords
-from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import (
+from etcdops.recovery.repository.last_seen import (
     FellBehind,
     KnownWindow,
     LastBackup,
     Scrubbed,
 )
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.repository.listing import UnsentRecords
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.recovery.plan.model import STEP, World, worlds
 from tests.unit.snapshots import config
 from tests.unit.stored_log import record

@@ -12,7 +12,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import (
     DiskFull,
     HostError,
@@ -22,21 +21,22 @@ from etcdops.errors import (
     Unreachable,
     exit_code,
 )
+from etcdops.host_results import Answers
 from etcdops.recovery.execution import executor as module
 from etcdops.recovery.execution.executor import Executor, PlanFailed, has_keys_of
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
 from etcdops.recovery.plan.coverage import Damage, Gap
+from etcdops.recovery.plan.high_water_mark import Reached
 from etcdops.recovery.plan.planner import Plan, Refusal
-from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, RecoveryPoint
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import FellBehind
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.recovery.store.archive.wal_archive import add_segment
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
 from tests.unit import build, snapshots

@@ -12,7 +12,7 @@ from etcdops.errors import Refused
 from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import plan
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.runs.run import Run
 from tests.unit.build import config

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.recovery.lost_writes import diverged_member
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.remote.hosts.script_report import Report
@@ -51,7 +51,7 @@ def test_find(
     answers = {"etcd01": leader, "etcd02": silent()}
 
     def with_log(host: Host) -> object:
-        logs = WALS.parse(Report(host.run(programs.MEMBER_WALS).stdout))
+        logs = WALS.parse(Report(host.run(host_scripts.MEMBER_WALS).stdout))
         return replace(answers[host.name], probed={WALS: logs})
 
     reason = diverged_member.find(run, run.fleet.all(with_log, answers), "etcd02")

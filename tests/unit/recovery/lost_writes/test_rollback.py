@@ -9,11 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.host_results import Answers
 from etcdops.output.markup import plain
 from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.lost_writes.rollback import (
@@ -27,8 +27,8 @@ from etcdops.recovery.lost_writes.rollback import (
 )
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import FellBehind
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed
@@ -221,7 +221,7 @@ def test_data_that_nobody_can_read_is_not_set_aside(
     run = run_with(tmp_path, views)
     run._fleet = FakeFleet()
     monkeypatch.setattr(
-        "etcdops.remote.cluster.ask_members.ask_member",
+        "etcdops.remote.cluster.query_members.ask_member",
         lambda host, *_: views[host.name],
     )
     monkeypatch.setattr(rollback, "data_of", lambda *_: None)
@@ -249,7 +249,7 @@ def test_a_large_database_gets_time_or_is_called_unknown(
     data_of = rollback.data_of
     monkeypatch.setattr(rollback, "data_of", lambda _, limit: data_of(host, limit))
     monkeypatch.setattr(
-        "etcdops.remote.cluster.ask_members.ask_member",
+        "etcdops.remote.cluster.query_members.ask_member",
         lambda host, *_: views[host.name],
     )
     run = run_with(tmp_path, views)

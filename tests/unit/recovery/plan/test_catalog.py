@@ -13,9 +13,9 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.wal import Beginning
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
+from etcdops.recovery.plan.high_water_mark import Reached
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS, MemberWal, WalFile
 from etcdops.recovery.plan.planner import backup_after, plan
-from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.recovery_target import (
     AtPoint,
     AtRevision,

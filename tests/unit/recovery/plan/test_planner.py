@@ -29,9 +29,9 @@ from etcdops.recovery.plan.recovery_target import (
     RecoveryPoint,
 )
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import CLOCK_SKEW
-from etcdops.remote.runs.typed_times import show
+from etcdops.remote.runs.time_args import show
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,

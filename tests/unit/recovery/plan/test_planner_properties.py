@@ -16,7 +16,7 @@ from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.retention import retention_of
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.recovery.plan.model import STEP, World, worlds
 from tests.unit.stored_log import THERE
 

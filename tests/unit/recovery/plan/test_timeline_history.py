@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.recovery.plan.planner import Refusal, plan
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
 

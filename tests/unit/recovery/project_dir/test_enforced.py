@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.recovery.project_dir.enforced import Enforced, compare_trust
-from etcdops.recovery.project_dir.public_facts import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.store.host_trust import HostTrust
 
 OWN = PublicFacts(cas=("a",), former_cas=("z",))

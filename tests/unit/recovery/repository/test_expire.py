@@ -11,12 +11,12 @@ import pytest
 from etcdops.config.settings import KeepSection
 from etcdops.errors import Reason
 from etcdops.recovery.plan.coverage import Damage
-from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.plan.high_water_mark import Reached
 from etcdops.recovery.repository import expire
+from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import Retention
-from etcdops.recovery.repository.seen_here import FellBehind
-from etcdops.recovery.store.key_fit import KeyFit
+from etcdops.recovery.store.key_check import KeyFit
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.tasks.backup.prune import prune

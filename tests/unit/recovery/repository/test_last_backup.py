@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from etcdops.recovery.repository.seen_here import LastBackup
+from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.build import config
 from tests.unit.snapshots import manifest

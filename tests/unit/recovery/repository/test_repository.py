@@ -11,12 +11,12 @@ import pytest
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
 from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.stored import Latest
-from etcdops.recovery.store.choose import open_store
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.snapshots.snapshot_ref import Latest
+from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.local import FolderStore
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
-from etcdops.tasks.status.look import look
+from etcdops.tasks.status.collect import look
 from tests.unit import snapshots
 
 ONCE = {"": 1, "log": 1, "timelines": 1}

@@ -18,7 +18,7 @@ from etcdops.recovery.repository.retention import (
     why_backup_is_due,
 )
 from etcdops.recovery.store.archive.file_names import ranges_of
-from etcdops.recovery.store.key_fit import OTHER_RECIPIENTS, KeyFit
+from etcdops.recovery.store.key_check import OTHER_RECIPIENTS, KeyFit
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,

@@ -16,7 +16,7 @@ from etcdops.recovery.repository.timeline_switch import (
     require_chosen,
     send_records,
 )
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.snapshots import NOW, config

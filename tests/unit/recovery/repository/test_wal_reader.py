@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
@@ -18,7 +18,7 @@ from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from tests.unit.fake_host import FakeHosts
 from tests.unit.logs_on_hosts import (
     WAL,
@@ -41,7 +41,9 @@ DAMAGED = (wal.DAMAGED, put(0)[1])
 
 
 def timeline(hosts: FakeHosts) -> Timeline:
-    reports = hosts.run().fleet.all(lambda host: host.run(programs.MEMBER_WALS).stdout)
+    reports = hosts.run().fleet.all(
+        lambda host: host.run(host_scripts.MEMBER_WALS).stdout
+    )
     views = {name: asked(View(), WALS, report=text) for name, text in reports.items()}
     (only,) = with_hosts(catalog(), views, [], None, NOW).followed
     return only
@@ -200,6 +202,8 @@ def test_data_that_was_set_aside(part, fake_hosts):
     assert (own.aside, own.until, own.history_since) == ("", FOREVER, None)
     assert (aside.aside, aside.history_since.minute) == ("aside-1", 31)
     assert aside.until < FOREVER
-    text = fake_hosts.run().fleet.on("etcd01", lambda h: h.run(programs.RECORDED_TIMES))
+    text = fake_hosts.run().fleet.on(
+        "etcd01", lambda h: h.run(host_scripts.RECORDED_TIMES)
+    )
     times = TIMES.of(asked(View(), TIMES, report=text.stdout))
     assert ("c1", "2026-12-20T14:31:02Z 7\n") in times

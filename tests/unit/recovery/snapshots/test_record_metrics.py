@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from etcdops.answers import Answers
 from etcdops.errors import Unreachable
+from etcdops.host_results import Answers
 from etcdops.recovery.snapshots.record_metrics import exporting
 from tests.unit.build import view
 

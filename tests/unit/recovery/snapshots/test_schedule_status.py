@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths, programs
-from etcdops.answers import Answers
+from etcdops import host_scripts, paths
 from etcdops.errors import Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
@@ -206,7 +206,7 @@ def run_status_script(member: Member) -> str:
         f"Environment=ETCDOPS_EVERY={EVERY_S}\n"
     )
     member.program("systemctl", SYSTEMCTL)
-    script = programs.SCHEDULE_STATUS.text.replace(
+    script = host_scripts.SCHEDULE_STATUS.text.replace(
         "/etc/systemd/system", str(units)
     ).replace("/var/lib/etcd/default.etcd", str(member.place / "data"))
     env = {

@@ -12,12 +12,12 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.snapshots import take_snapshot
 from etcdops.recovery.snapshots.take_snapshot import fetch
 from etcdops.remote.ssh import Completed, Host
-from etcdops.remote.ssh.packing import Unpacker
+from etcdops.remote.ssh.compression import Unpacker
 from tests.unit import snapshots
 from tests.unit.snapshots import no_progress
 
@@ -29,7 +29,7 @@ SNAPSHOT = CONTENT + hashlib.sha256(CONTENT).digest()
 
 # etcdctl writes $bytes of the snapshot, and the rest when `sleep` has been called
 # $pauses times. `stat` of the growing file starts no process, which would be slow.
-SCRIPT = programs.SNAPSHOT.text
+SCRIPT = host_scripts.SNAPSHOT.text
 HARNESS = r"""
 main_pid=$$
 mktemp() { echo "$2" >"$FAKE/place" && mkdir "$FAKE/work" && echo "$FAKE/work"; }
@@ -305,7 +305,7 @@ def test_the_times_of_another_cluster_are_not_read(
     if of:
         (tmp_path / "times").write_text("2026-12-20T13:08:59Z 40\n")
         (tmp_path / "times.cluster").write_text(f"{of}\n")
-    program = programs.COMMON.then('recorded_times "$1"')
+    program = host_scripts.COMMON.then('recorded_times "$1"')
     script = program.text.replace("/var/lib/etcdops", str(tmp_path))
     done = subprocess.run(
         ["sh", "-c", script, "sh", "7"],

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.pki.read_certificate import inspect
 from etcdops.recovery.snapshots import temporary_certificates
 from tests.unit.shell import functions_of
@@ -41,7 +41,7 @@ def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
         (folder / name).write_text(f"#!/bin/sh\n{body}\n")
         (folder / name).chmod(0o700)
     (folder / "work").mkdir()
-    body = f"programs=$1 seconds=20\n{functions_of(programs.SAVE_STOPPED_MEMBER)}\nwork=$1/work\n"
+    body = f"programs=$1 seconds=20\n{functions_of(host_scripts.SAVE_STOPPED_MEMBER)}\nwork=$1/work\n"
     return subprocess.run(
         [
             "/bin/sh",

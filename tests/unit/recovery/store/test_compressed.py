@@ -16,9 +16,9 @@ import pytest
 
 from etcdops.errors import DamagedData, OpsError
 from etcdops.formats.etcd_files.verify import RecordedMember
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.fetch_file import MIN_FREE
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.backup import _new_file

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import OpsError, UsageError
-from etcdops.recovery.snapshots.stored import Backup
+from etcdops.recovery.snapshots.snapshot_ref import Backup
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.sizes import sizes
 from etcdops.tasks.backup.verify_backup import verify

@@ -13,10 +13,10 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
-from etcdops.recovery.replay.by_python import PythonReplayer, python_replayer
-from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.etcd_locator import distance
+from etcdops.recovery.replay.python_replayer import PythonReplayer, python_replayer
 from etcdops.recovery.replay.replay import END, WalReplay
-from etcdops.recovery.replay.sites import distance
+from etcdops.recovery.replay.replay_input import Recording
 from etcdops.recovery.store.witnesses import AuthWitness, Contradiction, Witness
 from etcdops.remote.runs.run import Run
 from tests.unit.build import config

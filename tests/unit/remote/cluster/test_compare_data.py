@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import OpsError
+from etcdops.host_results import Answers
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import (
     CommandTimeout,
     HostError,
@@ -25,9 +24,10 @@ from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum_lost_without
 from etcdops.formats.etcd.why_unhealthy import unhealthy_members, why_unhealthy
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import compare_data, health_gate
-from etcdops.remote.cluster.ask_members import ask_member
 from etcdops.remote.cluster.compare_data import MemberData
+from etcdops.remote.cluster.query_members import ask_member
 from etcdops.remote.ssh import Completed
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
 from tests.unit.clock import Clock

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostsFailed, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import leader
-from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.query_members import ask_members
 from tests.unit.build import NAMES, number, status, view
 from tests.unit.fleet import FakeFleet, ended, run_of
 

@@ -18,8 +18,8 @@ import pytest
 from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.pki.ca import CA, LeafRequest, Pair
-from etcdops.pki.folder import CLIENT_CA, PEER_CA, PkiFolder
 from etcdops.pki.keystore import MemberPki
+from etcdops.pki.layout import CLIENT_CA, PEER_CA, PkiFolder
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.ssh import Clock

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.errors import HostError
 from etcdops.formats.etcd.releases import Archive
 from etcdops.remote.hosts.apply import _tar_stream, control_etcd
@@ -161,7 +161,7 @@ def test_release_is_replaced_after_a_killed_run(
     digest = hashlib.sha256(parcel.read_bytes()).hexdigest()
     made = Archive("3.6.16", "amd64", parcel, digest, parcel.stat().st_size)
     stream = b"".join(_tar_stream(changes(Release("3.6.16")), made, "3.6.16", None))
-    script = programs.APPLY.text.replace("/opt", f"{tmp_path}/opt")
+    script = host_scripts.APPLY.text.replace("/opt", f"{tmp_path}/opt")
     done = subprocess.run(
         ["sh", "-c", script], input=stream, capture_output=True, timeout=60
     )
@@ -204,7 +204,7 @@ class Host:
         self.asked: list[tuple[tuple[str, ...], dict[str, Any]]] = []
 
     def run(self, script: str, *args: str, **options: Any) -> Completed:
-        if script != programs.SERVICE:
+        if script != host_scripts.SERVICE:
             return ended(0)  # it knows nothing of why
         self.asked.append((args, options))
         return self.done

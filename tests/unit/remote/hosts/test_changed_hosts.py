@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError, Unreachable
+from etcdops.host_results import Answers
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, changes_since
 from tests.unit.build import cut_short, fresh, member, serving, status, view
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT
 
 pytestmark = pytest.mark.linux
@@ -36,7 +36,7 @@ def find_process(folder: Path, processes: Sequence[str] | None) -> str:
         (folder / "etcd.service/cgroup.procs").write_text(
             "".join(f"{process}\n" for process in processes)
         )
-    script = programs.CLIENT.text
+    script = host_scripts.CLIENT.text
     assert GROUPS in script
     program = (
         f"systemctl() {{ echo {OF_SYSTEMD};"
@@ -65,7 +65,7 @@ def test_systemd_is_asked_in_all_other_cases(tmp_path: Path, etcd: str) -> None:
 def test_etcdctl_is_started_only_where_etcd_runs(
     tmp_path: Path, process: str, asked: bool
 ) -> None:
-    script = programs.CLIENT.then(CAN_COMMIT).text.replace(GROUPS, str(tmp_path))
+    script = host_scripts.CLIENT.then(CAN_COMMIT).text.replace(GROUPS, str(tmp_path))
     program = (
         f"systemctl() {{ echo {process}; }}\netcdctl() {{ : >{tmp_path}/asked;"
         f" }}\n{script}"

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from etcdops.config.load import parse_config
-from etcdops.remote.hosts.refusals.between_hosts import wrong_dns_names
-from etcdops.remote.hosts.refusals.host import has_not_moved
+from etcdops.remote.hosts.preflight.cross_host import wrong_dns_names
+from etcdops.remote.hosts.preflight.host import has_not_moved
 from tests.unit.build import address, config, serving
 
 CONFIG = parse_config(

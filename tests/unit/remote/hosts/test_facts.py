@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.remote.hosts.facts import (
     MANAGED_PATHS,
     HostFacts,
@@ -59,7 +59,7 @@ fe80000000000000505400fffe123456 02 40 20 80     eth0
 """
 
 
-FACTS = programs.FACTS.given(
+FACTS = host_scripts.FACTS.given(
     LISTEN="127.0.0.1:2379", FOLDER="/var/lib/etcd", LOG="", QUERIES="", WAIT=1
 )
 
@@ -307,7 +307,7 @@ def test_only_our_own_mount_is_compared_with_data_dir(
         f"{'# Written by etcdops: ...' if ours else '[Unit]'}\n[Mount]\nWhat={disk}\n"
     )
     script = (
-        functions_of(programs.APPLY)
+        functions_of(host_scripts.APPLY)
         .replace(paths.MOUNT, str(unit))
         .replace(paths.STATE_DIR, str(home))
     )
@@ -326,7 +326,7 @@ def test_adopted_data_may_be_in_data_dir_but_nothing_of_others(
         (tmp_path / "disk" / name).mkdir(parents=True)
     adopted = tmp_path / "adopted.conf"
     adopted.write_text(f"DATA_DIR={tmp_path}/disk\nWAL_DIR={tmp_path}/disk/wal\n")
-    script = functions_of(programs.APPLY).replace(
+    script = functions_of(host_scripts.APPLY).replace(
         "/etc/etcd/adopted.conf", str(adopted)
     )
     script += f"\nFOLDER={tmp_path}/disk data={tmp_path}/none"

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.refusals import member_list
+from etcdops.remote.hosts.preflight import member_list
 from tests.unit.build import (
     NAMES,
     TOKEN,

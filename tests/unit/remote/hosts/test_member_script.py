@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.errors import HostError
 from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import read_runtime
-from etcdops.tasks.restore import on_host
+from etcdops.tasks.restore import host_steps
 from tests.unit.fake_host import FakeHosts
 
 pytestmark = pytest.mark.linux
@@ -46,7 +46,7 @@ def test_script_and_model_agree(
     host = fake_hosts.run().fleet["etcd01"]
     runtime = read_runtime(host)
     assert type(runtime) is model
-    said = host.run(programs.MEMBER.then(PRINT)).stdout.splitlines()
+    said = host.run(host_scripts.MEMBER.then(PRINT)).stdout.splitlines()
     assert said == [kind, runtime.unit, runtime.manager, runtime.data_dir, wal]
 
 
@@ -91,9 +91,9 @@ def test_a_restore_that_is_undone_gives_the_pods_back(fake_hosts: FakeHosts) -> 
         fake.put(path)
     before = fake.files()
     host = fake_hosts.run().fleet["etcd01"]
-    on_host.step(host, "halt", "some-id")
+    host_steps.step(host, "halt", "some-id")
     assert MANIFESTS.isdisjoint(fake.files())
-    on_host.step(host, "undo", "some-id")
+    host_steps.step(host, "undo", "some-id")
     assert fake.files() == before
 
 

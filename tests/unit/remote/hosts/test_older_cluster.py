@@ -7,7 +7,7 @@ import pytest
 from etcdops.errors import Refused
 from etcdops.output.markup import first_remedy
 from etcdops.remote.cluster import host_changes
-from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts
 from tests.unit.build import (
     NAMES,
@@ -52,8 +52,8 @@ def stopped(name: str) -> HostFacts:
 @pytest.mark.parametrize("old", [away, stopped])
 def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None:
     facts = three(old, restored("etcd01"))
-    assert refusals.member_list.hosts_of_older_cluster(facts) == ["etcd02", "etcd03"]
-    reasons = [*refusals.for_deploy(config(), facts)]
+    assert preflight.member_list.hosts_of_older_cluster(facts) == ["etcd02", "etcd03"]
+    reasons = [*preflight.for_deploy(config(), facts)]
     assert [reason.host for reason in reasons] == ["etcd02", "etcd03"]
     for reason in reasons:
         assert "from before a restore" in reason.message
@@ -63,7 +63,7 @@ def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None
 def test_such_a_host_may_join_again() -> None:
     facts = three(away, restored("etcd01"))
     joining = facts.without(["etcd03"])
-    assert not [*refusals.for_new_member(config(), "etcd02", joining, {1}, LATER)]
+    assert not [*preflight.for_new_member(config(), "etcd02", joining, {1}, LATER)]
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_such_a_host_may_join_again() -> None:
 def test_nothing_is_given_up_where_that_is_uncertain(
     facts: dict[str, HostFacts],
 ) -> None:
-    assert refusals.member_list.hosts_of_older_cluster(facts) == []
+    assert preflight.member_list.hosts_of_older_cluster(facts) == []
 
 
 def test_the_newer_data_is_never_the_one_to_give_up() -> None:
@@ -94,7 +94,7 @@ def test_the_newer_data_is_never_the_one_to_give_up() -> None:
     )
     hints = [
         reason.hint
-        for reason in refusals.data.data_of_other_cluster(config(), three(away, newer))
+        for reason in preflight.data.data_of_other_cluster(config(), three(away, newer))
     ]
     assert hints == ["etcd01 has the newer data; on it: `systemctl start etcd`"]
 
@@ -103,7 +103,7 @@ def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:
     future = "etcd-cluster-29991231T235959Z-0a1b2c3d"
     facts = three(lambda name: restored(name, token=future))
     token = host_changes.new_token(config(), facts)
-    assert refusals.member_list.token_time(token) == "30000101T000000Z"
+    assert preflight.member_list.token_time(token) == "30000101T000000Z"
 
 
 def test_two_of_two_members_have_lost_the_data_of_one() -> None:
@@ -119,7 +119,7 @@ def test_two_of_two_members_have_lost_the_data_of_one() -> None:
     facts["etcd02"] = gone
     (reason,) = (
         reason
-        for reason in refusals.data.data_of_other_cluster(two, facts)
+        for reason in preflight.data.data_of_other_cluster(two, facts)
         if isinstance(reason, Refused) and reason.host == "etcd02"
     )
     assert reason.hint == (

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.remote.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
@@ -52,7 +52,7 @@ def test_files_arrive_unchanged(tmp_path: Path) -> None:
     for name, content in contents.items():
         (tmp_path / name).write_bytes(content.encode())
         words += [f"key=text\t{name}", str(tmp_path / name)]
-    script = programs.COMMON.text + '\nreport_files "$@"\n'
+    script = host_scripts.COMMON.text + '\nreport_files "$@"\n'
     done = subprocess.run(
         ["sh", "-c", script, "sh", *words], capture_output=True, check=True, timeout=60
     )

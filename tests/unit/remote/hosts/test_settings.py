@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.remote.hosts import desired, hand_edits
+from etcdops.remote.hosts import config_drift, desired
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.refusals import settings
+from etcdops.remote.hosts.preflight import settings
 from etcdops.remote.hosts.script_report import parse_conf
 from tests.unit.build import TOKEN, config, fresh, path, serving, status, three, view
 
@@ -100,7 +100,7 @@ def edits(conf: str = "", unit: str = "", **cluster: Any) -> list[str]:
         conf=parse_conf(desired.etcd_conf(want).decode() + conf),
         unit_text=text.replace("[Install]", f"{unit}\n[Install]"),
     )
-    return [reason.text for reason in hand_edits.find(ours, facts)]
+    return [reason.text for reason in config_drift.find(ours, facts)]
 
 
 def test_a_host_as_deployed_has_no_edits() -> None:
@@ -123,7 +123,7 @@ def test_a_setting_that_was_edited_in_place_is_shown() -> None:
     want = DesiredHost(ours, ours.member("etcd01"), serving(), TOKEN)
     conf = parse_conf(desired.etcd_conf(want).decode()) | {"ETCD_MAX_WALS": "9"}
     facts = serving(conf=conf, paths={paths.CONF: replace(path(), is_ours=False)})
-    (reason,) = hand_edits.in_file(ours, facts, paths.CONF)
+    (reason,) = config_drift.in_file(ours, facts, paths.CONF)
     assert "max-wals 9" in reason.hint
 
 
@@ -148,7 +148,7 @@ def test_other_edits(conf: str, unit: str, words: str) -> None:
 def test_the_unit_of_the_former_owner_is_named_and_needs_a_restart() -> None:
     files = {paths.TAKEN_OVER: path(), paths.UNIT: path()}
     facts = serving(paths=files, unit_text="[Service]\nUser=root\n")
-    (reason,) = hand_edits.find(config(), facts)
+    (reason,) = config_drift.find(config(), facts)
     assert reason.message == f"another tool has replaced {paths.UNIT}"
     want = DesiredHost(config(), config().member("etcd01"), facts, TOKEN)
     assert desired.restart_reason(want) == "another tool has replaced its unit"

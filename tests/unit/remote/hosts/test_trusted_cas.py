@@ -15,7 +15,7 @@ from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, UnitFact, fingerprints
-from etcdops.remote.hosts.refusals import trusted_cas
+from etcdops.remote.hosts.preflight import trusted_cas
 from tests.unit.build import config, serving
 from tests.unit.keystore import make_ca
 

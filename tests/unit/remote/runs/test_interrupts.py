@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import Refused
 from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.host_results import Answers
 from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import restore
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import NAMES, cut_short, three, with_restores
 from tests.unit.fleet import Answering
 

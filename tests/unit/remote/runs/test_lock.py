@@ -19,9 +19,9 @@ from typing import IO, Any, cast
 
 import pytest
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unreachable
+from etcdops.host_results import Answers
 from etcdops.remote.runs import lock as lock_module
 from etcdops.remote.runs import record
 from etcdops.remote.runs.lock import Lock
@@ -601,7 +601,9 @@ def test_running_canary_does_not_block_the_next_run(
 ) -> None:
     first = run("A")
     first.take()
-    text = f"{first.lock.check_script}\netcdctl() {{ false; }}\n{programs.CANARY.text}"
+    text = (
+        f"{first.lock.check_script}\netcdctl() {{ false; }}\n{host_scripts.CANARY.text}"
+    )
     canary = subprocess.Popen(
         [
             "sh",

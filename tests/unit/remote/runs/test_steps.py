@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, within
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.remote.ssh import echo
 from etcdops.tasks.keys.etcdctl_task import mark_secrets
 
 
 def test_line_has_host_variables_script_and_arguments():
-    program = programs.SERVICE.given(WAIT=4, NAMES="a b")
+    program = host_scripts.SERVICE.given(WAIT=4, NAMES="a b")
     line = echo.describe("etcd01", program, ["start", "two words", echo.Hidden("x")])
     assert line == "[etcd01] WAIT=4 NAMES='a b' service start 'two words' <hidden>"
 
@@ -38,4 +38,4 @@ def test_line_has_host_variables_script_and_arguments():
 def test_etcdctl_passwords_and_values_are_hidden(typed, shown):
     words = mark_secrets(typed.split())
     assert words == typed.split()
-    assert echo.describe("m1", programs.SERVICE, words) == f"[m1] service {shown}"
+    assert echo.describe("m1", host_scripts.SERVICE, words) == f"[m1] service {shown}"

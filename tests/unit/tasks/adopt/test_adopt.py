@@ -26,15 +26,15 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from ruamel.yaml import YAML
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.config.load import parse_config
 from etcdops.config.settings import ClusterSection, Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_scripts import ShellProgram
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
-from etcdops.programs import ShellProgram
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.render import render
 from etcdops.remote.hosts.script_report import parse_conf
@@ -45,12 +45,12 @@ from etcdops.tasks.adopt import (
     certificates,
     config_yaml,
     differences,
-    kept_settings,
-    refusals,
+    imported_settings,
+    preflight,
 )
 from etcdops.tasks.adopt.adopt import adopted_conf
 from etcdops.tasks.adopt.config_yaml import OldConfig
-from etcdops.tasks.adopt.kept_settings import most_common
+from etcdops.tasks.adopt.imported_settings import most_common
 from etcdops.tasks.adopt.running_etcd import (
     EtcdHost,
     EtcdProcess,
@@ -158,7 +158,8 @@ def test_refusals_of_a_host(
     processes: tuple[EtcdProcess, ...], etcdctl: str, line: str
 ) -> None:
     said = [
-        reason.message for reason in refusals.of_host(EtcdHost("h", processes, etcdctl))
+        reason.message
+        for reason in preflight.of_host(EtcdHost("h", processes, etcdctl))
     ]
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
@@ -354,10 +355,10 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
 
 @pytest.mark.parametrize(("member", "line"), MEMBERS.values(), ids=MEMBERS.keys())
 def test_refusals_of_a_member(member: RunningMember, line: str) -> None:
-    said = [reason.message for reason in refusals.of_member(member)]
+    said = [reason.message for reason in preflight.of_member(member)]
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
-    assert all(reason.hint for reason in refusals.of_member(member))
+    assert all(reason.hint for reason in preflight.of_member(member))
 
 
 @pytest.mark.parametrize("link", ["", "/member", "/member/wal", "/member/snap"])
@@ -375,12 +376,12 @@ def test_a_symlink_is_reported_and_not_followed(tmp_path: Path, link: str) -> No
             text=True,
         )
 
-    reachable = f"{functions_of(programs.APPLY)}\ndata=$1 new=$1 reachable"
+    reachable = f"{functions_of(host_scripts.APPLY)}\ndata=$1 new=$1 reachable"
     assert sh(reachable, str(data)).returncode == 0
     path = Path(f"{data}{link}")
     path.rename(real)
     path.symlink_to(real)
-    told = sh(functions_of(programs.INSPECT_ETCD), str(data), "--").stdout
+    told = sh(functions_of(host_scripts.INSPECT_ETCD), str(data), "--").stdout
     assert parse_member(EtcdHost("h", (), "e"), process({}), told).links == {
         str(path): str(real)
     }
@@ -454,7 +455,7 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
 
 @pytest.mark.parametrize(("all_", "lines"), CLUSTERS.values(), ids=CLUSTERS.keys())
 def test_refusals_of_the_cluster(all_: list[RunningMember], lines: list[str]) -> None:
-    said = [reason.message for reason in refusals.of_cluster(all_)]
+    said = [reason.message for reason in preflight.of_cluster(all_)]
     assert len(said) == len(lines), said
     assert all(any(message.startswith(line) for message in said) for line in lines), (
         said
@@ -612,7 +613,7 @@ def usual(line: str) -> bool:
 def test_every_difference_is_reported(
     all_: list[RunningMember], settings: dict[str, str], left: list[str]
 ) -> None:
-    assert kept_settings.common_settings(all_) == settings
+    assert imported_settings.common_settings(all_) == settings
     assert [
         str(difference)
         for difference in found_differences(all_)
@@ -651,12 +652,12 @@ def test_settings_that_deploy_adds_are_reported() -> None:
 
 def test_limits_that_all_units_have_are_kept() -> None:
     limits = UNIT.replace("Type=", "MemoryMax=4G\nNice=-5\nType=")
-    assert kept_settings.common_limits(three(of={"unit_text": limits})) == {
+    assert imported_settings.common_limits(three(of={"unit_text": limits})) == {
         "MemoryMax": ["4G"],
         "Nice": ["-5"],
     }
     some = three(running("etcd02"), of={"unit_text": limits})
-    assert kept_settings.common_limits(some) == {}
+    assert imported_settings.common_limits(some) == {}
     assert "MemoryMax=4G of its unit" in {
         difference.what for difference in found_differences(some)
     }

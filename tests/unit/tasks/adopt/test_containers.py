@@ -10,7 +10,7 @@ import pytest
 from etcdops.config.load import parse_config
 from etcdops.formats.etcd.why_down import ServiceFacts, find_cause
 from etcdops.remote.hosts.script_report import parse_conf
-from etcdops.tasks.adopt import refusals
+from etcdops.tasks.adopt import preflight
 from etcdops.tasks.adopt.adopt import adopted_conf
 from etcdops.tasks.adopt.running_etcd import EtcdHost, parse_host
 from tests.unit.tasks.adopt.found_etcd import FILE, NEW, guide, running
@@ -78,7 +78,7 @@ def test_who_runs_it(found: EtcdHost, manager: str) -> None:
     ],
 )
 def test_refusals(found: EtcdHost, message: str, hint: str) -> None:
-    reasons = refusals.of_host(found)
+    reasons = preflight.of_host(found)
     assert len(reasons) == bool(message), reasons
     assert all(message in str(reason) and hint in reason.hint for reason in reasons)
 

@@ -12,7 +12,7 @@ import pytest
 from etcdops import paths
 from etcdops.formats.etcd import runtime
 from etcdops.remote.cluster import host_changes
-from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts, Listener, UnitFact, parse
 from etcdops.remote.hosts.resources import (
@@ -139,13 +139,13 @@ def parse_without(name: str) -> HostFacts:
 
 
 def test_deploy_is_refused_for_an_etcd_that_was_not_adopted() -> None:
-    assert [*refusals.for_deploy(config(), three(adopted))] == []
+    assert [*preflight.for_deploy(config(), three(adopted))] == []
     done = serving("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})
-    assert [*refusals.for_deploy(config(), three(adopted, done))] == []
+    assert [*preflight.for_deploy(config(), three(adopted, done))] == []
     strange = adopted("etcd02", runtime=runtime.OWN, identity={})
     assert any(
         "did not set up" in reason.message
-        for reason in refusals.for_deploy(config(), three(adopted, strange))
+        for reason in preflight.for_deploy(config(), three(adopted, strange))
     )
 
 
@@ -162,18 +162,18 @@ def test_a_member_of_another_cluster_or_name_is_refused(
     facts = three(
         adopted, adopted("etcd02", identity=adopted("etcd02").identity | known)
     )
-    assert line in {reason.message for reason in refusals.for_deploy(config(), facts)}
+    assert line in {reason.message for reason in preflight.for_deploy(config(), facts)}
 
 
 def test_another_tls_mode_or_minor_is_refused() -> None:
     said = [
         reason.message
-        for reason in refusals.for_deploy(config(tls=False), three(adopted))
+        for reason in preflight.for_deploy(config(tls=False), three(adopted))
     ]
     assert "runs with TLS, but config.yaml asks for plain http" in said
     said = [
         reason.message
-        for reason in refusals.for_deploy(config("3.7.3"), three(adopted))
+        for reason in preflight.for_deploy(config("3.7.3"), three(adopted))
     ]
     assert "runs etcd 3.6.16, but config.yaml asks for 3.7.3" in said
 
@@ -187,8 +187,8 @@ def test_an_old_patch_release_may_stay_or_be_replaced_by_the_first_deploy() -> N
         )
         for name, fact in three(adopted).items()
     }
-    assert [*refusals.for_deploy(config("3.5.1"), old)] == []
-    assert [*refusals.for_deploy(config("3.5.30"), old)] == []
+    assert [*preflight.for_deploy(config("3.5.1"), old)] == []
+    assert [*preflight.for_deploy(config("3.5.30"), old)] == []
 
 
 def test_every_adopted_member_is_restarted_the_leader_last() -> None:
@@ -264,7 +264,7 @@ def test_lines_of_the_takeover(changed: dict[str, str], why: str) -> None:
 def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
     own = {f"{paths.BIN_DIR}/etcd": path()}
     facts = three(adopted, adopted("etcd02", paths=own))
-    assert [*refusals.for_deploy(config(), facts)] == []
+    assert [*preflight.for_deploy(config(), facts)] == []
     link = Symlink(f"{paths.BIN_DIR}/etcd", f"{paths.CURRENT}/etcd")
     assert link.why(adopted(paths=own)) == "was a file"
 
@@ -272,7 +272,7 @@ def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
 def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
     newer = view("etcd02", status=status("etcd02", version="3.7.3"))
     facts = three(adopted, adopted("etcd02", view=newer))
-    (reason,) = refusals.for_deploy(config(), facts)
+    (reason,) = preflight.for_deploy(config(), facts)
     assert (reason.kind, reason.host) == ("release-changed", "etcd02")
 
 

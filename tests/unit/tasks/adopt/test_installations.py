@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.config.settings import Config, Member
 from etcdops.formats.etcd.api_v2 import not_in_backups
-from etcdops.tasks.adopt import config_yaml, differences, former_owner, refusals
+from etcdops.tasks.adopt import config_yaml, differences, preflight, previous_installer
 from etcdops.tasks.adopt.running_etcd import RunningMember
 from tests.unit.build import NAMES, address, status, view
 from tests.unit.tasks.adopt.found_etcd import FILE, running
@@ -79,7 +79,7 @@ def test_flags_become_gates_also_at_a_second_adopt(version: str) -> None:
 
 
 def test_auto_tls_beside_a_certificate_is_no_reason_to_refuse() -> None:
-    assert refusals.of_member(running(auto_tls="true", peer_auto_tls="true")) == []
+    assert preflight.of_member(running(auto_tls="true", peer_auto_tls="true")) == []
 
 
 def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
@@ -89,7 +89,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
         member.listed, name="default", peer_urls=("http://localhost:2380",)
     )
     alone = replace(member, view=replace(member.view, members=(listed,)))
-    hints = {reason.kind: reason.hint for reason in refusals.of_member(alone)}
+    hints = {reason.kind: reason.hint for reason in preflight.of_member(alone)}
     assert "set name (ETCD_NAME) to etcd01" in hints["default-name"]
     assert "update 1 --peer-urls=http://192.0.2.11:2380`;" in hints["loopback-peer-url"]
 
@@ -104,7 +104,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
     ],
 )
 def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:
-    assert words in former_owner.advice([running(of=known)])
+    assert words in previous_installer.advice([running(of=known)])
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ import pytest
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output import Reporter
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.applications import own_keys
+from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.api_server import ApiServer
 from etcdops.tasks.applications.kubernetes import Kubernetes, not_ready
 from tests.unit import snapshots
@@ -51,8 +51,8 @@ def test_the_command_for_kubeadm_names_its_folder(tmp_path, folder, expected):
 
 @pytest.mark.parametrize(("written", "works"), [(9, False), (10, True)])
 def test_a_key_from_before_does_not_count(monkeypatch, tmp_path, written, works):
-    reading = own_keys.Reading(keys(a=10, b=written), 9)
-    monkeypatch.setattr(own_keys, "below", lambda run, folders: reading)
+    reading = state_keys.Reading(keys(a=10, b=written), 9)
+    monkeypatch.setattr(state_keys, "below", lambda run, folders: reading)
     (outcome,) = Kubernetes.find(keys(a=1, b=1)).wait(Run(tmp_path, Reporter()), 0)
     assert outcome.works is works
 

@@ -11,8 +11,8 @@ import pytest
 from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output.markup import plain
-from etcdops.remote.runs.effects import NewLogin, OldValues, OnClients, Revoked
-from etcdops.tasks.applications import own_keys
+from etcdops.remote.runs.client_impact import NewLogin, OldValues, OnClients, Revoked
+from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.patroni import patroni, postgres, restore
 from etcdops.tasks.applications.patroni.patroni import Locks, Patroni
 
@@ -91,8 +91,8 @@ def restored(tmp_path: Path, present, past):
     def read_changes(_, is_wanted):
         return [change for change in changes if is_wanted(change.key)]
 
-    with patch.object(own_keys, "read_changes", read_changes):
-        kept = restore.to_keep(present, own_keys.in_snapshot(tmp_path))
+    with patch.object(state_keys, "read_changes", read_changes):
+        kept = restore.to_keep(present, state_keys.in_snapshot(tmp_path))
     values = {change.key: change.value for change in changes}
     for folder, new in restore.keys_by_folder(kept).items():
         values = {
@@ -219,10 +219,10 @@ def test_what_is_left_to_do(now, is_renewed, works, commands):
     ("seconds_left", "leads"), [([28, 23, 18], False), ([28, 23, 29], True)]
 )
 def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads):
-    reading = own_keys.Reading(keys("a", a=PRIMARY), 5)
+    reading = state_keys.Reading(keys("a", a=PRIMARY), 5)
     answers = (json.dumps({"ttl": left}) for left in seconds_left)
-    monkeypatch.setattr(own_keys, "below", lambda run, folders: reading)
-    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: next(answers))
+    monkeypatch.setattr(state_keys, "below", lambda run, folders: reading)
+    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: next(answers))
     monkeypatch.setattr(
         patroni, "time", SimpleNamespace(monotonic=iter([0, 5, 10]).__next__)
     )
@@ -248,7 +248,7 @@ def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads)
     ],
 )
 def test_harm_unless_it_is_paused(monkeypatch, effect, node, kind):
-    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: "on\tyes")
+    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: "on\tyes")
     harms = Patroni.find(keys("a", a=node)).harm(None, effect)
     kinds = ["refusal" if isinstance(one, Refused) else "warning" for one in harms]
     assert "".join(kinds) == kind
@@ -275,21 +275,21 @@ def test_an_old_config_is_warned_of_also_while_paused():
     assert not list(Patroni.find(keys()).harm(None, effect))
 
 
-@pytest.mark.parametrize("afterwards", [own_keys.Reading(keys(**PAUSED), 9), None])
+@pytest.mark.parametrize("afterwards", [state_keys.Reading(keys(**PAUSED), 9), None])
 def test_a_restore_fails_unless_its_own_pause_has_ended(monkeypatch, afterwards):
     running = keys("a", a=PRIMARY)
     ours = restore.to_keep(running, {})
-    monkeypatch.setattr(own_keys, "below", lambda run, folders: afterwards)
+    monkeypatch.setattr(state_keys, "below", lambda run, folders: afterwards)
     restore.require_resumed(None, restore.to_keep(keys("a", **PAUSED, a=PRIMARY), {}))
     with pytest.raises(Unhealthy, match="the data is restored, but Patroni"):
         restore.require_resumed(None, ours)
-    monkeypatch.setattr(own_keys, "below", lambda *_: own_keys.Reading(running, 9))
+    monkeypatch.setattr(state_keys, "below", lambda *_: state_keys.Reading(running, 9))
     restore.require_resumed(None, ours)
 
 
 @pytest.mark.parametrize(("version", "number"), [("3.0.2", 1), ("4.1.5", 0)])
 def test_a_restore_warns_of_an_older_patroni(monkeypatch, version, number):
-    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: "on\tyes")
+    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: "on\tyes")
     warnings = []
     run = SimpleNamespace(ui=SimpleNamespace(warn=warnings.append))
     kept = restore.to_keep(keys("a", a=PRIMARY | {"version": version}), {})

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
-from etcdops.recovery.repository.seen_here import LastBackup
+from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store.fetch_file import MIN_FREE
 from etcdops.remote.ssh import Completed

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.replay.sites import EtcdFailed, Site, Sites
+from etcdops.host_results import Answers
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site, Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.compare_data import MemberData

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.errors import HostError
 from etcdops.recovery.repository import new_backup, repository
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
 from etcdops.tasks.backup.backup import NotStored, backup

@@ -20,9 +20,9 @@ from etcdops.recovery.execution.restored_snapshot import latest_in_store, withou
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.stored import Backup, Latest, parse_stored
-from etcdops.recovery.store.choose import open_store
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, parse_stored
+from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.run import Run

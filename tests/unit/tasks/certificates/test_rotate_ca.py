@@ -11,12 +11,12 @@ from typing import Any, cast
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import HostError, Refused
+from etcdops.host_results import Answers
 from etcdops.pki.ca import Pair
 from etcdops.pki.ca_rollover import RolloverStage
-from etcdops.pki.folder import CaFiles
 from etcdops.pki.keystore import Keystore, MemberPki
+from etcdops.pki.layout import CaFiles
 from etcdops.remote.cluster import host_changes, rolling_restart
 from etcdops.remote.hosts.desired import DesiredHost, distribute
 from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, fingerprints

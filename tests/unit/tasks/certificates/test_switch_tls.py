@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import rolling_restart
-from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.script_report import parse_conf
@@ -277,7 +277,7 @@ def test_member_without_identity_file_is_refused() -> None:
         unrecorded, conf=unrecorded.conf | {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN}
     )
     facts = three(lambda name: at(PLAIN, name, view=view(name)), unrecorded)
-    (reason,) = refusals.for_tls_change(config(tls=False), facts)
+    (reason,) = preflight.for_tls_change(config(tls=False), facts)
     assert (
         f"{reason}; {reason.hint}"
         == "etcd02: /etc/etcd/identity.json is missing; to write it: `inv deploy`"
@@ -307,10 +307,10 @@ def test_release_that_cannot_serve_http_and_https_is_refused_on_members_that_do(
     facts = at(stage, executable=f"/opt/etcd/{runs}/etcd")
     known = config(version, tls=stage >= PEERS)
     assert [
-        reason.message for reason in refusals.host.http_is_unreliable(version, facts)
+        reason.message for reason in preflight.host.http_is_unreliable(version, facts)
     ] == said
     assert [
-        reason.message for reason in refusals.host.differs_from_config(known, facts)
+        reason.message for reason in preflight.host.differs_from_config(known, facts)
     ] == said
 
 
@@ -324,18 +324,18 @@ def test_move_is_refused_between_plain_http_and_tls(stage: TlsStage) -> None:
     third = known.member("etcd03")
     refused = [
         reason.host
-        for reason in refusals.for_moved_member(known, third, third, facts)
+        for reason in preflight.for_moved_member(known, third, third, facts)
         if reason.message.startswith("its change between plain http and TLS")
     ]
     assert refused == {PLAIN: ["etcd02"], BOTH: list(NAMES), PEERS: [], TLS: []}[stage]
 
 
 def test_hint_for_a_wrong_peer_url_has_the_etcdctl_command() -> None:
-    (reason,) = refusals.tls.peers_use_other_scheme(at(BOTH, dialled="https"))
+    (reason,) = preflight.tls.peers_use_other_scheme(at(BOTH, dialled="https"))
     assert reason.hint.endswith(
         ": `inv etcdctl member update 1 --peer-urls=http://192.0.2.11:2380`"
     )
-    (reason,) = refusals.tls.peers_use_other_scheme(at(PEERS, dialled="http"))
+    (reason,) = preflight.tls.peers_use_other_scheme(at(PEERS, dialled="http"))
     assert reason.hint.endswith(
         ": `inv etcdctl member update 1 --peer-urls=https://192.0.2.11:2380`"
     )

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.errors import HostsFailed, Refused
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
@@ -46,7 +46,7 @@ def run(tmp_path: Path) -> Run:
             program.chmod(0o755)
             environ = {**os.environ, "PATH": f"{program.parent}:{os.environ['PATH']}"}
             done = subprocess.run(
-                ["sh", "-c", programs.CLIENT.then(script).text],
+                ["sh", "-c", host_scripts.CLIENT.then(script).text],
                 input="\n\n",
                 env=environ,
                 capture_output=True,

@@ -18,7 +18,7 @@ from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts import backup_units, revision_times
 from etcdops.remote.hosts.resources import Change, File, Reloaded, Resource
-from etcdops.remote.runs.effects import OnClients, Revoked
+from etcdops.remote.runs.client_impact import OnClients, Revoked
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import certificate, revoke, users_and_roles

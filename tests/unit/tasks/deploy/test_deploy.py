@@ -12,17 +12,17 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.settings import PkiSection
 from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import host_changes, start_order
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
-from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.client_impact import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy, start_stop_restart
 from tests.unit.build import (

@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import Refused
+from etcdops.host_results import Answers
 from etcdops.remote.hosts.facts import HostFacts, Listener
 from etcdops.tasks.destroy.destroy import Destruction, belongs_to_other_tool, destroy
-from etcdops.tasks.restore import restore_refusals
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore import restore_preflight
+from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import NAMES, config, fresh, path, serving
 from tests.unit.fleet import FakeFleet, run_of
 
@@ -46,7 +46,7 @@ def test_running_member_that_config_lacks_is_refused(monkeypatch) -> None:
     del facts["etcd03"]
     plan = Destruction(run, OldCluster(Answers(facts)), {}, True, None)
     monkeypatch.setattr(Destruction, "plan", lambda *_: plan)
-    monkeypatch.setattr(restore_refusals, "_answers", lambda *_: True)
+    monkeypatch.setattr(restore_preflight, "_answers", lambda *_: True)
     with pytest.raises(Refused) as refused:
         destroy(run, delete_data=True)
     assert [reason.kind for reason in refused.value.reasons] == ["not-in-config"]

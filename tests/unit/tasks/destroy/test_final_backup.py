@@ -16,7 +16,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.destroy import final_backup
 from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.restore import recover
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit import snapshots
 from tests.unit.build import CLUSTER_ID, NAMES, config, cut_short, identity, three
 from tests.unit.fleet import FakeFleet

@@ -14,36 +14,36 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.settings import Config, NotifySection
 from etcdops.errors import HostError, OpsError, Reason, UsageError
 from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.host_results import Answers
 from etcdops.output.markup import plain
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
 from etcdops.recovery.lost_writes.rollback import ClusterRollback
-from etcdops.recovery.plan.reached import Reached
-from etcdops.recovery.repository.seen_here import MOUNT_IT
+from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.repository.last_seen import MOUNT_IT
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.cluster.handshake import Served
 from etcdops.remote.hosts import backup_units
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
-from etcdops.remote.hosts.next_start import NextStart
+from etcdops.remote.hosts.restart_state import NextStart
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.postgres import Postgres
 from etcdops.tasks.deploy.unused_settings import Unused
 from etcdops.tasks.doctor.check_hosts import CHECK
-from etcdops.tasks.doctor.checkup import Checkup, Connection, HostCheckup
 from etcdops.tasks.doctor.doctor import DOCTOR
 from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
+from etcdops.tasks.doctor.inspection import Checkup, Connection, HostCheckup
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.applications import NO_API_SERVER, NO_NODE
 from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER

@@ -19,17 +19,17 @@ from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.pki_metadata import PublicFacts
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.public_facts import PublicFacts
 from etcdops.recovery.project_dir.records import FolderRecord
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.address import address_of, settings_of
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.fetch import fetch_directory
-from etcdops.tasks.restore.handover import Handover
+from etcdops.tasks.restore.application_cutover import Handover
 from etcdops.tasks.restore.stale_directory import StaleDirectory
-from etcdops.tasks.status.look import _read_store
+from etcdops.tasks.status.collect import _read_store
 from tests.unit import keystore, snapshots
 from tests.unit.machines import Machines, push
 

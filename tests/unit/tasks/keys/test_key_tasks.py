@@ -24,7 +24,7 @@ from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed
 from etcdops.tasks.keys import etcdctl_task, key_tasks
-from etcdops.tasks.keys.past.past_keys import read_document
+from etcdops.tasks.keys.history.historical_keys import read_document
 from tests.unit.build import config
 from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Answer, Fleet, ended, run_of

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import OpsError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
+from etcdops.host_results import Answers
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import lines_of

@@ -11,7 +11,7 @@ from etcdops.config.settings import Member
 from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.refusals.member_list import at_unknown_addresses
+from etcdops.remote.hosts.preflight.member_list import at_unknown_addresses
 from etcdops.tasks.members.join_state import Entry, find_entry
 from tests.unit.build import (
     NAMES,

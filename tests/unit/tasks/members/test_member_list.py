@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import HostError
 from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.host_results import Answers
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import health_gate, host_changes

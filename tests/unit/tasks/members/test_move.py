@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import Refused
+from etcdops.host_results import Answers
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.members import move

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.tasks.members.member_list import Survey
 from etcdops.tasks.members.remove import (
     _why_not_clean,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.errors import Refused
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import inspect
@@ -94,7 +94,7 @@ def test_dates_of_a_certificate(tmp_path: Path, days: int) -> None:
             "other", "rsa-2048", timedelta(1), datetime.now(UTC)
         ).certificate_pem
     )
-    functions = programs.METRICS.text.partition("\ncertificates() {")[0]
+    functions = host_scripts.METRICS.text.partition("\ncertificates() {")[0]
     done = subprocess.run(
         ["sh", "-c", f'{functions}{DATE}dates "$1"', "sh", tmp_path / "ca.pem"],
         capture_output=True,

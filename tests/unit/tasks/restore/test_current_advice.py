@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import Locked, Reason
 from etcdops.formats.etcd import restore_state
 from etcdops.formats.etcd.running_restore import refuse_during_restore
+from etcdops.host_results import Answers
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.status.health import with_fitting_advice

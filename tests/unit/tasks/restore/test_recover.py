@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.wal import Position, Wal
+from etcdops.host_results import Answers
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Fleet
 from etcdops.tasks.restore import recover, recover_from_wal
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import (
     NAMES,
     config,

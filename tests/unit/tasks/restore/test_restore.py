@@ -13,7 +13,6 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import (
     ConnectionLost,
     HostError,
@@ -24,20 +23,21 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.host_results import Answers
 from etcdops.recovery.execution import executor, restored_snapshot
 from etcdops.recovery.execution.restored_snapshot import snapshot_at
 from etcdops.recovery.plan.recovery_target import AtRevision
-from etcdops.recovery.replay.by_etcd import SavedData
+from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.stored import Backup, Latest
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.facts import HostFacts, PathFact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import restore, swap_data
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores

@@ -19,8 +19,8 @@ from etcdops.recovery.plan.member_wal import TIMES
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.key_client import BATCH
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.past import past_keys
-from etcdops.tasks.keys.past.past_keys import newest, read_document
+from etcdops.tasks.keys.history import historical_keys
+from etcdops.tasks.keys.history.historical_keys import newest, read_document
 from etcdops.tasks.restore import restore_keys
 from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
 from tests.unit import snapshots
@@ -73,7 +73,7 @@ def test_newest_forgets_deleted_keys() -> None:
 def test_too_many_keys_for_the_memory_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(past_keys, "MAX_SIZE", 20)
+    monkeypatch.setattr(historical_keys, "MAX_SIZE", 20)
     again = [at("/a", "0123456789")] * 5
     assert len(newest(again)) == 1
     with pytest.raises(UsageError, match="these keys and their values have more than"):

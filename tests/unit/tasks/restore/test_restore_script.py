@@ -7,15 +7,15 @@ from collections.abc import Mapping
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
-from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.host_results import Answers
+from etcdops.remote.cluster.query_members import ask_member
 from etcdops.remote.ssh import Host
 from etcdops.tasks.members.clean_host import remove_member
 from etcdops.tasks.restore import set_aside
-from etcdops.tasks.restore.on_host import step
+from etcdops.tasks.restore.host_steps import step
 from tests.unit.fake_host import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
-from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore.source import OfMember, Source, parse_source
 from tests.unit.build import config

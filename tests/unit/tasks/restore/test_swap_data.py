@@ -12,12 +12,12 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.host_results import Answers
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore import on_host, swap_data
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore import host_steps, swap_data
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view
@@ -32,7 +32,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """What is done on the hosts, in order."""
     calls: list[str] = []
     monkeypatch.setattr(
-        on_host, "step", lambda host, name, *_: calls.append(f"{name} {host.name}")
+        host_steps, "step", lambda host, name, *_: calls.append(f"{name} {host.name}")
     )
     return calls
 
@@ -156,7 +156,9 @@ def test_newest_revision_is_that_of_a_backup_or_a_stopped_member(
     swap: DataSwap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        on_host, "stored_revision", lambda host, size: {"etcd02": 90}.get(host.name, 0)
+        host_steps,
+        "stored_revision",
+        lambda host, size: {"etcd02": 90}.get(host.name, 0),
     )
     stored = [
         snapshots.manifest(cluster=name, revision=revision)

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import etcdctl_output, messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.host_results import Answers
 from etcdops.recovery.lost_writes.rollback import PROBES
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
@@ -30,7 +30,7 @@ from etcdops.tasks.members import add, member_list, move
 from etcdops.tasks.members.join_state import Entry
 from etcdops.tasks.members.member_list import Survey
 from etcdops.tasks.restore import recover, restore
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.space import defrag
 from tests.unit import snapshots
 from tests.unit.build import (

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE, Alarm
 from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, filled_by_keys, too_full
+from etcdops.host_results import Answers
 from etcdops.output import MIB
 from etcdops.remote.cluster.compare_data import (
     Comparison,

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import host_scripts, paths
 from etcdops.cli.program import Inv
 from etcdops.formats.etcd import runtime
+from etcdops.remote.hosts.runtime_support import fitting_advice
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.hosts.task_table import fitting_advice
 from etcdops.tasks.adopt.keep_binaries import keep_binaries
 from etcdops.tasks.status import slow_requests
 from etcdops.tasks.status.logs import FOLLOW_POD
@@ -102,7 +102,7 @@ def test_without_a_log_nothing_is_claimed(
 
 
 def slow(fake_hosts: FakeHosts) -> Any:
-    program = programs.SLOW_REQUESTS.given(SLOW_SINCE="@1797772500")  # 13:15 UTC
+    program = host_scripts.SLOW_REQUESTS.given(SLOW_SINCE="@1797772500")  # 13:15 UTC
     said = fake_hosts.run().fleet["etcd01"].run(program).stdout
     return slow_requests.parse(Report(said))
 
@@ -145,9 +145,9 @@ def test_the_programs_are_copied_out_of_the_container(
     for name in ("etcd", "etcdctl", "etcdutl")[: 2 + has_etcdutl]:
         host.put(f"/mnt/image/{name}", f"#!/bin/sh\necho 'etcd Version: {VERSION}'\n")
         host.path(f"/mnt/image/{name}").chmod(0o755)
-    found = programs.KEEP_BINARIES.text.replace("$(member_programs)", "/mnt/image")
+    found = host_scripts.KEEP_BINARIES.text.replace("$(member_programs)", "/mnt/image")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(programs, "KEEP_BINARIES", found)
+        patch.setattr(host_scripts, "KEEP_BINARIES", found)
         keep_binaries(fake_hosts.run().only(["etcd01"]), VERSION)
     assert (f"/opt/etcd/{VERSION}/etcdutl" in host.files()) == has_etcdutl
     assert ("would first download" in capsys.readouterr().err) != has_etcdutl

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd import quota_and_defrag
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
 from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
-from etcdops.recovery.store.folder import FolderStore
-from etcdops.tasks.status import look, status, verdict
+from etcdops.recovery.store.local import FolderStore
+from etcdops.tasks.status import collect, status, verdict
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
 from tests.unit.fake_host import FakeHosts
@@ -62,7 +62,8 @@ def test_expired_certificate_is_named(
     assert [
         str(reason)
         for reason in verdict._expired_certificates(
-            look._expired_ca(run), [{"member": "etcd01", "certificate_days_left": days}]
+            collect._expired_ca(run),
+            [{"member": "etcd01", "certificate_days_left": days}],
         )
     ] == reasons
 
@@ -74,7 +75,7 @@ def test_pki_folder_that_this_user_may_not_read(
         raise PermissionError(13, "Permission denied", str(folder))
 
     monkeypatch.setattr(ca_rollover, "current_stage", denied)
-    assert look._ca_rotation(run_of(Fleet(ended("")))) is None
+    assert collect._ca_rotation(run_of(Fleet(ended("")))) is None
 
 
 @pytest.mark.parametrize(
@@ -116,7 +117,7 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
         certificate="-----BEGIN CERTIFICATE-----\nMIIB",
         listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
     )
-    cut = asked(view("etcd01"), *look.PROBES, report=report)
+    cut = asked(view("etcd01"), *collect.PROBES, report=report)
     row = verdict._status_row(
         config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
     )
@@ -195,14 +196,14 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(
-        look.refusals.member_list,
+        collect.refusals.member_list,
         "hosts_of_older_cluster",
         lambda facts: ["etcd02", "etcd03"],
     )
     silent_host = HostError("no route to host")
     views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
-    marked = look._with_older_clusters(views, {})
-    assert [marked[name].error for name in marked] == ["", look.OLDER]
+    marked = collect._with_older_clusters(views, {})
+    assert [marked[name].error for name in marked] == ["", collect.OLDER]
     assert marked.errors == {"etcd03": silent_host}
 
 
@@ -229,6 +230,6 @@ def test_a_backup_of_a_release_that_we_do_not_know(
     backup = snapshots.manifest(data, etcd_version=version)
     source = snapshots.put(tmp_path / "source", data)
     FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
-    situation = look.look(fake_hosts.run(snapshots.config(tmp_path)))
+    situation = collect.look(fake_hosts.run(snapshots.config(tmp_path)))
     hints = [reason.hint for reason in verdict.judge(situation).backup_reasons]
     assert hints == ["update etcdops"] * is_named

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import programs
+from etcdops import host_scripts
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import parse_request
@@ -135,7 +135,7 @@ def test_where_to_begin(
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("7\n")
     first, second = run(
-        tmp_path, f"{functions_of(programs.WHO_WRITES)}\n{BEGIN}", *words
+        tmp_path, f"{functions_of(host_scripts.WHO_WRITES)}\n{BEGIN}", *words
     ).splitlines()
     assert first.split()[2] == str(entry)
     assert second == files
@@ -147,7 +147,7 @@ def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) ->
     (wal / "0-0.wal").touch()
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("6\n")
-    script = f"{functions_of(programs.WHO_WRITES)}\n{BEGIN}"
+    script = f"{functions_of(host_scripts.WHO_WRITES)}\n{BEGIN}"
     assert run(tmp_path, script, "7", "2", "39", "0", "9").split() == ["0-0.wal"]
 
 
@@ -160,7 +160,7 @@ def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
     (wal / "0-a.wal").touch()
     (tmp_path / "times.applied").write_text("2026-12-20T14:30:00Z 20 15\n")
     (tmp_path / "times.cluster").write_text("7\n")
-    script = f"({programs.WAL_SINCE.text}); echo $?"
+    script = f"({host_scripts.WAL_SINCE.text}); echo $?"
     assert run(tmp_path, script, "7", "2", "1", newest) == output
 
 
@@ -174,7 +174,7 @@ SLOW = (
 
 
 def slow(folder: Path, prefix: str = "") -> slow_requests.SlowRequests:
-    script = f"SLOW_PREFIX='{prefix}'\n{programs.SLOW_REQUESTS.text}"
+    script = f"SLOW_PREFIX='{prefix}'\n{host_scripts.SLOW_REQUESTS.text}"
     return slow_requests.parse(Report(run(folder, script)))
 
 

@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from etcdops import programs
-from etcdops.answers import Answers
+from etcdops import host_scripts
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
 from etcdops.tasks.upgrade import raft_log
@@ -226,7 +226,7 @@ def ask_script(
     for name, text in fakes.items():
         (place / name).write_text(text)
         (place / name).chmod(0o755)
-    script = programs.RAFT_SNAPSHOT.text + '\n: "${started:-}"'
+    script = host_scripts.RAFT_SNAPSHOT.text + '\n: "${started:-}"'
     argv = ["sh", "-c", "client() { :; }; rm() { :; }\n" + script, "sh", word]
     environment = {
         **os.environ,

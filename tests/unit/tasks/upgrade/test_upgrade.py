@@ -12,18 +12,18 @@ from typing import Any
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.host_results import Answers
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, read_facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.upgrade import downgrade_state, upgrade
-from etcdops.tasks.upgrade.other_release import facts_with_release
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+from etcdops.tasks.upgrade.target_release import facts_with_release
 from tests.unit.build import (
     NAMES,
     VERSION,

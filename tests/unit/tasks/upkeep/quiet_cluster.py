@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from etcdops.answers import Answers
+from etcdops.host_results import Answers
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.upkeep.due_jobs import UpkeepState
 from tests.unit.build import NAMES, config, examined, serving
 from tests.unit.snapshots import NOW, manifest

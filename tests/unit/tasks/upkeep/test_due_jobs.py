@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy
+from etcdops.host_results import Answers
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
 from etcdops.recovery.plan.catalog import Listing
-from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.seen_here import FellBehind
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.certificates.rotate_ca import CaRotation
-from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.inspection import Checkup
 from etcdops.tasks.space.space import STILL_FULL
 from etcdops.tasks.upkeep import due_jobs
 from etcdops.tasks.upkeep.due_jobs import (

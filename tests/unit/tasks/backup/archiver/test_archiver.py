@@ -13,12 +13,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.config.settings import BackupSection
 from etcdops.errors import HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files import wal
+from etcdops.host_results import Answers
 from etcdops.recovery.store.archive.file_names import End, is_stopped
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.archive.wal_archive import (
@@ -26,7 +26,7 @@ from etcdops.recovery.store.archive.wal_archive import (
     add_segment,
     archive_files,
 )
-from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.local import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import archiver as archiver_module

@@ -1,0 +1,83 @@
+"""CAs that the members trust besides those that etcdops issues with, such as that of a
+company. Each is a file in pki.dir/trusted, or for peers in pki.dir/trusted-peers.
+
+They are not in ca.pem, because `inv rotate-ca` replaces all of that file, and because a
+lone ca.pem counts for peers, too.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+
+from etcdops.errors import UsageError
+from etcdops.pki.ca import CA
+from etcdops.pki.ca_validation import unknown_curve
+from etcdops.pki.layout import PkiFolder
+from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
+from etcdops.pki.read_certificate import UNREADABLE, read_certificate, to_pem
+
+FOR_CLIENTS = "trusted"
+FOR_PEERS = "trusted-peers"
+_BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
+
+
+def read_all(pki: PkiFolder, folder: str) -> list[x509.Certificate]:
+    files = sorted((pki.folder / folder).glob("[!.]*"))
+    return [
+        ca
+        for path in files
+        if path.suffix in {".pem", ".crt"}
+        for ca in parse_file(pki.read(path) or b"", path)
+    ]
+
+
+def parse_file(content: bytes, path: Path) -> list[x509.Certificate]:
+    """``UsageError`` if etcd would not start with this in its file of CAs."""
+    pem = readable(content)
+    cas = certificates_in(pem)
+    if not cas or len(cas) != pem.count(b"BEGIN CERTIFICATE"):
+        message, hint = explain(content, CERTIFICATE)
+        raise UsageError(f"{path}: {message}", hint=fill(hint, path))
+    for curve in filter(None, map(unknown_curve, cas)):
+        raise UsageError(
+            f"{path}: has a key with an elliptic curve that etcd cannot use: {curve}",
+            hint="use another CA",
+        )
+    return cas
+
+
+def certificates_in(pem: bytes | None) -> list[x509.Certificate]:
+    """Those that can be read, whatever else somebody has put into the file."""
+    certificates = []
+    for block in _BLOCK.findall(pem or b""):
+        with suppress(*UNREADABLE):
+            certificates.append(read_certificate(block))
+    return certificates
+
+
+def fingerprint(certificate: x509.Certificate) -> str:
+    """Return the digest that `openssl x509 -fingerprint -sha256` prints."""
+    return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+def fingerprints_in(pem: bytes | None) -> set[str]:
+    return {fingerprint(ca) for ca in certificates_in(readable(pem or b""))}
+
+
+def bundle(own: CA, others: list[x509.Certificate]) -> bytes:
+    """The file for the hosts. Without ``others`` it is our own, byte for byte."""
+    new = [ca for ca in dict.fromkeys(others) if ca not in own.bundle]
+    pem = own.certificate_pem
+    return pem.rstrip() + b"\n" + to_pem(new) if new else pem
+
+
+def file_name(ca: x509.Certificate) -> str:
+    """Such as example-root-3fa1c2d4.pem. Two CAs may have the same subject."""
+    subject = " ".join(str(part.value) for part in ca.subject)[-60:]
+    words = re.findall("[a-z0-9]+", subject.lower())
+    return "-".join([*words, ca.fingerprint(hashes.SHA256()).hex()[:8]]) + ".pem"

@@ -1,0 +1,89 @@
+"""Checks the result of a replay for outdated pages in the database it started from.
+
+After a lost write, a page usually holds what was stored there before, which is valid in
+itself. A second starting point does not reveal such a page if both share it. The WAL
+often does: it has checksums, and it contains the recent writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from etcdops.formats.etcd.key_format import as_argument
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.wal_entries import parse_request
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.state import CHANGES_USERS
+from etcdops.formats.etcd_state.users import Doubt, Rejected, Users
+from etcdops.output import count
+from etcdops.recovery.data_dir.last_changes import Context, find_last_changes
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+
+MAX_EXAMPLES = 3
+
+
+@dataclass(frozen=True)
+class Mismatch:
+    """A mismatch. Unless it ``is_certain``, etcd may just have rejected a request."""
+
+    text: str
+    is_certain: bool = False
+
+
+def audit(result: Path, wal: FolderWal, last_entry: int) -> Iterator[Mismatch]:
+    """Yield the ways in which a snapshot contradicts the WAL up to ``last_entry``."""
+    users = snapshots.users_in(result)
+    with Database(result) as db:
+        leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
+        context = Context(leases, users, bool(snapshots.alarms_in(result)))
+        entries = partial(wal.entries_up_to, last_entry)
+        changes = find_last_changes(db.bucket(b"key"), entries, context)
+    if changes.keys:
+        keys = count(len(changes.keys), "key")
+        yield Mismatch(
+            f"it does not have the WAL's last change to {keys}"
+            f" ({name_some(sorted(changes.keys))})",
+            any(change.is_certain for change in changes.keys.values()),
+        )
+    wrong = {
+        lease
+        for lease, ttl in changes.leases.items()
+        if (ttl is not None) != (lease in leases)
+    }
+    if wrong := wrong | _missing_leases(result, leases):
+        yield Mismatch(f"it has lost or wrongly kept {count(len(wrong), 'lease')}")
+    if _reapply_user_changes(users, wal, last_entry) != users:
+        yield Mismatch("its users or roles differ from their last changes in the WAL")
+
+
+def name_some(keys: list[bytes]) -> str:
+    names = ", ".join(map(as_argument, keys[:MAX_EXAMPLES]))
+    return f"{names}, ..." if len(keys) > MAX_EXAMPLES else names
+
+
+def _missing_leases(snapshot: Path, leases: set[int]) -> set[int]:
+    """Return the leases that a key is attached to, but that do not exist."""
+    missing = {}
+    for change in read_changes(snapshot):
+        if change.lease and change.lease not in leases:
+            missing[change.key] = change.lease
+        else:
+            missing.pop(change.key, None)
+    return set(missing.values())
+
+
+def _reapply_user_changes(users: Users, wal: FolderWal, last_entry: int) -> Users:
+    """Apply the WAL's changes again, which normally has no effect on current users."""
+    again = deepcopy(users)
+    again.is_enabled = False  # the permissions at the time of each request are unknown
+    for request in filter(None, map(parse_request, wal.entries_up_to(last_entry))):
+        if request.kind in CHANGES_USERS and not request.kind.startswith("auth "):
+            with suppress(Rejected, Doubt):
+                again.apply(request)
+    return Users(users.is_enabled, users.revision, again.users, again.roles)

@@ -1,0 +1,122 @@
+"""Turns one commit of a member's database into a snapshot that etcd can start from."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from etcdops.atomic_file import file_errors
+from etcdops.errors import DamagedData
+from etcdops.formats.etcd.key_format import as_argument
+from etcdops.formats.etcd_files.bbolt import Database, Meta
+from etcdops.formats.etcd_files.damaged_database import (
+    REWRITTEN,
+    DamagedDatabase,
+    Suspect,
+    find_readable,
+)
+from etcdops.formats.etcd_files.verify import SnapshotInfo, seal
+from etcdops.formats.etcd_files.wal_entries import parse_request
+from etcdops.formats.etcd_state.keys import Stored
+from etcdops.output import count
+from etcdops.recovery.data_dir.last_changes import puts_in
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.replay.replay_input import MAY_WRITE
+from etcdops.recovery.store.fetch_file import require_free_space
+
+# The buckets besides `key` whose content a restore keeps
+OTHER_BUCKETS = {
+    b"meta": "metadata",
+    b"lease": "leases",
+    b"auth": "authentication settings",
+    b"authUsers": "users",
+    b"authRoles": "roles",
+    b"alarm": "alarms",
+}
+# A WAL does not record commits. etcd commits every 100 ms, so this many entries cover
+# the last five commits at up to 100 writes per second.
+RECENT_ENTRIES = 50
+
+
+def copy_commit(database: Path, commit: Meta, copy: Path) -> SnapshotInfo:
+    """Write a commit to ``copy``. Raise ``DamagedData`` if a page does not fit."""
+    require_free_space(copy.parent, database.stat().st_size)
+    try:
+        with file_errors(copy), DamagedDatabase(database, commit) as db:
+            shutil.copyfile(database, copy)
+            with copy.open("r+b") as file:
+                # bbolt rebuilds the freelist, so a wrong one does no harm.
+                file.write(db.meta.pages_without_freelist())
+        with Database(copy) as db:
+            db.check()
+        return seal(copy)
+    except DamagedData as damage:
+        copy.unlink(missing_ok=True)
+        raise DamagedData(damage.message.replace(f"{copy}:", "it")) from None
+
+
+def require_readable(database: Path, commit: Meta) -> None:
+    """Raise ``DamagedData`` if a page of any bucket is damaged or out of place."""
+    readable = find_readable(database, commit)
+    if readable.is_scanned:
+        raise DamagedData("a page that leads to its keys is damaged")
+    if readable.gaps:
+        raise DamagedData(f"it is missing {readable.unreadable}")
+    with DamagedDatabase(database, commit) as db:
+        for bucket, contents in OTHER_BUCKETS.items():
+            if db.intact_bucket(bucket) is None:
+                raise DamagedData(f"a page of its {contents} is damaged")
+
+
+def unverified_values(
+    database: Path, commit: Meta, wal: FolderWal, *, after_compaction: bool = False
+) -> list[tuple[bytes, Suspect]]:
+    """Return the suspect records with their keys, except for those the WAL confirms."""
+    with DamagedDatabase(database, commit) as db:
+        candidates = db.suspects(after_compaction=after_compaction)
+        suspects = {suspect.place: suspect for suspect in candidates}
+        if not suspects:
+            return []
+        unverified = {}
+        for place, data in db.bucket(b"key"):
+            if place in suspects:
+                record = Stored.FromString(data)
+                unverified[record.key, hash(record.value)] = suspects[place]
+    for entry in wal.all_entries():
+        for put in puts_in(entry):
+            unverified.pop((put.key, hash(put.value)), None)
+    return [(key, suspect) for (key, _), suspect in unverified.items()]
+
+
+def is_after_compaction(entry: int, wal: FolderWal) -> bool:
+    """Return whether a compaction may be among the last few commits up to ``entry``."""
+    return any(0 <= entry - index < RECENT_ENTRIES for index in wal.compactions)
+
+
+def is_before_restart(entry: int, wal: FolderWal) -> bool:
+    """Return whether etcd may have applied the writes after ``entry`` at a restart.
+
+    If an outdated root page made etcd resume at too low an entry, it has applied writes
+    twice. Both commits then stem from that restart, and agree.
+    """
+    term_of_write = 0
+    for later in wal.entries_from(entry + 1):
+        if 0 < term_of_write < later.term:
+            return True
+        request = parse_request(later)
+        if request and request.kind in MAY_WRITE:
+            term_of_write = later.term
+    return False
+
+
+def describe(suspects: list[tuple[bytes, Suspect]]) -> tuple[str, bool]:
+    """Describe the worst suspect, and return whether it is certainly damaged."""
+    key, worst = max(
+        suspects,
+        key=lambda pair: (pair[1].is_damaged, pair[1].evidence != REWRITTEN),
+    )
+    revision = int.from_bytes(worst.place[:8])
+    text = f"the value of {as_argument(key)} at revision {revision} {worst.evidence}"
+    if others := sum(suspect.evidence == worst.evidence for _, suspect in suspects) - 1:
+        text += f" (as for {count(others, 'other value')})"
+    return text, worst.is_damaged

@@ -1,0 +1,84 @@
+"""Compares the result of a replay with what is readable in a member's database."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
+from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
+from etcdops.formats.etcd_state import snapshots
+from etcdops.recovery.replay.etcd_replayer import SavedData
+
+# Damage changes a few records. Another history changes all after some revision.
+MOST_DAMAGED = 10
+
+
+@dataclass
+class RecordComparison:
+    """How many of the database's records the result has, too, and how many not.
+
+    ``reached``: the newest revision of which the database has a readable record.
+    """
+
+    equal: int = 0
+    last_equal: int = 0  # revision
+    different: int = 0
+    first_different: int = 0  # revision
+    reached: int = 0
+
+    @property
+    def contradicts(self) -> bool:
+        """Whether the differences are too many for damage of the database."""
+        return self.different > min(self.equal, MOST_DAMAGED)
+
+
+def compare(result: SavedData, database: Path | None) -> RecordComparison:
+    comparison = RecordComparison()
+    if not database:
+        return comparison
+    compacted = result.info.compact_revision or 0
+    with (
+        suppress(NoDatabase),
+        Database(result.path) as new,
+        DamagedDatabase(database) as old,
+    ):
+        records = new.bucket(b"key")
+        own = next(records, None)
+        for place, record in old.bucket(b"key"):
+            revision = comparison.reached = int.from_bytes(place[:8])
+            while own and own[0] < place:
+                own = next(records, None)
+            is_kept = revision > compacted or (own and own[0] == place)
+            if own == (place, record):
+                comparison.equal += 1
+                comparison.last_equal = revision
+            elif is_kept and revision <= result.info.revision:
+                if seems_zeroed(record):
+                    continue
+                comparison.different += 1
+                comparison.first_different = comparison.first_different or revision
+    return comparison
+
+
+def have_same_state(first: SavedData, second: SavedData) -> bool:
+    """Compare keys, leases, alarms, users and roles.
+
+    Passwords are skipped for etcd 3.4, which picks a new salt in each replay.
+    """
+    has_same_salt = all(minor(saved.release) != "3.4" for saved in (first, second))
+
+    def beside_keys(saved: SavedData) -> tuple[object, ...]:
+        with Database(saved.path) as db:
+            leases = dict(db.bucket(b"lease"))
+        revisions = saved.info.revision, saved.info.compact_revision
+        path = saved.path
+        passwords = snapshots.password_hashes_in(path) if has_same_salt else None
+        alarms = snapshots.alarms_in(path)
+        return revisions, leases, alarms, snapshots.users_in(path), passwords
+
+    return beside_keys(first) == beside_keys(second) and snapshots.have_same_keys(
+        first.path, second.path, first.info.revision
+    )

@@ -1,0 +1,145 @@
+"""Collects the records of the keys from all pages of a damaged database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from heapq import merge
+from itertools import chain, groupby
+from operator import itemgetter
+from pathlib import Path
+
+from etcdops.formats.etcd_files.bbolt import Database, Meta, NoDatabase
+from etcdops.formats.etcd_files.bbolt_writer import Item
+from etcdops.formats.etcd_files.damaged_database import (
+    DamagedDatabase,
+    Readable,
+    find_readable,
+    seems_zeroed,
+)
+from etcdops.formats.etcd_files.read_keys import count_keys
+from etcdops.formats.etcd_state.keys import Stored
+from etcdops.recovery.data_dir.commits import unverified_values
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.snapshots.snapshot import Snapshot
+
+ENOUGH_KEYS = 0.9  # as a share of the keys in an earlier snapshot
+
+Gap = tuple[int, int | None]  # the readable revisions around it; None if none follows
+
+
+@dataclass
+class ReadableHistory:
+    """The readable records of a database, with its gaps filled from other places.
+
+    ``earlier`` is an intact snapshot of an earlier state.
+    """
+
+    database: Path | None
+    commit: Meta | None
+    earlier: Snapshot | None
+    gaps: list[Gap]
+    end: int  # the last revision in the commit's tree
+    is_scanned: bool = False  # a branch is lost, so free pages are searched too
+    suspect_keys: set[bytes] = field(default_factory=set)
+    replacements: dict[bytes, bytes] = field(default_factory=dict)
+
+    def distrust_tree(self) -> None:
+        self.gaps = [(1, None)]
+        self.is_scanned = True
+
+    def ends_too_early(self, revision: int) -> bool:
+        """Return whether the root page of the keys seems to be an outdated lower page.
+
+        Such a tree looks intact. But most records lie beyond its end, or some that are
+        not newer than the ``revision`` of its own commit.
+        """
+        assert self.database
+        with DamagedDatabase(self.database, self.commit) as db:
+            numbers = (
+                int.from_bytes(place[:8]) for place, _ in db.scan(self.end, None)
+            )
+            beyond = [number for number in numbers if number > self.end]
+        if not beyond:
+            return False
+        return beyond[0] <= revision or len(beyond) > sum(1 for _ in self.in_tree())
+
+    def replace_suspects(self, wal: FolderWal) -> None:
+        """Prefer an earlier copy to a value that seems to have lost a page."""
+        if not self.database or not self.commit:
+            return
+        suspects = unverified_values(self.database, self.commit, wal)
+        self.suspect_keys = {key for key, _ in suspects}
+        if not (places := {suspect.place for _, suspect in suspects}):
+            return
+        current = {place: data for place, data in self.in_tree() if place in places}
+        with DamagedDatabase(self.database, self.commit) as db:
+            for place, data in db.large_records():
+                if current.get(place, data) != data and not seems_zeroed(data):
+                    self.replacements[place] = data
+
+    def records(self) -> Iterator[Item]:
+        sources = self.in_tree(), self._in_earlier(), self._in_other_pages()
+        for place, copies in groupby(merge(*sources, key=itemgetter(0)), itemgetter(0)):
+            yield place, self.replacements.get(place, next(copies)[1])
+
+    def in_tree(self) -> Iterator[Item]:
+        if self.database:
+            with DamagedDatabase(self.database, self.commit) as db:
+                yield from db.bucket(b"key")
+
+    @property
+    def _ranges(self) -> list[Gap]:
+        """The gaps, and everything after the tree, whose last page may be outdated."""
+        return sorted({*self.gaps, (self.end, None)}, key=itemgetter(0))
+
+    def _in_other_pages(self) -> Iterator[Item]:
+        if self.database:
+            with DamagedDatabase(self.database, self.commit) as db:
+                yield from merge(*(db.scan(*gap) for gap in self._ranges))
+
+    def _in_earlier(self) -> Iterator[Item]:
+        if not self.earlier:
+            return
+        ranges = self._ranges
+        if self.is_scanned:
+            # The gaps are unknown. Using all of an old snapshot brings back every key
+            # that was deleted since, which is worthwhile only after a large loss.
+            records = self._in_other_pages(), self.in_tree()
+            keys = {hash(Stored.FromString(data).key) for _, data in chain(*records)}
+            is_large = len(keys) < ENOUGH_KEYS * count_keys(self.earlier.path)
+            ranges = [(1 if is_large else self.end, None)]
+        with Database(self.earlier.path) as db:
+            for place, record in db.bucket(b"key"):
+                revision = int.from_bytes(place[:8])
+                while (ranges[0][1] or revision) < revision:
+                    del ranges[0]
+                if revision >= ranges[0][0]:
+                    yield place, record
+
+
+def open_history(database: Path | None, earlier: Snapshot | None) -> ReadableHistory:
+    """Choose the commit with the least damage, or the previous one if they tie."""
+    readable: dict[Meta, Readable] = {}
+    if database:
+        with suppress(NoDatabase), DamagedDatabase(database) as db:
+            for commit in reversed(db.commits() or [db.meta]):
+                whole = db.to_end_of_file(commit)
+                readable[whole] = find_readable(database, whole)
+    if not readable:
+        return ReadableHistory(None, None, earlier, [], 1)
+
+    def damage(commit: Meta) -> tuple[bool, bool, int]:
+        tree = readable[commit]
+        return tree.is_empty, tree.is_scanned, len(tree.gaps)
+
+    commit = min(readable, key=damage)
+    best = readable[commit]
+    end = best.info.stored_revision
+    history = ReadableHistory(
+        database, commit, earlier, best.gaps, end, best.is_scanned
+    )
+    if best.is_empty or history.ends_too_early(best.info.revision):
+        history.distrust_tree()
+    return history

@@ -1,0 +1,304 @@
+"""Replays a data directory with a real etcd, and judges the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from etcdops.errors import DamagedData, Refused
+from etcdops.output import count
+from etcdops.recovery.data_dir.audit import audit
+from etcdops.recovery.data_dir.comparison import (
+    RecordComparison,
+    compare,
+    have_same_state,
+)
+from etcdops.recovery.data_dir.replay_plan import plan_folder
+from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.data_dir.start_points import (
+    BEST_EFFORT,
+    LATEST,
+    PREVIOUS,
+    ReplayStart,
+    no_start,
+)
+from etcdops.recovery.plan.recovery_target import END
+from etcdops.recovery.replay import replay
+from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
+from etcdops.recovery.replay.replay import WalReplay
+from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
+from etcdops.recovery.store.witnesses import Contradiction
+
+
+@dataclass(frozen=True)
+class Rebuilt:
+    """A snapshot, and the evidence for and against it.
+
+    Attributes:
+        committed: The revision up to which all entries are known to be committed.
+        comparison: With the records of the latest commit, unless that is the start.
+        findings: How the snapshot seems to contradict the WAL.
+        same_from: A second start that leads to the same state.
+        disagreement: Set if a second start leads to a different state. It explains why
+            this result was preferred.
+    """
+
+    saved: SavedData
+    start: ReplayStart
+    committed: int
+    comparison: RecordComparison = field(default_factory=RecordComparison)
+    findings: tuple[str, ...] = ()
+    same_from: ReplayStart | None = None
+    disagreement: str = ""
+
+    @property
+    def reproduces_database(self) -> bool:
+        """Whether the replay has produced records that the database also has."""
+        return self.comparison.last_equal > self.start.revision
+
+    @property
+    def doubts(self) -> list[str]:
+        """The reasons why the result is unconfirmed; empty if it is confirmed."""
+        start = self.start
+        if start.unproven and not self.reproduces_database:
+            return [f"nothing verifies {start.unproven}", *self.findings]
+        if start.has_checksums:
+            return []
+        doubts = [*self.findings, *filter(None, [start.doubt])]
+        if self.disagreement:
+            doubts.append("the two starting points disagree")
+        elif self.comparison.different:
+            doubts.append("the database has records that differ from the result")
+        if not doubts and not self.reproduces_database:
+            # Two commits without a write between them share all pages of the keys.
+            doubts.append(
+                "a database has no checksums, and there is no independent starting"
+                " point to check its keys against; a snapshot as --base would be one"
+            )
+        return doubts
+
+
+def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
+    """Rebuild the cluster right after ``revision``, or as far as the WAL reaches."""
+    wanted = revision or END
+    plan = plan_folder(source.starts, source.wal, wanted)
+    if not revision:
+        source.sites.find(source.release)  # if it is missing, report that only once
+    result = _from_best(source, plan.to_replay, wanted)
+    if result and revision in (None, result.saved.info.revision):
+        return result
+    by_trust = sorted(plan.to_rewind, key=_distrust)
+    if rewound := next(_results(source, by_trust, partial(_rewind, wanted)), None):
+        return rewound
+    if result:
+        why = source.wal.trouble_after(result.saved.last_entry) or "it ends there"
+        raise Refused(
+            f"the WAL reaches only revision {result.saved.info.revision}, not {wanted}:"
+            f" {why}",
+            hint="pass a lower --revision, or none",
+            kind="log-does-not-reach",
+        )
+    if plan.to_replay or plan.to_rewind:
+        raise no_start()
+    raise Refused(
+        f"revision {wanted} is from before {source.starts[-1]}, whose history no longer"
+        " has it",
+        hint="pass a snapshot from before that revision as --base",
+        kind="no-earlier-backup",
+    )
+
+
+def start_for_history(source: FolderSource) -> ReplayStart:
+    """Return the start from which a replay shows the most changes.
+
+    The database's previous commit is only a fallback. It has no more history than the
+    latest, and an unfinished commit may have overwritten its pages.
+    """
+    ui = source.sites.run.ui
+
+    def rank(start: ReplayStart) -> tuple[int, bool]:
+        is_previous = start.snapshot is not None and start.snapshot.name == PREVIOUS
+        return -source.wal.reach_from(start.entry), is_previous
+
+    earliest_first = source.starts[::-1]
+    for start in sorted(earliest_first, key=rank):
+        if not start.snapshot or not start.is_own_database:
+            return start
+        try:
+            findings = _audit(source, start, start.snapshot.path, start.entry)
+        except DamagedData as damage:
+            ui.warn(f"{start} is not used: {damage.message}")
+            continue
+        for finding in findings:
+            ui.warn(f"{start} may be damaged: {finding}")
+        return start
+    raise no_start()
+
+
+def _distrust(start: ReplayStart) -> tuple[bool, bool, bool, bool]:
+    """Sort starts so that the one least likely to be damaged comes first."""
+    is_own = start.is_own_database
+    return bool(start.unproven), not start.has_checksums, is_own, _is_latest(start)
+
+
+def _is_latest(start: ReplayStart) -> bool:
+    return start.snapshot is not None and start.snapshot.name == LATEST
+
+
+def _from_best(
+    source: FolderSource, starts: list[ReplayStart], wanted: int
+) -> Rebuilt | None:
+    """Replay from the best start, and check the result against the latest commit."""
+
+    def reach(start: ReplayStart) -> int:
+        return source.wal.reach_from(start.entry)
+
+    ranked = sorted(starts, key=lambda start: (-reach(start), _distrust(start)))
+    from_start = partial(_replay, wanted)
+    if not (first := next(_results(source, ranked, from_start), None)):
+        return None
+    untried = ranked[ranked.index(first.start) + 1 :]
+    latest = [
+        start
+        for start in untried
+        if _is_latest(start) and reach(start) == reach(first.start)
+    ]
+    try:
+        second = next(_results(source, latest, from_start), None)
+    except EtcdFailed as error:
+        source.sites.run.ui.warn(f"no comparison with {LATEST}: {error.message}")
+        return first
+    if not second:
+        return first
+    if not have_same_state(first.saved, second.saved):
+        return choose(first, second)
+    # A replay from an empty cluster does not record the cluster version.
+    is_better = not first.start.snapshot and not first.comparison.different
+    saved = second.saved if is_better else first.saved
+    return replace(first, saved=saved, same_from=second.start)
+
+
+def choose(earlier: Rebuilt, latest: Rebuilt) -> Rebuilt:
+    """Choose between two results that disagree, and record the reason."""
+    chosen = earlier
+    if earlier.start.has_checksums:
+        why = "it is protected by checksums, and the database is not"
+    elif len(earlier.findings) != len(latest.findings):
+        chosen = min(earlier, latest, key=lambda result: len(result.findings))
+        why = "it matches the WAL better"
+    elif earlier.comparison.contradicts:
+        chosen = latest
+        records = count(earlier.comparison.different, "record")
+        why = f"the other result contradicts {records} in the database"
+    else:
+        why = "a power cut is most likely to damage the latest commit"
+    return replace(
+        chosen,
+        disagreement=(
+            f"{earlier.start} and {latest.start} lead to different states; the result"
+            f" is from {chosen.start}, because {why}"
+        ),
+    )
+
+
+def _results(
+    source: FolderSource,
+    starts: list[ReplayStart],
+    build: Callable[[FolderSource, ReplayStart], Rebuilt],
+) -> Iterator[Rebuilt]:
+    """Yield the result of each start, and skip those that turn out to be damaged."""
+    for start in starts:
+        try:
+            yield _compared(source, build(source, start))
+        except (EtcdFailed, DamagedData, Contradiction) as error:
+            is_about_data = isinstance(error, EtcdCrashed | DamagedData | Contradiction)
+            is_damaged = is_about_data and not start.has_checksums
+            # A different start may work, for example if it needs no older release.
+            can_go_on = isinstance(error, EtcdFailed) and start != starts[-1]
+            if not (is_damaged or can_go_on):
+                raise
+            source.sites.run.ui.warn(f"{start} is not used: {error.message}")
+
+
+def _replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+    sites = source.sites
+    target = sites.work / f"from-{source.starts.index(start)}.db"
+    last_committed = min(source.wal.committed, source.wal.reach_from(start.entry))
+
+    def save(wal: WalReplay[EtcdReplayer]) -> Rebuilt:
+        # No entry makes more than one revision, so these steps stop in time.
+        for _ in range(start.entry, last_committed):
+            steps = min(wanted - wal.revision, last_committed + 1 - wal.next_entry)
+            if steps <= 0:
+                break
+            wal.go_to(0, wal.next_entry - 1 + steps)
+        committed = wal.revision
+        wal.go_to(wanted)
+        saved = replace(wal.replayer.save(target), last_entry=wal.next_entry - 1)
+        return Rebuilt(saved, start, committed)
+
+    sites.run.ui.step(f"Replay from {start}")
+    try:
+        result = replay.by_etcd(sites, start.recording(source.wal), save)
+    except Contradiction as contradiction:
+        contradiction.hint = "pass the release that wrote the data as --etcd"
+        raise
+    findings = _audit(source, start, result.saved.path, result.saved.last_entry)
+    return replace(result, findings=findings)
+
+
+def _rewind(revision: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+    assert start.snapshot
+    ui = source.sites.run.ui
+    ui.step(f"Go back in the history of {start}")
+    findings = _audit(source, start, start.snapshot.path, start.entry)
+    release = start.release(source.wal)
+    saved, leased = rewind(source.sites, start.snapshot, revision, release)
+    ui.warn(
+        f"users, roles and leases are those of revision {start.revision}: only keys"
+        " have a history, and the WAL cannot be replayed from an earlier snapshot"
+    )
+    if leased:
+        ui.warn(
+            f"the leases of {leased:,} keys had expired, and get {LEASE_SECONDS} s"
+            " again"
+        )
+    return Rebuilt(saved, start, revision, findings=findings)
+
+
+def _audit(
+    source: FolderSource, start: ReplayStart, snapshot: Path, last_entry: int
+) -> tuple[str, ...]:
+    """Return how a snapshot seems to contradict the WAL; raise if it certainly does."""
+    if start.has_checksums:
+        return ()
+    findings = list(audit(snapshot, source.wal, last_entry))
+    for finding in findings:
+        if finding.is_certain and not source.is_forced:
+            raise DamagedData(finding.text)
+    return tuple(finding.text for finding in findings)
+
+
+def _compared(source: FolderSource, result: Rebuilt) -> Rebuilt:
+    start = result.start
+    if _is_latest(start):
+        return result
+    comparison = compare(result.saved, source.database)
+    result = replace(result, comparison=comparison)
+    is_unverified = start.unproven and not result.reproduces_database
+    is_refuted = comparison.contradicts or (comparison.different and is_unverified)
+    if is_refuted and not start.is_own_database:
+        hint = "pass a snapshot of this cluster as --base, and its release as --etcd"
+        if not start.unproven:
+            hint += "; if the database is wrong, remove it from a copy of the directory"
+        raise Refused(
+            f"{start} leads to different keys than the member had: from revision"
+            f" {comparison.first_different} on, {comparison.different:,} records in the"
+            f" database differ, and {source.wal}",
+            hint=f"{hint}; otherwise, {BEST_EFFORT}",
+            kind="data-differs",
+        )
+    return result

@@ -1,0 +1,262 @@
+"""Makes a best-effort snapshot when no starting point allows an exact replay.
+
+It takes the readable records of the database, and a real etcd applies the WAL's last
+change to each key on top of them. Conditions are not replayed, because one missing key
+would change every later revision.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+
+from etcdops.errors import Refused
+from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.bbolt_writer import Item, write_database
+from etcdops.formats.etcd_files.verify import seal
+from etcdops.formats.etcd_files.wal_entries import parse_request
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.keys import PLACE, Keys, place_of
+from etcdops.formats.etcd_state.state import CHANGES_USERS
+from etcdops.output import count
+from etcdops.recovery.data_dir.audit import name_some
+from etcdops.recovery.data_dir.last_changes import (
+    LastChanges,
+    find_last_changes,
+    puts_in,
+)
+from etcdops.recovery.data_dir.readable_buckets import (
+    AUTH_BUCKETS,
+    ReadableBuckets,
+    read_buckets,
+)
+from etcdops.recovery.data_dir.readable_history import (
+    Gap,
+    ReadableHistory,
+    open_history,
+)
+from etcdops.recovery.data_dir.repeat_restore import highest_named_revision
+from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
+from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.replay.replay import BATCH
+from etcdops.recovery.replay.rewind import LEASE_SECONDS
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.store.fetch_file import require_free_space
+
+MAX_RANGES = 10  # in a message
+
+
+@dataclass(frozen=True)
+class Salvaged:
+    """A best-effort snapshot, and a description of each thing that it may lack."""
+
+    saved: SavedData
+    losses: list[str]
+
+
+def salvage(source: FolderSource, earlier: Snapshot | None) -> Salvaged:
+    """Combine everything readable. ``earlier`` fills gaps in the database."""
+    source.sites.run.ui.step("Collect what is readable")
+    history = open_history(source.database, earlier)
+    history.replace_suspects(source.wal)
+    other = read_buckets(source.wal, history)
+    changes = _find_changes(source, history, other)
+    if _has_lost_oldest_keys(changes, history):
+        history.distrust_tree()
+        changes = _find_changes(source, history, other)
+    with snapshots.empty_state(source.sites.work) as state:
+        state.keys.load(history.records())
+        if not (next(state.keys.elements(), None) or changes.keys):
+            raise Refused(
+                f"no key can be read from the database, and {source.wal}",
+                hint="restore a snapshot, or rebuild the data of a different member",
+                kind="no-earlier-backup",
+            )
+        base = _write_base(source, state.keys, history, other)
+        stored_leases = state.keys.count_by_lease()
+    source.sites.run.ui.step("Apply the WAL's last change to each key")
+    with etcd_replayer(source.sites, base, source.release) as etcd:
+        grants, unknown = _leases_to_grant(changes, other, stored_leases)
+        _send(etcd, _requests(source, changes, other, grants))
+        saved = etcd.save(source.sites.work / "salvaged.db", defragment=True)
+    losses = [*_lost_keys(source, history, changes), *other.notes]
+    # Each change is a request of its own, so each must have produced a revision.
+    if (rejected := base.info.revision + len(changes.keys) - saved.info.revision) > 0:
+        losses.append(f"etcd rejected the last change to {count(rejected, 'key')}")
+    if unknown:
+        losses.append(
+            f"{count(unknown, 'lease')} could not be read, and will expire"
+            f" {LEASE_SECONDS} s after the restore unless a client renews them; their"
+            " keys are then deleted"
+        )
+    return Salvaged(saved, losses)
+
+
+def _find_changes(
+    source: FolderSource, history: ReadableHistory, other: ReadableBuckets
+) -> LastChanges:
+    wal = source.wal
+    ends_early = other.entry > wal.last or (bool(wal.bad_end) and not other.entry)
+    return find_last_changes(
+        history.records(), wal.all_entries, other.context, ends_early=ends_early
+    )
+
+
+def _has_lost_oldest_keys(changes: LastChanges, history: ReadableHistory) -> bool:
+    """Return whether the root page of the keys seems to be an outdated lower page.
+
+    Such a tree looks intact, but starts too late: keys that the WAL wrote before its
+    first record are missing.
+    """
+    if history.is_scanned or any(after == 1 for after, _ in history.gaps):
+        return False
+    return any(
+        change.is_new and not 0 < changes.first_match <= change.entry
+        for change in changes.keys.values()
+    )
+
+
+def _write_base(
+    source: FolderSource, keys: Keys, history: ReadableHistory, other: ReadableBuckets
+) -> Snapshot:
+    """Put the readable data into the database of a new cluster."""
+    work = source.sites.work
+    empty = work / "empty.db"
+    with etcd_replayer(source.sites, None, source.release) as etcd:
+        etcd.save(empty)
+    with Database(empty) as db:
+        buckets = {name: dict(db.bucket(name)) for name in db.buckets()}
+    # Without any history, the data must be marked as compacted. That also makes etcd
+    # continue after the highest revision that a client is known to have seen.
+    revision = max(
+        highest_named_revision(source.wal),
+        *(int.from_bytes(place[:8]) for place, _ in _last(history.records())),
+        1,
+    )
+    for mark in (b"scheduledCompactRev", b"finishedCompactRev"):
+        buckets[b"meta"][mark] = place_of(revision)
+    if source.sites.is_version_known:
+        version = f"{minor(source.release)}.0".encode()
+        buckets[b"cluster"][b"clusterVersion"] = version
+    buckets[b"lease"] = other.leases or {}
+    buckets |= zip(AUTH_BUCKETS, other.auth or (), strict=False)
+    items: dict[bytes, Iterable[Item]] = {
+        name: sorted(bucket.items()) for name, bucket in buckets.items()
+    }
+    items[b"key"] = ((one[: PLACE.size], one[PLACE.size :]) for one in keys.elements())
+    path = work / "readable.db"
+    require_free_space(work, source.database.stat().st_size if source.database else 0)
+    write_database(path, items)
+    return Snapshot("the readable data", path, seal(path), None)
+
+
+def _last(records: Iterable[Item]) -> Iterable[Item]:
+    return deque(records, maxlen=1)
+
+
+def _leases_to_grant(
+    changes: LastChanges, other: ReadableBuckets, stored: dict[int, int]
+) -> tuple[dict[int, int], int]:
+    """Return the TTL of each lease to add, and for how many the TTL is unknown."""
+    used = set(stored)
+    used.update(change.value.lease for change in changes.keys.values() if change.value)
+    unknown = used - {0} - other.lease_ids - changes.leases.keys()
+    grants = {lease: ttl for lease, ttl in changes.leases.items() if ttl is not None}
+    return grants | dict.fromkeys(unknown, LEASE_SECONDS), len(unknown)
+
+
+def _requests(
+    source: FolderSource,
+    changes: LastChanges,
+    other: ReadableBuckets,
+    grants: dict[int, int],
+) -> Iterator[bytes]:
+    for lease, ttl in grants.items():
+        yield own_request("lease grant", (1, ttl), (2, lease))
+    for key, (value, entry, _, _) in changes.keys.items():
+        if not value:
+            yield own_request("delete", (1, key))
+        elif not entry:
+            yield own_request("put", (1, key), (3, value.lease), (5, 1))  # ignore_value
+    user_changes = []
+    for logged in source.wal.all_entries():
+        for put in puts_in(logged):
+            value, entry, _, _ = changes.keys.get(put.key, (None, 0, False, False))
+            if value and (entry, value.digest) == (logged.index, hash(put.value)):
+                yield own_request("put", (1, put.key), (2, put.value), (3, value.lease))
+        request = parse_request(logged)
+        is_missing = logged.index > other.auth_entry
+        if request and request.kind in CHANGES_USERS and is_missing:
+            user_changes.append(logged.data)
+    for lease, last_ttl in changes.leases.items():
+        if last_ttl is None and lease in other.lease_ids:
+            yield own_request("lease revoke", (1, lease))
+    yield from user_changes
+
+
+def _send(etcd: EtcdReplayer, requests: Iterable[bytes]) -> None:
+    batch: list[bytes] = []
+    size = 0
+    for request in requests:
+        batch.append(request)
+        size += len(request)
+        if size > BATCH:
+            etcd.send(batch)
+            batch = []
+            size = 0
+    etcd.send(batch)
+
+
+def _lost_keys(
+    source: FolderSource, history: ReadableHistory, changes: LastChanges
+) -> Iterator[str]:
+    wal = source.wal
+    others = f"the WAL and {history.earlier.name}" if history.earlier else "the WAL"
+    outcome = f"unless it is in {others}, it may be missing, outdated or resurrected"
+    if not history.database or not history.commit:
+        yield f"the database could not be read, so only the keys in {others} are known"
+    else:
+        if history.is_scanned:
+            yield (
+                "a page that leads to the keys is lost, so all pages were searched,"
+                f" also free ones; any key can be affected: {outcome}"
+            )
+        elif history.gaps:
+            yield (
+                f"could not read the database's records {_describe(history.gaps)}; a"
+                f" key last changed there is affected: {outcome}"
+            )
+        if keys := sorted(history.suspect_keys - changes.keys.keys()):
+            yield (
+                f"the value of {count(len(keys), 'key')} may be damaged; an earlier"
+                f" copy was used where one exists ({name_some(keys)})"
+            )
+    for before, after in pairwise(wal.stretches):
+        yield f"WAL entries {before.stop} to {after.start - 1} could not be read"
+    if wal.bad_end:
+        yield f"the last writes may be missing: {wal.bad_end}"
+    if changes.keys:
+        assumed = sum(not change.is_certain for change in changes.keys.values())
+        text = (
+            f"the WAL changed {count(len(changes.keys), 'key')}, whose revisions and"
+            " versions differ from the original ones"
+        )
+        if assumed:
+            text += f"; for {assumed:,} of them, it is assumed that the write succeeded"
+        yield text
+
+
+def _describe(gaps: list[Gap]) -> str:
+    ranges = [
+        f"between revisions {after} and {before}"
+        if before
+        else f"after revision {after}"
+        for after, before in gaps[:MAX_RANGES]
+    ]
+    if more := len(gaps[MAX_RANGES:]):
+        ranges.append(f"and in {more:,} more ranges")
+    return ", ".join(ranges)

@@ -1,0 +1,333 @@
+"""Finds the states from which the WAL of a data folder can be replayed."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from etcdops.errors import DamagedData, Refused
+from etcdops.formats.etcd.releases import BUMP, NEWEST, SUPPORTED_MINORS, minor
+from etcdops.formats.etcd_files.bbolt import Database, Meta, NoDatabase
+from etcdops.formats.etcd_files.damaged_database import find_readable
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
+from etcdops.recovery.data_dir import commits
+from etcdops.recovery.data_dir.files import MemberFiles
+from etcdops.recovery.data_dir.repeat_restore import (
+    restore_again,
+    seems_bumped,
+    unreached_revision,
+)
+from etcdops.recovery.data_dir.snapshot_position import (
+    PlaceInWal,
+    has_last_put,
+    has_puts_up_to,
+    place_of,
+)
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.first_entry import first_entries
+from etcdops.recovery.replay.replay_input import Recording
+from etcdops.recovery.snapshots.snapshot import Snapshot
+
+LATEST = "the database's latest commit"
+PREVIOUS = "the database's previous commit"
+BEST_EFFORT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
+# A new cluster has the version 3.0 until all of its members have started.
+MINOR = re.compile(r"3\.[1-9][0-9]?")
+
+
+@dataclass(frozen=True)
+class ReplayStart:
+    """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty.
+
+    ``unproven``: what must be true for that, but is not known, and what follows if not.
+    ``doubt``: a sign of damage that is too weak to rule out this start.
+    """
+
+    snapshot: Snapshot | None
+    entry: int = 0
+    unproven: str = ""
+    doubt: str = ""
+
+    @property
+    def revision(self) -> int:
+        return self.snapshot.info.revision if self.snapshot else 1
+
+    @property
+    def is_own_database(self) -> bool:
+        return self.snapshot is not None and self.snapshot.name in (LATEST, PREVIOUS)
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether damage to this start would have been detected with certainty."""
+        is_raw = self.snapshot is not None and self.snapshot.info.raw
+        return not (self.is_own_database or is_raw)
+
+    def __str__(self) -> str:
+        if not self.snapshot:
+            return "the first entry of the WAL"
+        return f"{self.snapshot.name} (revision {self.revision}, entry {self.entry})"
+
+    def release(self, wal: FolderWal) -> str:
+        """The newest known release of the minor version that the cluster had then."""
+        own = minor(self.snapshot.info.cluster_version) if self.snapshot else ""
+        later = [name for entry, name in wal.versions.items() if entry > self.entry]
+        earlier = reversed(wal.versions.values())
+        return newest_release(own, *later, *earlier) or NEWEST[SUPPORTED_MINORS[-1]]
+
+    def recording(self, wal: FolderWal) -> Recording:
+        releases = {
+            entry: NEWEST[version]
+            for entry, version in wal.versions.items()
+            if version in NEWEST
+        }
+        return Recording(
+            self.snapshot,
+            self.release(wal),
+            wal.entries_from,
+            releases=releases,
+            has_one_member=len(wal.members) == 1,
+        )
+
+
+@dataclass(frozen=True)
+class Starts:
+    """The usable starts, or the ``refusal`` that explains why there is none."""
+
+    usable: list[ReplayStart]
+    refusal: Refused
+
+
+def newest_release(*minors: str) -> str:
+    """Return the newest known release of the first real minor version, or ''."""
+    version = next(filter(MINOR.fullmatch, minors), "")
+    return version and NEWEST.get(version, f"{version}.0")
+
+
+def find_starts(
+    folder: MemberFiles,
+    wal: FolderWal,
+    base: Snapshot | None,
+    sites: Sites,
+    *,
+    is_forced: bool = False,
+) -> Starts:
+    """Find the usable starts, in this order: the database's latest commit, its previous
+    commit, the ``base``, and the first entry of the WAL. Unproven starts come last.
+
+    If the database ``is_forced``, its latest commit is used whatever it contains.
+    """
+    ui = sites.run.ui
+    starts = _own_commits(folder.database, wal, sites, is_forced=is_forced)
+    refusal = no_start()
+    if too_old := [start for start in starts if start.entry + 1 < wal.first]:
+        starts = [start for start in starts if start not in too_old]
+        if not starts:
+            refusal = _too_old(too_old[0], wal)
+            ui.warn(f"{too_old[0]} is not used: the WAL starts at entry {wal.first}")
+    if base:
+        outcome = _from_base(base, folder, wal, sites)
+        if isinstance(outcome, ReplayStart):
+            starts.append(outcome)
+        else:
+            refusal = outcome
+            if starts or (wal.beginning.is_empty and wal.first == 1):
+                ui.warn(f"--base is not used: {outcome.message}")
+    if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
+        starts.append(ReplayStart(None))
+    starts = [_with_skipped_entries(start, wal) for start in starts]
+    return Starts(sorted(starts, key=lambda start: bool(start.unproven)), refusal)
+
+
+def no_start() -> Refused:
+    return Refused(
+        "cannot rebuild the exact state: the database has no usable commit, and the WAL"
+        " does not reach back to an empty cluster",
+        hint=f"pass your newest snapshot as --base, or {BEST_EFFORT}",
+        kind="no-earlier-backup",
+    )
+
+
+def _too_old(start: ReplayStart, wal: FolderWal) -> Refused:
+    return Refused(
+        f"the database is intact, but ends at entry {start.entry} (revision"
+        f" {start.revision}), and {wal}; it can be restored as it is, but would lack"
+        " all of those writes",
+        hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT}",
+        kind="no-earlier-backup",
+    )
+
+
+def _with_skipped_entries(start: ReplayStart, wal: FolderWal) -> ReplayStart:
+    """The replay guesses where a database of etcd 3.4 ends, and a data folder has no
+    recorded revisions that would confirm it."""
+    last = first_entries(start.recording(wal))[0] - 1
+    if last <= start.entry or start.unproven:
+        return start
+    return replace(
+        start,
+        unproven=(
+            f"that etcd had refused all writes in the entries {start.entry + 1} to"
+            f" {last}, for an alarm or a lease; if not, they are missing"
+        ),
+    )
+
+
+def _own_commits(
+    database: Path | None, wal: FolderWal, sites: Sites, *, is_forced: bool
+) -> list[ReplayStart]:
+    """Return the usable commits of the database, and report the others."""
+    ui = sites.run.ui
+    if not database:
+        ui.warn("the database is missing")
+        return []
+    with Database(database) as db:
+        metas = db.commits()
+    if not metas:
+        ui.warn("the database is not used: both of its meta pages are damaged")
+    starts: list[ReplayStart] = []
+    for name, meta in zip([LATEST, PREVIOUS], metas, strict=False):
+        copy = sites.work / f"commit-{len(starts)}.db"
+        try:
+            starts.append(_own_commit(name, database, meta, copy, wal, is_forced))
+        except DamagedData as damage:
+            copy.unlink(missing_ok=True)
+            ui.warn(f"{name} is not used: {damage.message}")
+        if is_forced:
+            break
+    if len(starts) == 2:
+        latest, previous = starts
+        # A restore resets the entry number, and the previous commit still has the old.
+        is_restored = previous.entry > max(latest.entry, wal.last)
+        if is_restored and previous.revision <= latest.revision:
+            return [latest]
+    return starts
+
+
+def _own_commit(
+    name: str, database: Path, meta: Meta, copy: Path, wal: FolderWal, is_forced: bool
+) -> ReplayStart:
+    if not is_forced:
+        commits.require_readable(database, meta)
+    snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
+    start = ReplayStart(snapshot, last_entry_in(copy))
+    if not start.entry and start.revision == 1:
+        raise DamagedData("it is empty, like a database that etcd has just created")
+    if commits.is_before_restart(start.entry, wal):
+        doubt = "etcd has restarted since, and may have applied some writes twice"
+        start = replace(start, doubt=doubt)
+    is_recent = commits.is_after_compaction(start.entry, wal)
+    suspects = commits.unverified_values(
+        database, meta, wal, after_compaction=is_recent
+    )
+    if not suspects:
+        return start
+    doubt, is_damaged = commits.describe(suspects)
+    if is_damaged and not is_forced:
+        raise DamagedData(
+            f"{doubt}; if the value is correct, pass the database itself as --base"
+        )
+    return replace(start, doubt=doubt)
+
+
+def _from_base(
+    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
+) -> ReplayStart | Refused:
+    """Where in the WAL the snapshot belongs, or why the WAL does not go on from it.
+
+    A snapshot does not have the id of its cluster. Members get the same ids again if a
+    cluster is set up or restored with the same addresses, and entries the same numbers.
+    """
+    base = ReplayStart(snapshot, last_entry_in(snapshot.path))
+    members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
+    if members and wal.members and members.isdisjoint(wal.members):
+        why = "it has other members"
+    else:
+        place = place_of(wal, base.entry, snapshot, sites.work)
+        why = "its last write is not in the WAL" if place is PlaceInWal.REFUTED else ""
+        if place is PlaceInWal.PROVEN:
+            return base
+    is_restored = wal.beginning.has_first_entry and not wal.beginning.is_empty
+    if is_restored and (why or not _may_have_puts_of(wal, snapshot, base)):
+        return _from_restore(snapshot, folder, wal, sites)
+    if why:
+        raise Refused(
+            f"{base} is from a different cluster, or from before a restore: {why}, and"
+            f" {wal}",
+            hint="pass a snapshot of this cluster, or omit --base",
+            kind="snapshot-of-other-cluster",
+        )
+    if not _is_reached(base, wal):
+        return _out_of_reach(base, wal, folder.database)
+    return replace(
+        base,
+        unproven=(
+            f"that {snapshot.name} is a snapshot of this cluster; if it is from before"
+            " a restore, or from a different cluster, writes are missing"
+        ),
+    )
+
+
+def _may_have_puts_of(wal: FolderWal, snapshot: Snapshot, base: ReplayStart) -> bool:
+    """If not, it does no harm to replay the whole WAL onto the snapshot."""
+    end = wal.reach_from(wal.first)
+    if base.entry <= end:
+        return has_puts_up_to(wal, base.entry)
+    return _is_reached(base, wal) or has_last_put(snapshot, wal, end)
+
+
+def _from_restore(
+    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
+) -> ReplayStart | Refused:
+    """The WAL begins with a restore, which may have been of this snapshot."""
+    bumps = seems_bumped(snapshot, wal, folder.database)
+    site = sites.find(ReplayStart(snapshot).release(wal))
+    restored = restore_again(site, snapshot, "restored.db", BUMP if bumps else 0)
+    if revision := unreached_revision(restored, wal, sites.work):
+        return Refused(
+            f"the WAL begins with a restore, but does not go on from {snapshot.name}:"
+            f" a client names revision {revision} before the replay has come so far",
+            hint=(
+                "keep the data directory, because its WAL has later writes; pass a"
+                " snapshot from after that restore, or the restored one if"
+                f" --bump-revision was {BUMP} or not given; otherwise, {BEST_EFFORT}"
+            ),
+            kind="log-does-not-reach",
+        )
+    how = f"with --bump-revision={BUMP}" if bumps else "without --bump-revision"
+    return ReplayStart(
+        restored,
+        last_entry_in(restored.path),
+        f"that this cluster was restored from {snapshot.name}, {how}; after another"
+        " snapshot it had other keys, and after another bump other revisions",
+    )
+
+
+def _is_reached(base: ReplayStart, wal: FolderWal) -> bool:
+    return any(one.start - 1 <= base.entry < one.stop for one in wal.stretches)
+
+
+def _out_of_reach(base: ReplayStart, wal: FolderWal, database: Path | None) -> Refused:
+    message = f"the WAL does not continue from {base}: {wal}"
+    if wal.bad_end and wal.files:
+        message += f"; {wal.bad_end}"
+    reached = 0
+    if database:
+        with suppress(NoDatabase):
+            reached = find_readable(database).info.revision
+    if reached > base.revision:
+        message += f"; the database has later writes, up to revision {reached}"
+    hint = (
+        "restoring this snapshot would lose writes that are still readable; pass a"
+        f" newer one as --base, or {BEST_EFFORT}"
+    )
+    if base.entry > wal.last and reached <= base.revision:
+        hint = (
+            "keep the data directory; if the cluster was restored after this snapshot"
+            " was taken, the WAL has later writes: pass a newer snapshot, or omit"
+            f" --base and {BEST_EFFORT}; otherwise nothing readable is newer than the"
+            " snapshot, and you can restore it as it is"
+        )
+    return Refused(message, hint=hint, kind="log-does-not-reach")

@@ -1,0 +1,200 @@
+"""The WAL in a data folder: which entries it has, and where it is damaged."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+from pathlib import Path
+from typing import BinaryIO
+
+from etcdops.atomic_file import file_errors
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
+from etcdops.recovery.data_dir.files import BROKEN
+from etcdops.recovery.replay.etcd_requests import new_cluster_version
+from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.repository.wal_reader import FILE_SIZE, has_more
+
+
+@dataclass
+class FolderWal:
+    """``stretches``: the indexes of its entries, with a gap between any two of them.
+
+    ``committed``: the last entry of which it says that. ``versions``: the minor release
+    of the cluster from an entry on. ``members``: the lowest 16 bits of the id of each
+    member that has taken a request. ``bad_end``: why entries may be missing after its
+    last one. ``is_torn``: it ends with a record that was not written in full.
+    ``damaged_files``: the names of the files with a damaged region.
+    ``compactions``: the entries that request one.
+    """
+
+    files: Sequence[Path]
+    beginning: wal.Beginning = field(default_factory=wal.Beginning)
+    stretches: list[range] = field(default_factory=list)
+    committed: int = 0
+    versions: dict[int, str] = field(default_factory=dict)
+    members: set[int] = field(default_factory=set)
+    bad_end: str = "the data directory has no WAL"
+    is_torn: bool = False
+    damaged_files: set[str] = field(default_factory=set)
+    compactions: list[int] = field(default_factory=list)
+
+    @classmethod
+    def read(cls, files: Sequence[Path]) -> FolderWal:
+        self = cls(files)
+        for file in files[:1]:
+            with file_errors(file, "read"), file.open("rb") as stream:
+                self.beginning = wal.read_beginning(stream)
+        for entry in self._entries():
+            self._note(entry)
+        own = {self.beginning.member_id & 0xFFFF}
+        self.members = (self.members | own) - {0}
+        return self
+
+    def __str__(self) -> str:
+        if not self.stretches:
+            return "the WAL has no entry that can be read"
+        spans = [f"{one.start} to {one[-1]}" for one in self.stretches]
+        if len(spans) > 3:
+            spans[1:-1] = ["..."]
+        damage = ", ".join(sorted(self.damaged_files))
+        text = f"the WAL has the entries {', '.join(spans)}"
+        return f"{text} (it is damaged in {damage})" if damage else text
+
+    @property
+    def first(self) -> int:
+        return self.stretches[0].start if self.stretches else 0
+
+    @property
+    def last(self) -> int:
+        return self.stretches[-1][-1] if self.stretches else 0
+
+    def reach_from(self, entry: int) -> int:
+        """The last entry to which it leads from the state after ``entry``."""
+        return next((one[-1] for one in self.stretches if entry + 1 in one), entry)
+
+    def trouble_after(self, entry: int) -> str:
+        """Why a replay that has ended with ``entry`` may lack writes; '' if not."""
+        if later := next((one for one in self.stretches if one.start > entry), None):
+            return (
+                f"the WAL is damaged or has a gap after entry {entry}, so its entries"
+                f" {later.start} to {self.last} cannot be replayed"
+            )
+        if entry > self.last and not self.bad_end:
+            return f"the WAL ends with entry {self.last}, before the database's {entry}"
+        return self.bad_end
+
+    def entries_from(self, first: int) -> Iterator[WalEntry]:
+        """Up to the next gap. The last ones may not be committed."""
+        wanted = range(first, self.reach_from(first - 1) + 1)
+        for entry in self._entries() if wanted else ():
+            if entry.index == first:
+                yield entry
+                first += 1
+                if first not in wanted:
+                    return
+
+    def all_entries(self) -> Iterator[WalEntry]:
+        """Yield every readable entry in order, also those after a gap."""
+        last = 0
+        for entry in self._entries():
+            if entry.index > last:
+                last = entry.index
+                yield entry
+
+    def entries_up_to(self, last: int) -> Iterator[WalEntry]:
+        """Yield the entries that lead to ``last`` without a gap."""
+        for stretch in self.stretches:
+            if last in stretch:
+                entries = self.entries_from(stretch.start)
+                yield from takewhile(lambda entry: entry.index <= last, entries)
+
+    def _entries(self) -> Iterator[WalEntry]:
+        reader = EntryReader()
+        for file in self.files:
+            with file_errors(file, "read"), file.open("rb") as stream:
+                for entry in self._committed_in(file, stream, reader):
+                    self.committed = max(self.committed, entry.index)
+                    yield entry
+                if file == self.files[-1]:
+                    self._look_at_end(file, stream, reader)
+                elif _is_torn(stream, reader):
+                    reader.tail.clear()  # the lost records may have replaced them
+        yield from reader.tail
+
+    def _committed_in(
+        self, file: Path, stream: BinaryIO, reader: EntryReader
+    ) -> Iterator[WalEntry]:
+        """Yield the committed entries of one file, skipping damaged regions."""
+        start = crc = 0
+        while True:
+            yield from reader.committed_in(stream, crc)
+            reader.end += start
+            stopped_at = stream.tell()
+            if not (intact := wal.find_intact_record(stream, reader.end + 8)):
+                stream.seek(stopped_at)
+                return
+            self.damaged_files.add(file.name)
+            start, crc = intact
+            stream.seek(start)
+            if reader.tail and reader.tail[-1].term != _next_term(stream, crc):
+                reader.tail.clear()  # a new leader may have replaced them
+            stream.seek(start)
+            reader.ends_in_damage = True
+
+    def _look_at_end(self, file: Path, stream: BinaryIO, reader: EntryReader) -> None:
+        size = file.stat().st_size
+        is_read_to_end = stream.tell() == size  # etcd keeps zeros ready there
+        self.bad_end = ""
+        if reader.ends_in_damage or has_more(stream) or not reader.end:
+            self.bad_end = f"the WAL is damaged in its last file, {file.name}"
+        elif FILE_SIZE <= reader.end == size:
+            self.bad_end = f"the WAL's file after {file.name} is missing"
+        elif is_read_to_end and not _was_repaired(file):
+            self.bad_end = f"the WAL's last file, {file.name}, seems to be cut off"
+        self.is_torn = not self.bad_end and _is_torn(stream, reader)
+
+    def _note(self, entry: WalEntry) -> None:
+        stretches = self.stretches
+        if stretches and entry.index == stretches[-1].stop:
+            stretches[-1] = range(stretches[-1].start, entry.index + 1)
+        elif entry.index > self.last:
+            stretches.append(range(entry.index, entry.index + 1))
+        if not (request := parse_request(entry)):
+            return
+        self.members.add(request.member)
+        if request.kind == "compact":
+            self.compactions.append(entry.index)
+        if version := new_cluster_version(Logged(entry.data, request)):
+            self.versions[entry.index + 1] = version
+
+
+def _next_term(stream: BinaryIO, crc: int) -> int:
+    """Return the term of the next entry or hard state in a file, or 0."""
+    for kind, content, _, _ in wal.records(stream, crc):
+        if kind in (wal.ENTRY, wal.STATE):
+            return read_fields(content)[0][2 if kind == wal.ENTRY else 1]
+    return 0
+
+
+def _was_repaired(file: Path) -> bool:
+    """Return whether etcd itself truncated the file to remove a torn last record.
+
+    etcd keeps the original file, which shows whether more than that record was lost.
+    """
+    original = file.with_name(file.name + BROKEN)
+    if not original.is_file():
+        return False
+    before = FolderWal.read([original])
+    with file_errors(file, "read"), file.open("rb") as stream:
+        now = wal.read(stream)
+    is_complete = not before.bad_end and not before.damaged_files
+    return is_complete and now.position.index >= before.last
+
+
+def _is_torn(stream: BinaryIO, reader: EntryReader) -> bool:
+    """Whether anything but zeros follows the last complete record."""
+    stream.seek(reader.end)
+    return has_more(stream)

@@ -1,0 +1,169 @@
+"""Finds a release of etcd, and a site to run it: the control machine, or else a
+host."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+
+from etcdops import host_scripts
+from etcdops.errors import OpsError, Reason
+from etcdops.formats.etcd.releases import (
+    Archive,
+    architecture,
+    is_newer_minor,
+    parse_version,
+    too_new,
+    top_folder,
+)
+from etcdops.host_results import Answers
+from etcdops.remote.hosts.local_binaries import local_binaries
+from etcdops.remote.hosts.release_archives import ReleaseArchives
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+GET_RELEASE = "set release.url or release.archive"
+
+
+class EtcdFailed(OpsError):
+    """The temporary etcd could not do its work. That says nothing about the data."""
+
+
+class EtcdCrashed(EtcdFailed):
+    """The temporary etcd panicked, which it does on data that it cannot interpret."""
+
+
+@dataclass(frozen=True)
+class Site:
+    """etcd ``version`` in the folder ``programs``, and a ``folder`` for its data.
+
+    ``host`` is None for the control machine. ``archive``: the host must be sent this
+    first.
+    """
+
+    version: str
+    programs: str
+    folder: str
+    host: Host | None = None
+    archive: Path | None = None
+
+    @property
+    def machine(self) -> str:
+        return self.host.name if self.host else "this machine"
+
+    def __str__(self) -> str:
+        return f"etcd {self.version} on {self.machine}"
+
+
+@dataclass
+class Sites:
+    """``work`` is the private folder of the run."""
+
+    run: Run
+    work: Path
+    _sites: dict[str, Site] = field(default_factory=dict)
+    _archives: dict[tuple[str, str], Archive | None] = field(default_factory=dict)
+    _errors: list[OpsError] = field(default_factory=list)
+
+    def find(self, version: str) -> Site:
+        """That release; or the nearest one that can be had, with a warning."""
+        if version not in self._sites:
+            site = self._exact(version)
+            if site and site.host and self._errors:
+                error = self._errors[-1]
+                self._warn(f"{site} is used, because it cannot be had here: {error}")
+            self._sites[version] = site or self._nearest(version)
+        return self._sites[version]
+
+    def _warn(self, warning: str) -> None:
+        self.run.go_on_despite(warning, Reason(warning, GET_RELEASE))
+
+    def _exact(self, version: str) -> Site | None:
+        return self._here(version) or self._on_host(version)
+
+    def _nearest(self, wanted: str) -> Site:
+        versions = {self.run.config.cluster.version}
+        for report in self._hosts.values():
+            versions |= {version for version, _ in report.of_kind("release")}
+        errors = [*self._errors[-1:], *self._hosts.errors.values()]
+        why = str(errors[0]) if errors else "no host has a folder for it"
+        unknown = too_new(wanted)
+        if unknown:  # no release that we know can read its data
+            versions = {one for one in versions if not is_newer_minor(wanted, one)}
+        for version in sorted(versions, key=lambda other: distance(wanted, other)):
+            if site := self._exact(version):
+                self._warn(
+                    f"etcd {version} is used in place of {wanted}, which cannot be"
+                    f" had: {why}"
+                )
+                return site
+        if unknown:
+            raise EtcdFailed(unknown.message, hint=unknown.hint)
+        raise EtcdFailed(
+            f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
+            hint=f"{GET_RELEASE}; if this is no Linux: `inv check`",
+        )
+
+    def _here(self, version: str) -> Site | None:
+        try:
+            folder = local_binaries(self.run.cache, version, self._archive)
+        except OpsError as error:
+            self._errors.append(error)
+            return None
+        return Site(version, str(folder), str(self.work.absolute())) if folder else None
+
+    def _on_host(self, version: str) -> Site | None:
+        """A host that has the release comes first, then the one with most memory."""
+
+        def rank(name: str) -> tuple[bool, int]:
+            report = self._hosts[name]
+            return version in dict(report.of_kind("release")), int(report["memory"])
+
+        for name in sorted(self._hosts, key=rank, reverse=True):
+            report = self._hosts[name]
+            free = {folder: int(size) for folder, size in report.of_kind("folder")}
+            if not free:
+                continue
+            # in GiB, so that the first one counts of folders on the same disk
+            folder = max(free, key=lambda folder: free[folder] >> 30)
+            host = self.run.fleet[name]
+            if installed := dict(report.of_kind("release")).get(version):
+                return Site(version, installed, folder, host)
+            arch = architecture(report["machine"])
+            if arch and (archive := self._archive(version, arch)):
+                unpacked = f"./{top_folder(version, arch)}"
+                return Site(version, unpacked, folder, host, archive.path)
+        return None
+
+    @cached_property
+    def _hosts(self) -> Answers[Report]:
+        return self.run.fleet.try_all(
+            lambda host: Report(host.run(host_scripts.REPLAY_SITE).stdout)
+        )
+
+    def _archive(self, version: str, arch: str) -> Archive | None:
+        if (version, arch) in self._archives:
+            return self._archives[version, arch]
+        run = self.run
+        settings = run.config.release
+        if version != run.config.cluster.version:  # for which release.sha256 is
+            settings = settings.model_copy(update={"sha256": ""})
+        archive = None
+        with run.ui.transfer("download") as progress:
+            source = ReleaseArchives(settings, run.config.resolve, run.cache, progress)
+            try:
+                archive = source.obtain(version, arch)
+            except OpsError as error:
+                self._errors.append(error)
+        self._archives[version, arch] = archive
+        return archive
+
+
+def distance(wanted: str, other: str) -> tuple[bool, int, int]:
+    """Sorts releases by how well they stand in for ``wanted``. An older minor release
+    comes last: it may not read the data."""
+    _, wanted_minor, wanted_patch = parse_version(wanted)
+    _, minor, patch = parse_version(other)
+    return minor < wanted_minor, abs(minor - wanted_minor), abs(patch - wanted_patch)

@@ -1,0 +1,178 @@
+"""Applies entries with a real etcd of the release that has written them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, replace
+from itertools import dropwhile, groupby
+from operator import attrgetter
+from pathlib import Path
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd.releases import minor, parse_version
+from etcdops.formats.etcd_files.read_keys import count_keys, read_changes
+from etcdops.formats.etcd_files.verify import SnapshotInfo, seal
+from etcdops.formats.etcd_files.wal_entries import Request
+from etcdops.formats.etcd_state import snapshots
+from etcdops.recovery.replay import temporary_etcd
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site, Sites
+from etcdops.recovery.replay.etcd_requests import own_request, with_checked_gets
+from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.snapshots.snapshot import Snapshot
+
+# A database that has grown by less than this is not worth a defragmentation.
+GROWTH = 1.02
+
+
+@dataclass(frozen=True)
+class SavedData:
+    """A snapshot with so many ``keys``, which etcd ``release`` has made."""
+
+    path: Path
+    info: SnapshotInfo
+    keys: int
+    release: str
+    auth_revision: int = 0
+    last_entry: int = 0  # of the WAL, if that is known
+
+
+class EtcdReplayer:
+    """A ``Replayer`` whose data can be saved as a snapshot."""
+
+    def __init__(self, sites: Sites, base: Snapshot | None, is_alone: bool) -> None:
+        self._sites = sites
+        self._base = base
+        self._is_alone = is_alone
+        self._running = ExitStack()
+        self._added_keys = 0
+        self._has_compacted = False
+        self._told = base.info.revision if base else 1  # by ``writes``
+
+    def start(self, site: Site, snapshot: Path | None) -> None:
+        ui = self._sites.run.ui
+        ui.line(f"with {site}")
+        running = temporary_etcd.running(site, snapshot, self._sites.work, ui)
+        self._etcd = self._running.enter_context(running)
+
+    def close(self) -> None:
+        self._running.close()
+
+    @property
+    def release(self) -> str:
+        return self._etcd.site.version
+
+    @property
+    def revision(self) -> int:
+        return self._etcd.gauges.revision
+
+    @property
+    def compacted(self) -> int:
+        return self._etcd.gauges.compacted
+
+    @property
+    def auth_revision(self) -> int:
+        return self._etcd.gauges.auth_revision
+
+    def use(self, release: str) -> None:
+        site = self._sites.find(release)
+        if site == self._etcd.site:
+            return
+        if parse_version(minor(site.version)) < parse_version(minor(self.release)):
+            # no etcd starts with the data of a newer cluster
+            version = f"{minor(site.version)}.0".encode()
+            self.send([own_request("cluster version", (1, version))])
+        with self._copy() as path:
+            self.close()
+            self.start(site, path)
+
+    def apply(self, batch: Sequence[Logged]) -> None:
+        data_of = with_checked_gets if self._is_alone else attrgetter("data")
+        self.send([data_of(logged) for logged in batch])
+
+    def send(self, requests: Sequence[bytes]) -> None:
+        """Apply requests, of which at most one is a compaction."""
+        if not requests:
+            return
+        etcd = self._etcd
+        before = etcd.gauges
+        etcd.apply(requests)
+        self._added_keys += etcd.gauges.keys - before.keys
+        if self.compacted > before.compacted:
+            # or the next writes would find no free pages, and the database would grow
+            etcd.wait_until(lambda gauges: gauges.compactions > before.compactions)
+            self._has_compacted = True
+
+    def writes(
+        self, batch: Sequence[Logged]
+    ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+        """The changes are read from the database, before a compaction drops them. That
+        does not tell which request has made them."""
+        if batch and batch[-1].request.kind == "compact":
+            self.apply(batch[:-1])
+            yield from self.untold_writes()
+            batch = batch[-1:]
+        self.apply(batch)
+
+    def untold_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+        told = self._told
+        self._told = self.revision
+        if told == self.revision:
+            return
+        changes = dropwhile(lambda one: one.changed <= told, self.changes_below(b""))
+        for _, written in groupby(changes, attrgetter("changed")):
+            yield None, list(written)
+
+    def hash(self) -> int | None:
+        # Without any key, a member also hashes what its compaction has yet to delete.
+        if self.compacted and not self._etcd.gauges.keys:
+            return None
+        return self._etcd.hash()
+
+    def has_keys_of(self, snapshot: Path) -> bool:
+        with self._copy() as path:
+            return snapshots.have_same_keys(path, snapshot, self.revision)
+
+    def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
+        with self._copy() as path:
+            yield from read_changes(path, lambda key: key.startswith(prefix))
+
+    def save(
+        self, target: Path, *, goes_on: bool = False, defragment: bool = False
+    ) -> SavedData:
+        """This ends the etcd, unless it ``goes_on``."""
+        base = self._base
+        self._etcd.commit()
+        has_grown = self._etcd.gauges.size > GROWTH * (base.info.size if base else 0)
+        defragment = defragment or has_grown or self._has_compacted
+        self._etcd.copy_database(target, defragment=defragment, goes_on=goes_on)
+        info = seal(target)
+        if info.revision != self.revision:
+            raise EtcdFailed(
+                f"{self._etcd.site}: has saved revision {info.revision}, not"
+                f" {self.revision}"
+            )
+        before = base.manifest.keys if base and base.manifest else None
+        keys = count_keys(target) if before is None else before + self._added_keys
+        info = replace(info, members=())
+        return SavedData(target, info, keys, self.release, self.auth_revision)
+
+    @contextmanager
+    def _copy(self) -> Iterator[Path]:
+        path = self._sites.work / "replayed.db"
+        self._etcd.commit()
+        self._etcd.copy_database(path)
+        try:
+            yield path
+        finally:
+            path.unlink(missing_ok=True)
+
+
+@contextmanager
+def etcd_replayer(
+    sites: Sites, base: Snapshot | None, release: str, *, is_alone: bool = False
+) -> Iterator[EtcdReplayer]:
+    """``is_alone``: the entries are those of a cluster with one member."""
+    with closing(EtcdReplayer(sites, base, is_alone)) as replayer:
+        replayer.start(sites.find(release), base.path if base else None)
+        yield replayer

@@ -1,0 +1,72 @@
+"""Applies entries with our own copy of etcd's rules, which is fast and needs no etcd.
+It only serves to look at the past."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.wal_entries import Request
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.operations import check_envelope
+from etcdops.formats.etcd_state.state import State
+from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.snapshots.snapshot import Snapshot
+
+
+@dataclass
+class PythonReplayer:
+    """A ``Replayer`` that raises ``Doubt`` where releases of etcd differ."""
+
+    state: State
+
+    @property
+    def revision(self) -> int:
+        return self.state.revision
+
+    @property
+    def compacted(self) -> int:
+        return self.state.compacted
+
+    @property
+    def auth_revision(self) -> int:
+        return self.state.users.revision
+
+    def use(self, release: str) -> None:
+        """It has only the rules that all releases share."""
+
+    def apply(self, batch: Sequence[Logged]) -> None:
+        for _ in self.writes(batch):
+            pass
+
+    def writes(
+        self, batch: Sequence[Logged]
+    ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+        for logged in batch:
+            request = logged.request
+            check_envelope(logged.data, request)
+            if changes := self.state.apply(request):
+                yield request, changes
+
+    def untold_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+        return iter(())
+
+    def hash(self) -> int | None:
+        return self.state.keys.hash(self.compacted)
+
+    def has_keys_of(self, snapshot: Path) -> bool:
+        return snapshots.has_keys_of(self.state, snapshot)
+
+    def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
+        return self.state.keys.with_prefix(prefix)
+
+
+@contextmanager
+def python_replayer(base: Snapshot | None, work: Path) -> Iterator[PythonReplayer]:
+    with snapshots.empty_state(work) as state:
+        if base:
+            snapshots.load(state, base.path, base.info.revision)
+        yield PythonReplayer(state)

@@ -1,0 +1,32 @@
+"""Choose the store that config.yaml describes, and open it."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+from etcdops.config.settings import Config
+from etcdops.recovery.store.compressed import CompressedStore
+from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.sftp import SftpStore
+from etcdops.recovery.store.store import Store
+
+
+def open_store(config: Config) -> closing[Store]:
+    return closing(store_of(config))
+
+
+def store_of(config: Config) -> Store:
+    """The store that config.yaml describes.
+
+    It connects, and creates its folder, only when that is needed.
+    """
+    backup = config.backup
+    store: Store
+    if backup.s3:
+        store = S3Store(backup.s3)
+    elif backup.sftp:
+        store = SftpStore(backup.sftp, config.ssh, config.resolve)
+    else:
+        store = FolderStore(config.resolve(backup.dir))
+    return CompressedStore(store, backup, config.resolve)

@@ -1,0 +1,178 @@
+"""Reasons to refuse a run, searched on all hosts before anything is changed.
+
+Each function of the modules here is named by what is wrong, and yields a ``Refused``
+for each place where it is so. The functions ``for_...`` here collect what forbids one
+kind of run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+from etcdops import paths
+from etcdops.config.settings import Config, Member
+from etcdops.errors import Refused
+from etcdops.remote.hosts.facts import Facts, HostFacts
+from etcdops.remote.hosts.preflight import (  # noqa: F401
+    cross_host,
+    data,
+    host,
+    member_list,
+    release,
+    restart_safety,
+    settings,
+    split_brain,
+    tls,
+    trusted_cas,
+)
+
+
+def refuse(reasons: Iterable[Refused]) -> None:
+    """Raise one ``Refused`` that holds all ``reasons``, if there are any.
+
+    If the hosts are separate clusters, the other reasons only follow from that.
+    """
+    given = tuple(reasons)
+    cause = [reason for reason in given if reason.kind == "separate-clusters"]
+    if given:
+        raise Refused("nothing was changed", reasons=cause or given, kind="summary")
+
+
+def refuse_hosts(
+    facts: Facts, reasons: Callable[[HostFacts], Iterable[Refused]]
+) -> None:
+    """Raise one ``Refused`` that holds the ``reasons`` of all hosts, if there are
+    any."""
+    refuse(reason for fact in facts.values() for reason in reasons(fact))
+
+
+def refuse_other_members(config: Config, facts: Facts) -> None:
+    refuse_hosts(facts, lambda fact: host.is_other_member(config, fact))
+
+
+def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
+    """What forbids a deploy: the reasons of each host in ``facts``, then those of the
+    whole cluster."""
+    for fact in facts.values():
+        yield from host.unsuitable_host(config, fact)
+        yield from host.differs_from_config(config, fact)
+        # Not for a new member: the others may have to follow it.
+        yield from host.data_in_other_folder(config, fact)
+        yield from release.changed_since_adopt(fact)
+    yield from release.would_never_compact(config, facts)
+    yield from _of_cluster(config, facts)
+
+
+def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
+    for fact in facts.values():
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
+        yield from host.interrupted_restore(fact)
+        yield from tls.runs_other_tls_mode(config, fact)
+    yield from settings.would_not_work(config, facts)
+    yield from _of_cluster(config, facts)
+    yield from restart_safety.unsafe_restart(facts, facts)
+
+
+def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
+    """What forbids a change between plain http and TLS, or to continue one."""
+    for fact in facts.values():
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
+        yield from host.runs_other_minor(config, fact)
+        yield from host.interrupted_restore(fact)
+        if not fact.has_data:
+            yield fact.refused(
+                "no member has ever run here",
+                "to create a cluster, with or without TLS according to cluster.tls:"
+                " `inv deploy`",
+                kind="no-cluster",
+            )
+        # it holds the member's id, which a change of its peer URL needs
+        elif not fact.identity:
+            yield fact.refused(
+                f"{paths.IDENTITY} is missing",
+                "to write it: `inv deploy`",
+                kind="identity-missing",
+            )
+    yield from settings.would_not_work(config, facts)
+    yield from _of_cluster(config, facts)
+    yield from restart_safety.unsafe_restart(facts, facts)
+
+
+def _of_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
+    yield from cross_host.hosts_do_not_fit_together(config, facts)
+    yield from release.known_bad_release(config, facts)
+    yield from data.data_of_other_cluster(config, facts)
+    yield from data.member_lost_its_data(config, facts)
+    yield from member_list.members_differ_from_config(config, facts)
+    yield from data.most_data_is_damaged(config, facts)
+
+
+def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
+    """What forbids a restore.
+
+    It replaces data, members, etcd version and TLS mode, so these are not compared.
+    """
+    for fact in facts.values():
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
+        yield from host.is_other_member(config, fact)
+        if not fact.runtime.in_container:  # which keeps its own settings
+            yield from settings.cannot_listen(config, fact)
+    yield from cross_host.hosts_do_not_fit_together(config, facts)
+    yield from release.known_bad_release(config, facts)
+    yield from restart_safety.dangerous_settings(facts, deployed=facts)
+
+
+def for_new_member(
+    config: Config, name: str, facts: Facts, ids: Collection[int], token: str
+) -> Iterator[Refused]:
+    """What forbids to add the member ``name``: its own host must be suitable, and the
+    others must run as config.yaml says.
+
+    During an upgrade, others may already run the next minor version. Until all do, etcd
+    accepts a member with the old one. So a host that is lost during an upgrade can be
+    replaced; without it the upgrade could not go on.
+
+    ``facts`` are those of the hosts that answer, ``ids`` the members of the cluster,
+    ``token`` is the cluster's token.
+    """
+    own = facts[name]
+    tokens = {token}
+    # given up with the cluster that was restored, so it is set aside
+    if name in member_list.hosts_of_older_cluster(facts):
+        tokens.add(own.token)
+    if cross_host.is_copy(own, facts):  # it is set aside, too
+        ids = {*ids} - {int(own.identity["member_id"], 16)}
+    yield from host.cannot_join(config, own, ids, tokens)
+    yield from data.disk_does_not_work(own)
+    yield from restart_safety.dangerous_settings(facts, deployed=[name])
+    others = [fact for fact in facts.values() if fact is not own]
+    yield from settings.cannot_listen(config, own)
+    yield from settings.new_quota_too_small(config, facts)
+    upgraded = [fact for fact in others if host.runs_next_minor(config, fact)]
+    for fact in others:
+        if fact in upgraded and len(upgraded) < len(others):
+            yield from host.interrupted_restore(fact)
+            yield from tls.runs_other_tls_mode(config, fact)
+        else:
+            yield from host.differs_from_config(config, fact)
+        yield from host.is_other_member(config, fact)
+    yield from cross_host.hosts_do_not_fit_together(config, facts)
+
+
+def for_moved_member(
+    config: Config, old: Member, member: Member, facts: Facts
+) -> Iterator[Refused]:
+    """What forbids to give ``member`` the new address of its host, which still has all
+    its data."""
+    own = facts[member.name]
+    yield from split_brain.separate_clusters(facts)
+    yield from host.unsuitable_host(config, own)
+    yield from host.has_not_moved(config, old, member, own)
+    yield from restart_safety.unsafe_restart(
+        facts, [member.name], deployed=[member.name]
+    )
+    for fact in facts.values():
+        yield from host.differs_from_config(config, fact)
+        yield from host.is_other_member(config, fact)
+        yield from tls.between_http_and_tls(fact)
+    yield from cross_host.hosts_do_not_fit_together(config, facts)

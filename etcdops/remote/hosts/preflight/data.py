@@ -1,0 +1,238 @@
+"""What is wrong with the data on the hosts: lost, damaged, or of another cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.formats.etcd.cluster_health import different_clusters
+from etcdops.formats.etcd.quorum_and_leader import has_quorum, quorum
+from etcdops.formats.etcd.why_down import LOST_WAL, disk_trouble
+from etcdops.formats.etcd.why_unhealthy import (
+    OLDER,
+    too_many_lack_data,
+    way_without_majority,
+    why_unhealthy,
+)
+from etcdops.remote.hosts.facts import Facts, HostFacts, views_of
+from etcdops.remote.hosts.preflight.host import (
+    MOVE_DATA_AWAY,
+    data_of_unknown_origin,
+    is_other_member,
+)
+from etcdops.remote.hosts.preflight.member_list import (
+    hosts_of_cluster,
+    hosts_of_older_cluster,
+    live_members,
+    members_at_start,
+    token_time,
+    too_many_have_moved,
+    way_to_new_addresses,
+)
+from etcdops.remote.hosts.preflight.restart_safety import way_to_other_folder
+from etcdops.remote.hosts.preflight.split_brain import separate_clusters
+
+
+def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
+    """A data directory is missing, belongs to another cluster, or is from before this
+    one was restored."""
+    older = hosts_of_older_cluster(facts)
+    yield from still_in_older_cluster(facts)
+    tokens = {}
+    for name, fact in facts.items():
+        if name in older:
+            continue
+        if reasons := (
+            [*is_other_member(config, fact)]
+            or [*data_is_gone(fact, facts)]
+            or [*data_of_unknown_origin(fact)]
+        ):
+            yield from reasons
+        elif fact.has_data:
+            tokens[name] = fact.token
+    if len(set(tokens.values())) > 1:
+        shown = ", ".join(f"{name}: {token}" for name, token in tokens.items())
+        hint = (
+            "on the hosts with the wrong data: `systemctl stop etcd`; then,"
+            f" {MOVE_DATA_AWAY}"
+        )
+        times = {name: token_time(token) for name, token in tokens.items()}
+        newest = max(times, key=lambda name: times[name])
+        serving = [times[name] for name in times if facts[name].view.has_quorum]
+        # those that serve are the ones that were given up
+        if serving and times[newest] > max(serving) and not facts[newest].is_running:
+            hint = f"{newest} has the newer data; on it: `systemctl start etcd`"
+        yield Refused(
+            f"the hosts hold data of different clusters ({shown})",
+            hint=hint,
+            kind="data-of-different-clusters",
+        )
+    if not older:
+        yield from members_in_different_clusters(facts)
+
+
+def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
+    """The host has been a member, and its data or its write-ahead log is not there.
+
+    etcd may still run. ``facts``: of all hosts, because only a majority that has its
+    data can give it to a new member.
+    """
+    way = way_without_majority(views_of(facts)) or f"`inv replace-member {fact.name}`"
+    if fact.log_folder and (
+        fact.data == "files" or (fact.identity and fact.data == "unfinished")
+    ):
+        yield fact.refused(
+            f"its write-ahead log in {fact.log_folder} is missing",
+            f"mount the disk; if the WAL is lost: {way}",
+            kind="wal-missing",
+        )
+    elif fact.view.has_lost_wal:
+        yield fact.refused(LOST_WAL, way, kind="wal-missing")
+    elif fact.view.needs_new_data:
+        what = "a part of its data is lost, and it must not start with the rest"
+        yield fact.refused(what, f"`inv replace-member {fact.name}`", kind="data-gone")
+    elif fact.identity and fact.data in {"", "unfinished"}:
+        is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
+        first = way_to_other_folder("data-dir") if is_moved else "mount the disk"
+        yield fact.refused(
+            f"has been a member, but {paths.DATA_DIR} is empty or not mounted",
+            f"{first}; if the data is lost: {way}",
+            kind="data-gone",
+        )
+
+
+def disk_does_not_work(fact: HostFacts) -> Iterator[Refused]:
+    """A new member on this host would get the disk that has stopped the old one."""
+    if fact.view.service and (trouble := disk_trouble(fact.view.service, fact.name)):
+        yield fact.refused(*trouble, kind="disk-failed")
+
+
+def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
+    """Hosts that were away during a restore or `inv recover`, and are back: together
+    they may serve beside the new cluster."""
+    for name in hosts_of_older_cluster(facts):
+        yield facts[name].refused(
+            OLDER,
+            "to stop it, set its data aside and join it to the new cluster:"
+            f" `inv add-member {name}`; to keep the older one instead:"
+            " docs/restore.md#when-old-hosts-come-back",
+            kind="older-cluster",
+        )
+
+
+def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
+    """The members run in different clusters, for example because some were down during
+    `inv recover`."""
+    if known := [*still_in_older_cluster(facts)] or [*separate_clusters(facts)]:
+        yield from known
+    elif shown := different_clusters(views_of(facts)):
+        hint = (
+            "decide which one to keep; on the other hosts:"
+            " `systemctl disable --now etcd`; then see"
+            " docs/restore.md#when-old-hosts-come-back"
+        )
+        yield Refused(
+            f"the members run in different clusters ({shown})",
+            hint=hint,
+            kind="different-clusters",
+        )
+
+
+def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
+    """A host has no data, but its member has been in the cluster before.
+
+    If such a member starts empty with its old id, it votes without the writes that it
+    had acknowledged, and these can be lost. Its own record may be lost with the disk,
+    so the other members are asked.
+    """
+    live = live_members(config, facts)
+    joined = [fact.name for fact in hosts_of_cluster(config, facts) if fact.identity]
+    with_data = sum(fact.has_data for fact in facts.values())
+    way = "if most are lost, with any writes that only they had: `inv recover`"
+    if with_data >= quorum(len(config.members)):
+        way = "otherwise start the others first: `systemctl start etcd`"
+    for name, fact in facts.items():
+        if fact.has_data or fact.identity or fact.is_running:
+            continue
+        address = str(config.member(name).for_peers)
+        if any(
+            member.started and (member.name == name or address in member.peer_addresses)
+            for member in live or ()
+        ):
+            yield fact.refused(
+                "is a member of the running cluster, but has no data here: it was lost"
+                " with the disk or the host",
+                f"do not start it without its data: `inv replace-member {name}`",
+                kind="data-lost",
+            )
+        elif live is None and joined:
+            yield fact.refused(
+                "has no data, and the cluster is down, so it is not known whether this"
+                f" host was a member like {', '.join(joined)}",
+                f"mount its disk if it is not mounted; {way}",
+                kind="data-maybe-lost",
+            )
+
+
+def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
+    """Too few members have good data, so the cluster cannot come up."""
+    views = views_of(facts)
+    total = members_at_start(config, facts)
+    if not has_quorum(views) and too_many_lack_data(total, views.values()):
+        for name, fact in facts.items():
+            reason = why_unhealthy(name, views) if fact.view.is_damaged else None
+            if reason:
+                yield fact.refused(reason.message, reason.hint, kind="data-damaged")
+
+
+def empty_hosts(config: Config, facts: Facts) -> list[str]:
+    """The hosts that have no data and run no etcd, if the cluster is down and the
+    others are a quorum with their data.
+
+    None if the hosts know different tokens: an empty one may be of the cluster that
+    `inv recover` has made, and the others of the old one, which must not serve again.
+    """
+    members = sum(
+        fact.may_serve and not fact.view.is_damaged for fact in facts.values()
+    )
+    tokens = {fact.token for fact in facts.values() if fact.token}
+    serves = any(fact.view.has_quorum for fact in facts.values())
+    needed = quorum(members_at_start(config, facts))
+    if serves or len(tokens) > 1 or members < needed:
+        return []
+    return [
+        name
+        for name, fact in facts.items()
+        if not fact.is_running
+        and not (fact.data or fact.misplaced_data or fact.view.restore.unfinished)
+    ]
+
+
+def stays_without_quorum(
+    config: Config, facts: Facts, name: str, voters: int
+) -> Iterator[Refused]:
+    """The cluster is down, and too few of its ``voters`` can come up together with
+    ``name``.
+
+    A member whose host has moved does not count: systemd starts it again and again,
+    because etcd cannot listen, so that it seems to run now and then.
+    """
+    others = [fact for other, fact in facts.items() if other != name]
+    running = sum(fact.is_running and not fact.has_moved for fact in others) + 1
+    if running >= quorum(voters):
+        return
+    hint = (
+        "start the others first; if most of them are lost for good, or have new"
+        f" addresses, too: write the new addresses into {config.path.name}; then,"
+        " without any writes that only lost members had: `inv recover`"
+    )
+    if too_many_have_moved(config, facts):
+        hint = way_to_new_addresses(config, facts)
+    yield Refused(
+        f"even with {name}, only {running} of {voters} members run, and"
+        f" {quorum(voters)} must",
+        hint=hint,
+        kind="stays-without-quorum",
+    )

@@ -1,0 +1,462 @@
+"""What is wrong with one host, or with the etcd on it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from itertools import pairwise
+
+from etcdops import paths
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import is_ip_address
+from etcdops.errors import Refused
+from etcdops.formats.etcd.releases import SUPPORTED_MINORS, architecture, minor
+from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.output import format_size
+from etcdops.remote.hosts import tls_stage
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.packages import way_to_install
+from etcdops.remote.hosts.preflight import tls
+
+MOVE_DATA_AWAY = (
+    f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
+)
+# the first that knows @system-service; an older one would leave etcd no system call
+OLDEST_SYSTEMD = 239
+# what a run changes on a host that has a member
+REWRITTEN = (paths.CURRENT, paths.CONF, paths.UNIT, paths.DATA_DIR, paths.UNPACKING)
+
+# bytes; a first start alone preallocates two 64 MB write-ahead logs
+SPACE_FOR_DATA = 512 << 20
+SPACE_FOR_RELEASE = 256 << 20  # bytes; archive and unpacked binaries, side by side
+
+
+def unsuitable_host(
+    config: Config, facts: HostFacts, written: Collection[str] = ()
+) -> Iterator[Refused]:
+    """etcd cannot run on this host, or other software uses its ports or paths.
+
+    ``written``: paths that the run will write, in addition to those that are missing.
+    """
+    member = config.member(facts.name)
+    if architecture(facts.machine) is None:
+        yield facts.refused(
+            f"{facts.machine} has no supported etcd release",
+            "use a host with x86_64 or aarch64",
+            kind="unsupported-machine",
+        )
+    if not facts.systemd:
+        yield facts.refused(
+            "systemd does not run here", "use a host with systemd", kind="no-systemd"
+        )
+    # one that runs has a system call filter of its own
+    elif facts.systemd < OLDEST_SYSTEMD and not facts.is_ours:
+        yield facts.refused(
+            f"systemd {facts.systemd} is too old, {OLDEST_SYSTEMD} is needed",
+            "use a host with a newer one",
+            kind="old-systemd",
+        )
+    yield from missing_programs(facts)
+    own = ", ".join(sorted(facts.addresses - {"127.0.0.1", "::1"})) or "none"
+    for address in member.own_addresses:
+        if not facts.has_address(address):
+            yield facts.refused(
+                f"{address} is not an address of this host, which has {own}",
+                f"correct it in config.yaml, or 'ssh' of {member.name} if this is"
+                " another host",
+                kind="not-own-address",
+            )
+    yield from folder_in_use(member, facts)
+    yield from symlink_in_place_of_folder(facts)
+    yield from not_enough_space(config, facts)
+    yield from read_only_folders(facts, [*_new_files(facts), *written])
+    yield from _foreign_programs(facts)
+    yield from _ports_taken(member, facts)
+    if facts.runs_foreign_etcd:
+        yield facts.refused(
+            f"an etcd that etcdops did not set up runs here ({facts.executable},"
+            f" {facts.unit.fragment})",
+            "if it belongs to this cluster: `inv adopt`; otherwise stop it, and move"
+            " its unit and data directory away",
+            kind="foreign-etcd",
+        )
+
+
+def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
+    for program in paths.PROGRAMS:
+        path = f"{paths.BIN_DIR}/{program}"
+        fact = facts.paths.get(path)
+        if fact and fact.kind != "link" and not facts.was_adopted:
+            yield facts.refused(
+                f"{path} was not put there by etcdops",
+                f"move it away: `mv {path} {path}.old`",
+                kind="foreign-program",
+            )
+
+
+def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
+    own = {member.for_clients.port, member.for_peers.port}
+    needed = own | {at.port for at in member.further_listeners}
+    usual = own | {paths.METRICS_PORT}
+    # one program may listen on IPv4 and IPv6
+    for listener in dict.fromkeys(facts.listeners):
+        is_own = listener.pid == facts.unit.pid and facts.is_running
+        if is_own or listener.port not in needed:
+            continue
+        if listener.pid:
+            yield facts.refused(
+                f"port {listener.port} is taken by {listener.program}"
+                f" (pid {listener.pid})",
+                "stop it; etcd needs this port"
+                if listener.port in usual
+                else "name another port under cluster.settings in config.yaml",
+                kind="port-taken",
+            )
+        else:
+            yield facts.refused(
+                f"port {listener.port} is taken by a process that root cannot see",
+                "if it is not this member's etcd, stop it; in a container, root needs"
+                " CAP_SYS_PTRACE to see it",
+                kind="port-taken",
+            )
+
+
+def missing_programs(facts: HostFacts) -> Iterator[Refused]:
+    needless = {"useradd"} if facts.has_user else set()
+    missing = [name for name in facts.missing_programs if name not in needless]
+    if missing:
+        yield facts.refused(
+            f"missing programs: {', '.join(missing)}",
+            way_to_install(missing, facts.package_manager),
+            kind="missing-programs",
+        )
+
+
+def _new_files(facts: HostFacts) -> list[str]:
+    """What a deploy has yet to put on this host: one path for each folder."""
+    new = [
+        path
+        for path in (paths.CURRENT, f"{paths.BIN_DIR}/etcd", paths.CONF, paths.UNIT)
+        if path not in facts.paths
+    ]
+    new += [] if facts.has_user else [paths.ACCOUNTS]
+    new += [] if facts.has_data else [paths.DATA_DIR]
+    return [*new, paths.UNPACKING] if new else []
+
+
+def read_only_folders(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]:
+    """Not even root can write to a folder where ``needed`` paths belong."""
+    folders: dict[str, str] = {}
+    for path in needed:
+        if path in facts.read_only:
+            folders.setdefault(facts.read_only[path], path)
+    for folder, path in folders.items():
+        yield facts.refused(
+            f"{folder} is read-only, and {path if path != folder else 'it'} must be"
+            " written",
+            "mount it with rw, or mount a writable file system there",
+            kind="read-only-folder",
+        )
+
+
+def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """The member differs from config.yaml in something that a deploy must not
+    change."""
+    yield from interrupted_restore(facts)
+    yield from tls.runs_other_tls_mode(config, facts)
+    yield from runs_other_minor(config, facts)
+    yield from http_is_unreliable(config.cluster.version, facts)
+    yield from needs_new_wal(config.cluster.version, facts)
+
+
+def is_other_member(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """The host is a member of another cluster, or another member of this one than
+    config.yaml says."""
+    if not facts.identity:
+        return
+    cluster = facts.identity.get("cluster")
+    name = facts.identity.get("name")
+    if cluster != config.cluster.name:
+        hint = "use another host, or correct cluster.name"
+        if not facts.is_running:
+            hint += f"; to give it up: `rm {paths.IDENTITY}`; {MOVE_DATA_AWAY}"
+        yield facts.refused(
+            f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
+        )
+    elif name != facts.name:
+        yield facts.refused(
+            f"is member {name} of this cluster",
+            "correct 'ssh' or 'name' in config.yaml",
+            kind="other-member",
+        )
+
+
+def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
+    """Nobody knows whether the files in the data directory are still needed."""
+    if facts.data == "files":
+        yield facts.refused(
+            f"{paths.DATA_DIR} contains files that are not etcd's",
+            MOVE_DATA_AWAY,
+            kind="foreign-files",
+        )
+    elif facts.has_data and not facts.token:
+        yield facts.refused(
+            f"{paths.DATA_DIR} has data, but there is no {paths.CONF} that says of"
+            " which cluster",
+            MOVE_DATA_AWAY,
+            kind="unknown-data",
+        )
+
+
+def cannot_join(
+    config: Config, facts: HostFacts, ids: Collection[int], tokens: Collection[str]
+) -> Iterator[Refused]:
+    """A new member must not start on this host, because it is unsuitable or holds data
+    that may still be needed.
+
+    ``ids`` are the members of the cluster, ``tokens`` those that it has, and had before
+    a restore. The data of a removed member is set aside, and forbids nothing.
+    """
+    yield from unsuitable_host(config, facts)
+    current = int(str(facts.identity.get("member_id") or "0"), 16) in ids
+    ours = facts.identity.get("cluster", config.cluster.name) == config.cluster.name
+    if facts.view.restore.unfinished:
+        yield from interrupted_restore(facts)
+    elif not ours or (current and facts.identity.get("name") != facts.name):
+        yield from is_other_member(config, facts)
+    elif unknown := [*data_of_unknown_origin(facts)]:
+        yield from unknown
+    elif facts.has_data and facts.token not in tokens:
+        hint = f"`systemctl stop etcd`; {MOVE_DATA_AWAY}"
+        yield facts.refused(
+            f"{paths.DATA_DIR} holds data of another cluster",
+            hint,
+            kind="data-of-other-cluster",
+        )
+
+
+def has_not_moved(
+    config: Config, old: Member, member: Member, facts: HostFacts
+) -> Iterator[Refused]:
+    """The host does not have the member's data, or still has the old address.
+
+    etcd rejects a peer that connects from an address that its certificate does not
+    name, and with two addresses the kernel chooses from which one it connects. But a
+    DNS name usually stands for the address that the host had before.
+    """
+    if not (facts.has_data and facts.identity):
+        yield facts.refused(
+            "this host has no member's data",
+            f"if it is lost: `inv replace-member {member.name}`",
+            kind="no-data",
+        )
+    moved = is_ip_address(member.address) and old.address != member.address
+    if config.cluster.tls and moved and old.address in facts.addresses:
+        yield facts.refused(
+            f"still has its old address {old.address}, and the other members reject"
+            " connections from there",
+            "remove that address from the host first",
+            kind="old-address",
+        )
+
+
+def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
+    """`inv restore` or `inv recover` was interrupted on this host.
+
+    `inv recover` first saves data, then replaces it as a restore does. In that second
+    part the two look the same.
+    """
+    id_ = facts.view.restore.unfinished
+    if id_ == paths.RECOVERY:
+        yield facts.refused(
+            "recover was interrupted here",
+            "continue with: `inv recover`",
+            kind="recover-cut-short",
+        )
+    elif id_:
+        yield facts.refused(
+            f"restore {id_} was interrupted here",
+            "run the same restore again to continue; to put the old data back:"
+            " `inv restore-undo`; if it was a recovery, or a host is lost for good,"
+            " repeat: `inv recover`",
+            kind="restore-cut-short",
+        )
+
+
+def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """`inv start` finds nothing to start, because an earlier step is missing."""
+    if facts.runtime.in_container:
+        return
+    needed = [
+        (paths.CURRENT, "install"),
+        (paths.CONF, "configure"),
+        (paths.UNIT, "configure"),
+    ]
+    if config.cluster.tls:
+        needed += [(paths.SERVER, "distribute"), (paths.PEER, "distribute")]
+    for path, task in needed:
+        if path not in facts.paths:
+            yield facts.refused(
+                f"{path} is missing",
+                f"run `inv {task}`; for all steps: `inv deploy`",
+                kind="file-missing",
+            )
+
+
+def or_start_anew(facts: HostFacts) -> str:
+    """What else to do where the first start has failed: the member has data, but may
+    never have been in a cluster.
+
+    A cluster that was killed before its members were recorded looks the same, so
+    nothing is moved away for the user.
+    """
+    if facts.identity or facts.runtime.is_adopted or facts.view.has_quorum:
+        return ""
+    stop = f"`systemctl stop etcd`; `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
+    return (
+        "; or, if its first start has failed and no cluster has ever run: on each host"
+        f" {stop}"
+    )
+
+
+def folder_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
+    """The folder for the data cannot be mounted at /var/lib/etcd, or has files of
+    others."""
+    if facts.in_the_way == paths.STATE_DIR:
+        yield facts.refused(
+            f"a disk is mounted at {paths.STATE_DIR}, where {member.data_folder}"
+            " belongs",
+            f"to have the data on that disk, write data_dir: {paths.STATE_DIR} for"
+            f" {facts.name} in config.yaml; or unmount it, if it has no data",
+            kind="disk-in-the-way",
+        )
+    elif facts.in_the_way:
+        yield facts.refused(
+            f"{member.data_folder} is not empty: {facts.in_the_way}",
+            "the data needs a folder of its own, such as data_dir:"
+            f" {member.data_folder}/etcd",
+            kind="folder-not-empty",
+        )
+
+
+def symlink_in_place_of_folder(facts: HostFacts) -> Iterator[Refused]:
+    """systemd does not start a service whose ``StateDirectory`` is a symlink."""
+    folder = facts.paths.get(paths.STATE_DIR)
+    if folder and folder.kind == "link" and not facts.is_running:
+        yield facts.refused(
+            f"{paths.STATE_DIR} is a symlink to {folder.target}, and systemd needs a"
+            " folder there",
+            f"on that host: `rm {paths.STATE_DIR}`; and name that folder as data_dir"
+            " in config.yaml",
+            kind="data-is-symlink",
+        )
+
+
+def data_in_other_folder(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """`data_dir` or `wal_dir` has changed.
+
+    A replaced member gets its data from the others, while clients write.
+    """
+    member = config.member(facts.name)
+    beside = "the data directory"
+    misplaced = []
+    if facts.misplaced_data:
+        misplaced.append(("data", "data_dir", facts.misplaced_data, member.data_folder))
+    if facts.has_data and facts.log_folder != member.log_folder:
+        misplaced.append(
+            ("write-ahead log", "wal_dir", facts.log_folder, member.log_folder)
+        )
+    for what, key, old, new in misplaced:
+        yield facts.refused(
+            f"its {what} is in {old or beside}, but belongs in {new or beside} by"
+            f" {config.path.name}",
+            f"one member after the other: `inv replace-member {facts.name}`; or put"
+            f" the old {key} back",
+            kind="data-in-other-folder",
+        )
+
+
+def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    log_folder = config.member(facts.name).log_folder
+    needs = []
+    if not facts.has_data or facts.misplaced_data:
+        needs.append((paths.DATA_DIR, SPACE_FOR_DATA))
+    if log_folder and not (facts.has_data and facts.log_folder == log_folder):
+        needs.append((log_folder, SPACE_FOR_DATA))
+    if config.cluster.version not in facts.releases:
+        needs.append((paths.RELEASES, SPACE_FOR_RELEASE))
+    for path, need in needs:
+        free = facts.free_space[path]
+        if free < need:
+            yield facts.refused(
+                f"{format_size(free)} free for {path}, {format_size(need)} needed",
+                "free some space or mount a larger file system there",
+                kind="no-space",
+            )
+
+
+def runs_other_minor(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """The member has another minor version than config.yaml, which only `inv upgrade`
+    and `inv downgrade` change."""
+    if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
+        return
+    version = facts.installed_version
+    if version and minor(version) != config.cluster.minor:
+        yield facts.refused(
+            f"runs etcd {version}, but config.yaml asks for {config.cluster.version}",
+            "if the release should change, run `inv upgrade`; or `inv downgrade`; else"
+            f" set cluster.version to a {minor(version)} release",
+            kind="other-minor",
+        )
+
+
+def runs_next_minor(config: Config, facts: HostFacts) -> bool:
+    """Whether an upgrade that is under way has already changed this member."""
+    return (config.cluster.minor, minor(facts.installed_version)) in pairwise(
+        SUPPORTED_MINORS
+    )
+
+
+def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
+    """The member serves http and https, and would get a release with which http fails
+    after some starts."""
+    halfway = tls_stage.of_host(facts) in {
+        tls_stage.TlsStage.BOTH,
+        tls_stage.TlsStage.PEERS,
+    }
+    if (
+        halfway
+        and not facts.runs_foreign_etcd
+        and facts.installed_version != version
+        and not tls_stage.serves_both(version)
+    ):
+        yield facts.refused(
+            f"serves both http and https, and with etcd {version} http does not work"
+            " after some starts",
+            "first run `inv enable-tls --close-http`; or"
+            " `inv disable-tls --close-https`; or use a newer patch release",
+            kind="http-unreliable",
+        )
+
+
+def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
+    """The new release may misread log entries that the old one wrote, and only `inv
+    upgrade` replaces the WAL first.
+
+    An adopted member is not compared: `inv deploy` may change its release at once.
+    """
+    before = facts.installed_version
+    if (
+        facts.runs_foreign_etcd
+        or facts.runtime.is_adopted
+        or not (facts.has_data and before)
+    ):
+        return
+    step = VersionStep(before, version)
+    if step.needs_new_wal and not step.changes_minor:
+        yield facts.refused(
+            f"etcd {version} can misread the WAL of etcd {before} or older, and treat"
+            " current members as removed",
+            f"set cluster.version back to {before}, then upgrade, which begins new"
+            f" WALs first: `inv upgrade --to={version}`",
+            kind="old-wal",
+        )

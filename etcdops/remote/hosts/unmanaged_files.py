@@ -1,0 +1,218 @@
+"""Files on a host that somebody else has made or changed: what is lost when etcdops
+replaces them, and how to keep it. config_drift.py does that for single settings.
+
+apply.sh notes the digest of each file that it writes. Earlier releases did not,
+so CAs and certificates are also told by what is in them.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from cryptography import x509
+
+from etcdops import paths
+from etcdops.errors import Reason
+from etcdops.pki.extra_cas import certificates_in
+from etcdops.pki.keystore import MemberPki
+from etcdops.pki.read_certificate import inspect, signed_by, to_pem
+from etcdops.pki.renewal import renew_from
+from etcdops.remote.hosts import config_drift, desired
+from etcdops.remote.hosts.desired import DesiredHost
+from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
+from etcdops.remote.hosts.preflight import trusted_cas
+from etcdops.remote.hosts.resources import Change, Directory, File, Symlink, diff
+
+CERTIFICATES = (paths.SERVER, paths.PEER, paths.CLIENT)
+# These only work together, so none is replaced without the others.
+TOGETHER = (
+    {paths.CLIENT_CA, paths.PEER_CA, paths.TRUST},
+    {paths.SERVER, paths.SERVER_KEY},
+    {paths.PEER, paths.PEER_KEY},
+    {paths.CLIENT, paths.CLIENT_KEY},
+)
+PAGE = "docs/hosts.md#changes-by-hand"
+
+
+@dataclass(frozen=True)
+class HandMade:
+    """``locks_out``: without it, clients that connect now are refused."""
+
+    path: str
+    reason: Reason
+    locks_out: bool = False
+
+
+def find(want: DesiredHost, now: datetime) -> list[HandMade]:
+    """All that was made by hand on this host, in the files of any task."""
+    changes = diff(desired.resources(want), want.facts)
+    by_hand = in_changes(want, changes, now)
+    for task, files in paths.TIMER_FILES.items():
+        for path in files:
+            if want.facts.is_changed_by_hand(path):
+                by_hand.append(_changed(want, path, task))
+    return [*{made.reason.message: made for made in by_hand}.values()]
+
+
+def in_changes(
+    want: DesiredHost, changes: Sequence[Change], now: datetime
+) -> list[HandMade]:
+    """What ``changes`` would replace, and CAs that are left only in the running
+    etcd."""
+    facts = want.facts
+    if facts.runtime.is_adopted or not facts.identity:
+        return []
+    by_hand: list[HandMade] = []
+    if want.pki:
+        if any(trusted_cas.unfit(facts, want.pki)):  # then pki.dir is what is wrong
+            return []
+        by_hand += _lost_cas(want, want.pki)
+    explained = {made.path for made in by_hand}
+    for change in changes:
+        if change.resource.path in facts.paths.keys() - explained:
+            by_hand += _in_change(want, change, now)
+    return by_hand
+
+
+def sparing(changes: Sequence[Change], by_hand: Iterable[HandMade]) -> list[Change]:
+    """The changes that nobody has to be asked about."""
+    spared = {made.path for made in by_hand}
+    for group in TOGETHER:
+        if group & spared:
+            spared |= group
+    return [change for change in changes if change.resource.path not in spared]
+
+
+def _in_change(want: DesiredHost, change: Change, now: datetime) -> Iterator[HandMade]:
+    facts = want.facts
+    resource = change.resource
+    path = resource.path
+    fact = facts.paths[path]
+    if isinstance(resource, Symlink) and path != paths.CURRENT:
+        yield _changed(want, path)
+    if not isinstance(resource, File | Directory):
+        return
+    if fact.kind == "link":
+        yield _changed(want, path)
+    elif path in CERTIFICATES and want.pki:
+        yield from _certificate(want, want.pki, path, now)
+    elif facts.is_changed_by_hand(path) and not _is_only_damaged(want, path):
+        edits = config_drift.in_file(want.config, facts, path)
+        yield from [HandMade(path, edit) for edit in edits] or [_changed(want, path)]
+    has_other_rights = (fact.mode, fact.owner) != (resource.mode, resource.owner)
+    if has_other_rights and fact.kind != "link" and path.startswith(paths.CONF_DIR):
+        reason = Reason(
+            f"{path} was given to {fact.owner} with mode {fact.mode:o} by hand, and"
+            " another program may need that",
+            (
+                "to give a program its own files: `inv client.add NAME`; to set it"
+                " back: `inv deploy`"
+            ),
+            facts.name,
+        )
+        yield HandMade(path, reason)
+
+
+def _is_only_damaged(want: DesiredHost, path: str) -> bool:
+    """Whether the changed file has nothing that anybody could miss."""
+    if path in CA_VARIABLES:
+        return not fingerprints(want.facts.ca_files.get(path, ""))
+    return path == paths.REVOKED  # a list with further serials is refused
+
+
+def _changed(want: DesiredHost, path: str, task: str = "deploy") -> HandMade:
+    reason = Reason(
+        f"{path} was changed by hand",
+        f"{task} replaces it, and keeps a copy beside it; to keep the change: {PAGE}",
+        want.facts.name,
+    )
+    return HandMade(path, reason)
+
+
+def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
+    facts = want.facts
+    for path, sent, who in (
+        (paths.CLIENT_CA, pki.client_ca, "clients"),
+        (paths.PEER_CA, pki.peer_ca, "members"),
+    ):
+        trusted = facts.trusted_pem(path)
+        if sent is None or trusted == sent.decode():
+            continue
+        expected = certificates_in(sent + pki.replaced_cas)
+        in_file = certificates_in(facts.ca_files.get(path, "").encode())
+        for ca in dict.fromkeys(certificates_in(trusted.encode())):
+            if ca in expected:
+                continue
+            name = ca.subject.rfc4514_string()
+            message = (
+                f"{path} has the CA {name}, which {want.config.pki.dir} lacks: deploy"
+                f" would remove it, and lock out the {who} of that CA"
+            )
+            if ca not in in_file:
+                message = (
+                    f"{path} no longer has the CA {name}: the next restart of etcd"
+                    f" locks out the {who} of that CA"
+                )
+            reason = Reason(
+                message, f"to keep it: `inv trust-ca {facts.name}`", facts.name
+            )
+            yield HandMade(
+                path, reason, ca in in_file and not _was_sent(want, path, ca)
+            )
+
+
+def _was_sent(want: DesiredHost, path: str, ca: x509.Certificate) -> bool:
+    """Whether etcdops has put this CA there. Then somebody has taken it out of
+    pki.dir."""
+    facts = want.facts
+    named = facts.running.get(CA_VARIABLES[path], "").split(",")
+    is_named = fingerprints(to_pem([ca]).decode()).issubset(named)
+    return is_named or bool(path in facts.paths and facts.paths[path].is_ours)
+
+
+def _certificate(
+    want: DesiredHost, pki: MemberPki, path: str, now: datetime
+) -> Iterator[HandMade]:
+    facts = want.facts
+    chain = certificates_in(facts.certificates.get(path, "").encode())
+    if facts.paths[path].is_ours or not chain or chain[0].not_valid_after_utc <= now:
+        return
+    leaf = chain[0]
+    info = inspect(to_pem([leaf]))
+    is_changed = facts.is_changed_by_hand(path)
+    lost_names = sorted(set(info.sans) - pki.names) if path != paths.CLIENT else []
+    if not any(signed_by(leaf, ca) for ca in certificates_in(pki.known_cas)):
+        reason = Reason(
+            f"{path} is of the CA {leaf.issuer.rfc4514_string()}: deploy would replace"
+            " it, and lock out those who trust only that CA",
+            (
+                "to move to that CA, after which all other clients need new files:"
+                " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
+            ),
+            facts.name,
+        )
+        yield HandMade(path, reason, locks_out=path == paths.SERVER)
+    elif lost_names:
+        names = json.dumps([*(want.config.pki.names or ()), *lost_names])
+        reason = Reason(
+            f"{path} is also for {', '.join(lost_names)}: deploy would replace it, and"
+            " lock out those who connect by that name",
+            f"to keep it: `inv config pki.names {shlex.quote(names)}`",
+            facts.name,
+        )
+        yield HandMade(path, reason, locks_out=is_changed)
+    elif is_changed and now < renew_from(info):
+        yield _changed(want, path)
+
+
+def reasons(by_hand: Iterable[HandMade]) -> list[Reason]:
+    """Hosts with the same loss get the hint of the first, so that they share a line."""
+    hints: dict[str, str] = {}
+    return [
+        replace(reason, hint=hints.setdefault(reason.message, reason.hint))
+        for reason in (made.reason for made in by_hand)
+    ]

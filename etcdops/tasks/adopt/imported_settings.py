@@ -1,0 +1,141 @@
+"""What config.yaml gets from members that were set up by hand: their settings, and the
+limits of their unit."""
+
+from __future__ import annotations
+
+import re
+import statistics
+from collections.abc import Mapping, Sequence
+
+from etcdops.config.settings import LISTEN_SETTINGS, MANAGED_SETTINGS
+from etcdops.formats.etcd.flags import LOG_STREAMS, FlagValue
+from etcdops.formats.etcd.translate_settings import translate_flags
+from etcdops.remote.hosts.effective_settings import is_unknown
+from etcdops.remote.hosts.unit_file import unit_lines
+from etcdops.tasks.adopt import inferred_config
+from etcdops.tasks.adopt.running_etcd import (
+    RunningMember,
+    host_of,
+    is_address_of_one_host,
+)
+
+# Settings of a unit that mean the same in the unit of etcdops
+LIMITS = re.compile(
+    "(Memory|CPU|IO|Allowed|Startup|Tasks|NUMA)[A-Za-z]+"
+    "|Nice|Slice|Limit[A-Z]+|OOMScoreAdjust|OOMPolicy"
+)
+# Why these settings, as NAME=VALUE, cannot stay
+DROPPED = {
+    "(log-rotation-config-json|enable-log-rotation)=": (
+        "is for log files, and etcd will log to the journal"
+    ),
+    "(peer-)?client-(cert|key)-file=": (
+        "will not be used: etcd connects with the certificate of its port"
+    ),
+    "discovery": "is used only at a member's first start",
+    "proxy": "is for a proxy, and not for a member",
+    "strict-reconfig-check=(?i:false)$": "is not safe",
+    "unsafe-no-fsync=": "is not safe: a power cut would lose acknowledged writes",
+}
+OWN_LIMITS = {("LimitNOFILE", "65536")}  # the unit of etcdops has them already
+
+
+def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
+    """``cluster.settings`` for config.yaml: the settings that most members have, unless
+    other keys cover them."""
+    names = sorted({name for member in members for name in member.settings.values})
+    return {
+        name: value
+        for name in names
+        if not MANAGED_SETTINGS.fullmatch(name)
+        and (value := most_common(members, name))
+        and not why_dropped(name, value, members[0].version)
+        and not (
+            members[0].is_ours and inferred_config.is_default(members[0], name, value)
+        )
+    }
+
+
+def for_release(
+    settings: Mapping[str, FlagValue], version: str
+) -> dict[str, FlagValue]:
+    """The settings as this release wants them: feature gates for the flags that have
+    become gates, new names, and none that it has lost."""
+    translated = translate_flags(settings, version).settings
+    return {
+        name: value
+        for name, value in translated.items()
+        if not is_unknown(name, version)
+    }
+
+
+def for_all_members(member: RunningMember, name: str) -> str:
+    """Its value of a setting, with placeholders such as {address} for what is its own.
+
+    A URL on any other address of its host is left out: no other host has that.
+    """
+    value = member.settings.get(name)
+    if name not in LISTEN_SETTINGS:
+        return value
+    urls = [_url_for_all(member, url) for url in member.settings.urls(name)]
+    return ",".join(filter(None, urls))
+
+
+def _url_for_all(member: RunningMember, url: str) -> str:
+    host = host_of(url)
+    if not is_address_of_one_host(host):
+        return url
+    words = {member.address: "{peer_address}", member.client_address: "{address}"}
+    own = f"[{host}]" if ":" in host else host
+    return url.replace(own, words[host]) if host in words else ""
+
+
+def most_common(members: Sequence[RunningMember], name: str) -> str:
+    """The value of a setting that suits most members; of two such values the first."""
+    values = [for_all_members(member, name) for member in members]
+    with_name = {
+        value.replace(member.name, "{name}")
+        for member, value in zip(members, values, strict=True)
+    }
+    if len(set(values)) > 1 and len(with_name) == 1:
+        return with_name.pop()
+    return statistics.mode(values)
+
+
+def common_limits(members: Sequence[RunningMember]) -> dict[str, list[str]]:
+    """``cluster.unit.Service`` for config.yaml: the limits that the units of all
+    members have."""
+    first, *others = map(_limits, members)
+    return {
+        key: values
+        for key, values in first.items()
+        if all(other.get(key) == values for other in others)
+    }
+
+
+def _limits(member: RunningMember) -> dict[str, list[str]]:
+    limits: dict[str, list[str]] = {}
+    for section, key, value in unit_lines(member.unit_text):
+        if (
+            section == "Service"
+            and LIMITS.fullmatch(key)
+            and (key, value) not in OWN_LIMITS
+            and value
+        ):
+            limits.setdefault(key, []).append(value)
+    return limits
+
+
+def why_dropped(name: str, value: str, version: str) -> str:
+    """Why a setting cannot stay, '' if it can."""
+    if name == "log-outputs" and not set(value.split(",")) <= LOG_STREAMS:
+        return (
+            "will be replaced by the journal, because etcd may then write only to its"
+            " data directory"
+        )
+    for setting, why in DROPPED.items():
+        if re.match(setting, f"{name}={value}"):
+            return why
+    if is_unknown(name, version):
+        return f"etcd {version} has no such setting"
+    return ""

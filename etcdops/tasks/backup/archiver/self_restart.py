@@ -1,0 +1,103 @@
+"""Starts the process of backup --follow again if only that takes up a change: of the
+program itself, or of the variables that systemd gives it."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from etcdops import paths
+from etcdops.errors import OpsError
+from etcdops.output import spinner
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.service_environment import service_environment
+
+TRIAL_TIMEOUT = 300  # seconds; after an update, packages may be installed first
+
+
+@dataclass(frozen=True)
+class Start:
+    """What a process reads only once. ``variables`` is empty if it is no service."""
+
+    program: dict[Path, int]
+    variables: dict[str, str] = field(repr=False)
+
+    @classmethod
+    def now(cls) -> Start:
+        unit = _own_service()
+        return cls(_change_times(), service_environment(unit) if unit else {})
+
+    def is_file_replaced(self) -> bool:
+        """Return whether the single-file executable has changed since the start.
+
+        Its old code stays intact, so no error would ever reveal that update.
+        """
+        return paths.IS_BUNDLED and _change_times() != self.program
+
+    def repeat_if_outdated(self, run: Run) -> None:
+        """Returns only if this process is to go on. It does if somebody would have to
+        type a password again, or if the update is not complete yet."""
+        present = Start.now()
+        program = [str(paths.program()), "-f", str(run.config.path)]
+        if present == self or run.typed or not _works(program):
+            return
+        if present.variables != self.variables:
+            raise OpsError(
+                "the variables of this service have changed",
+                hint="systemd starts it again with the new ones",
+            )
+        run.ui.line("etcdops was updated, and starts again")
+        sys.stdout.flush()
+        with spinner.paused():
+            os.execv(program[0], [*program, "backup", "--follow"])  # noqa: S606
+
+
+def _own_service() -> str:
+    """The unit of upkeep.schedule in which this process runs, or ''."""
+    with suppress(OSError):
+        groups = Path("/proc/self/cgroup").read_text()
+        if unit := re.search(r"/(etcdops-log-[^/\n]+\.service)", groups):
+            return unit[1]
+    return ""
+
+
+def _program_files() -> list[Path]:
+    """Return the files that an update of etcdops changes."""
+    if paths.IS_BUNDLED:  # a new version unpacks into a different directory
+        return [paths.program()]
+    return [
+        *paths.PACKAGE.rglob("*.py"),
+        *paths.FILES.rglob("*.sh"),
+        *paths.ROOT.glob("requirements*.lock"),
+    ]
+
+
+def _change_times() -> dict[Path, int]:
+    times = {}
+    for path in _program_files():
+        with suppress(OSError):  # an update is under way
+            times[path] = path.stat().st_mtime_ns
+    return times
+
+
+def _works(program: list[str]) -> bool:
+    try:
+        # Someone else may have put a file in the program's place in /tmp.
+        is_shared = paths.is_program_in_shared_directory()
+        if is_shared and paths.is_program_of_another_user():
+            return False
+        subprocess.run(
+            [*program, "config", "backup.continuous.keep"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=True,
+            timeout=TRIAL_TIMEOUT,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return False
+    return True

@@ -1,0 +1,44 @@
+"""The new snapshot file that --to names. Only its owner can read it, and it is
+complete or not there at all."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from etcdops import atomic_file
+from etcdops.errors import UsageError
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.data_dir.source import typed_path
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_file import temporary_folder
+
+
+def new_snapshot_path(to: str) -> Path:
+    """``UsageError`` if the file exists, or has no folder."""
+    target = typed_path(to, "--to")
+    if os.path.lexists(target):
+        raise UsageError(f"{target} exists already", hint="name a new file with --to")
+    if to == "-" or to.endswith("/"):
+        raise UsageError(f"{to} is no file", hint="name a new file with --to")
+    if not target.parent.is_dir():
+        raise UsageError(f"there is no folder {target.parent} for --to")
+    return target
+
+
+def write_copy(snapshot: Snapshot, target: Path) -> None:
+    with temporary_folder(target.parent) as work:
+        copy = work / target.name
+        with atomic_file.file_errors(target):
+            shutil.copyfile(snapshot.path, copy)
+        put_in_place(copy, target, raw=snapshot.info.raw)
+
+
+def put_in_place(path: Path, target: Path, *, raw: bool = False) -> None:
+    """Verify the snapshot in ``path``, and rename it. ``raw``: it has no SHA-256."""
+    verify_snapshot(path, raw=raw)
+    atomic_file.make_private(path)
+    with atomic_file.file_errors(target), path.open("rb") as file:
+        atomic_file.sync_file(file)
+    atomic_file.move(path, target)

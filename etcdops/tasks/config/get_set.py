@@ -1,0 +1,227 @@
+"""config: lists the settings of config.yaml, or shows, changes or removes one."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+
+from etcdops.config import keys
+from etcdops.config.draft import Draft
+from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
+from etcdops.config.values import as_text, entries, find, is_within, leaves
+from etcdops.errors import UsageError
+from etcdops.output.markup import quoted
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.config import listing, store_migration, suggestions
+
+# what brings a changed setting to the hosts, or to the timer on the control machine
+TASKS_AFTER = {
+    "cluster": "deploy",
+    "firewall": "deploy",
+    "pki.names": "deploy",
+    "backup.schedule": "snapshot.schedule",
+    "backup.continuous": "upkeep.schedule",
+    "upkeep": "upkeep.schedule",
+    "notify": "upkeep.schedule snapshot.schedule",
+}
+# what a new value does to a cluster that is deployed already
+WARNINGS = {
+    "cluster.name": (
+        "a cluster that is deployed cannot change its name: deploy refuses hosts that"
+        " belong to {old}"
+    ),
+    "cluster.client_port": (
+        "this adds no port: the next deploy closes port {old}, and shuts out every"
+        " client that knows only that one"
+    ),
+}
+# the words that git and other programs have before the key, and our flag for each
+VERBS = {"get": "", "show": "", "unset": "--unset "}
+
+
+def show_all(run: Run) -> None:
+    settings = listing.in_force(_valid_draft(run))
+    if run.json:
+        run.ui.json(listing.document(settings))
+        return
+    for line in listing.lines(settings):
+        run.ui.data(line)
+    run.ui.line("~/.ssh/config overrides the defaults of ssh")
+    run.ui.line(
+        "docs/config.md explains each setting; to change one: `inv config --help`"
+    )
+
+
+def show(run: Run, key: str) -> None:
+    """Print the value in force. A secret is shown only if ``key`` is its own."""
+    draft = _valid_draft(run)
+    key = _known_key(draft, key)
+    value = _value(draft, key)
+    if run.json:
+        run.ui.json(listing.document(listing.in_force(draft, key), revealed=key))
+    elif value in (None, ""):
+        run.ui.line(f"{key} is not set")
+    elif isinstance(value, dict):
+        run.ui.data(keys.shown(key, value))
+    else:
+        run.ui.data(as_text(value))
+
+
+def change(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
+    if key in VERBS:
+        hint = f"`inv config {VERBS[key]}{shlex.quote(typed)}`"
+        raise UsageError(f"unknown word '{key}'", hint=hint)
+    old = Draft.read(run.path)
+    whole = keys.whole_key(key)
+    _refuse_member(whole)
+    try:
+        new = old.with_typed(whole, typed)
+    except UsageError as error:
+        if keys.is_known(whole):
+            raise suggestions.for_wrong_value(old, whole, typed, str(error)) from None
+        raise suggestions.for_unknown_key(old, key, typed) from None
+    new.write(f"set {whole}", only_check=dry_run)
+    value = keys.shown(whole, find(new.values, whole))
+    state = "would be" if dry_run else "is now"
+    result = f"{key} {state} {value if keys.HIDDEN in value else typed}"
+    _report(run, whole, old, new, result)
+
+
+def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
+    """Remove a setting or a section, also one that is a mistake."""
+    old = Draft.read(run.path)
+    _refuse_member(key)
+    _refuse_item(old, keys.whole_key(key), typed)
+    if key not in dict(entries(old.values)):
+        key = _known_key(old, key, unset=True)
+    if key not in dict(entries(old.values)):
+        document = listing.document(listing.in_force(old, key))
+        run.emit(document, f"{key} is not in {run.path.name}; nothing to do")
+        return
+    try:
+        new = old.without(key)
+    except UsageError as error:
+        raise suggestions.for_needed_key(old, key, str(error)) from None
+    new.write(f"remove {key}", only_check=dry_run)
+    default = _value(new, key)
+    result = f"{key} {'would be' if dry_run else 'is now'} unset"
+    if default not in (None, "") and not isinstance(default, dict):
+        result += f", so its default applies: {as_text(default)}"
+    _report(run, key, old, new, result)
+
+
+def _valid_draft(run: Run) -> Draft:
+    """A file with mistakes has no values in force: ``ConfigError`` names them."""
+    return Draft.read(run.config.path)
+
+
+def _known_key(draft: Draft, key: str, *, unset: bool = False) -> str:
+    """The whole name of ``key``, or ``UsageError``."""
+    whole = keys.whole_key(key)
+    if keys.is_known(whole) or find(draft.values, whole) is not None:
+        return whole
+    name, equals, typed = key.partition("=")
+    if not equals or unset:
+        raise suggestions.for_unknown_key(draft, key, unset=unset)
+    if not keys.is_known(keys.whole_key(name)):
+        raise suggestions.for_unknown_key(draft, name, typed)
+    hint = f"`{suggestions.command(draft, keys.whole_key(name), typed)}`"
+    raise UsageError("write a space instead of '='", hint=hint)
+
+
+def _refuse_member(key: str) -> None:
+    if re.match(r"members[.\[]", key):
+        raise UsageError(
+            f"{key}: config does not change single members",
+            hint="edit the file, or use add-member, remove-member or move-member",
+        )
+
+
+def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
+    """``UsageError`` if --unset has a value, or names an item of a list by its number:
+    pki.names[0] or pki.names.0."""
+    numbered = re.fullmatch(r"(.*)[.\[](\d+)\]?", key)
+    if typed is None and not numbered:
+        return
+    key = numbered[1] if numbered else key
+    items = find(draft.values, key)
+    hint = f"`inv config --unset {shlex.quote(key)}`"
+    if isinstance(items, list) and keys.without_secrets(key, items) == items:
+        others = [
+            item
+            for index, item in enumerate(items)
+            if item != typed and not (numbered and index == int(numbered[2]))
+        ]
+        if others:
+            command = suggestions.command(draft, key, as_text(others))
+            hint = f"to keep only the other items: `{command}`"
+    raise UsageError("--unset removes a whole setting, and takes no value", hint=hint)
+
+
+def _value(draft: Draft, key: str) -> object:
+    """The value of ``key`` as the file has it, else its default, else None."""
+    written = find(draft.values, key)
+    return find(listing.defaults(draft), key) if written is None else written
+
+
+def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
+    """Print ``result`` with the value before, and all that follows from the change."""
+    before = leaves(old.values)
+    after = leaves(new.values)
+    changed = [name for name in before | after if before.get(name) != after.get(name)]
+    tasks = dict.fromkeys(
+        task
+        for section, task in TASKS_AFTER.items()
+        if any(is_within(name, section) for name in (key, *changed))
+    )
+    result += f" (before: {quoted(keys.shown(key, _value(old, key)))})"
+    commands = [f"`inv {task}`" for names in tasks for task in names.split()]
+    result += f"; next: {'; and '.join(commands)}" if tasks else ""
+    run.emit(listing.document(listing.in_force(new, key)), result)
+    for name in changed:
+        if not is_within(name, key):
+            removed = quoted(keys.shown(name, before[name]))
+            run.ui.line(f"this removes {name}: {removed}")
+    for mistake in new.mistakes:
+        run.ui.warn(f"{run.path.name} has another mistake: {mistake}")
+    _warn(run, key, old.valid_part, new.valid_part)
+
+
+def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
+    if not old or not new:
+        return
+    for warning in _warnings(key, old, new):
+        run.ui.warn(warning)
+    if store_migration.stays_behind(old, new):
+        run.ui.warn(store_migration.warning(old, new))
+        for command in store_migration.copy_commands(old, new):
+            run.ui.line(f"`{command}`")
+
+
+def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
+    """What the change of ``key`` does that the user may not expect."""
+    for name, warning in WARNINGS.items():
+        before = find(old.model_dump(), name)
+        if before != find(new.model_dump(), name):
+            back = f"to go back: `inv config {name} {before}`"
+            yield f"{warning.format(old=before)}; {back}"
+    if not is_within(key, "backup"):
+        return
+    backup = new.backup
+    if key == "backup.dir" and (backup.s3 or backup.sftp):
+        yield (
+            f"backups still go to {address_of(new)}; to store them in this folder"
+            f" instead: `inv config --unset backup.{'s3' if backup.s3 else 'sftp'}`"
+        )
+    if old.backup.age and not backup.age:
+        yield "new backups are not encrypted, and no task can read the encrypted ones"
+    if backup.age and EXAMPLE_RECIPIENT in backup.age.recipients:
+        yield (
+            f"{EXAMPLE_RECIPIENT} is only an example, and you cannot read backups for"
+            " it; make your own key: docs/stores.md#encryption"
+        )
+    if misfit := key_misfit(new):
+        yield misfit.text

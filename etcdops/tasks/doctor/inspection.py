@@ -1,0 +1,427 @@
+"""What doctor and check look at: the hosts with what their etcd serves, pki.dir and the
+backup store.
+
+One script answers most of it for a host. Then each port of etcd is tried through the
+same SSH connection: etcd may serve another certificate than the one on the disk, and
+not every host has a program that speaks HTTP or TLS.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from operator import attrgetter
+from typing import Any
+
+from etcdops import host_scripts, paths
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import HostPort
+from etcdops.errors import HostError, OpsError, Reason
+from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
+from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of, statuses_of
+from etcdops.formats.etcd.releases import architecture
+from etcdops.formats.etcd.runtime import OWN, Runtime
+from etcdops.host_results import Answers
+from etcdops.pki import ca_rollover, revocation
+from etcdops.pki.keystore import FileAction
+from etcdops.pki.layout import MEMBERS
+from etcdops.recovery.lost_writes import diverged_member, rollback
+from etcdops.recovery.lost_writes.rollback import ClusterRollback
+from etcdops.recovery.project_dir.comparison import check_project_dir
+from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.store.manifest import Manifest, is_ahead
+from etcdops.remote.cluster import certificates, host_changes
+from etcdops.remote.cluster.handshake import (
+    Served,
+    client_context,
+    describe_error,
+    open_stream,
+    try_connection,
+)
+from etcdops.remote.firewall import host_ports
+from etcdops.remote.firewall.host_ports import Connection, HostPorts
+from etcdops.remote.firewall.rules import Firewall
+from etcdops.remote.hosts import preflight, tls_stage, unmanaged_files
+from etcdops.remote.hosts.desired import DesiredHost
+from etcdops.remote.hosts.facts import HostFacts, read_output_and_facts
+from etcdops.remote.hosts.probe import Probe, Probes
+from etcdops.remote.hosts.release_archives import ReleaseArchives
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.hosts.tls_stage import HTTPS
+from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.ssh import Host
+from etcdops.tasks.applications import state_keys
+from etcdops.tasks.applications.kubernetes import Kubernetes
+from etcdops.tasks.applications.patroni.postgres import Postgres, clusters_in
+from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
+from etcdops.tasks.clients import certificate
+from etcdops.tasks.deploy.unused_settings import Unused
+from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
+from etcdops.tasks.monitoring.prometheus_files import expires_soon
+
+LARGEST = 16 << 20  # bytes of metrics
+
+
+@dataclass(frozen=True)
+class HostCheckup(HostFacts):
+    """The facts of a host, with what else doctor and check want to know."""
+
+    hostname: str = ""
+    account: str = ""  # of etcd, as in /etc/passwd
+    has_kubeadm: bool = False
+    can_call_urls: bool = True  # it has curl or GNU wget
+    filesystem: str = ""
+    restarts: int = 0
+    load: float = 0.0
+    processors: int = 1
+    # on the ports, by the path that each should come from
+    served: Mapping[str, Served] = field(default_factory=dict)
+    metrics: Metrics | None = None
+    metrics_error: str = ""
+    denied: Denied | None = None  # why etcd does not let us in
+    # to members' names and ports
+    connections: Mapping[tuple[str, int], Connection] = field(default_factory=dict)
+    # from which address it connects to these
+    sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
+    firewall: Firewall | None = None
+    is_firewall_unread: bool = False
+
+    @property
+    def ports(self) -> HostPorts:
+        return HostPorts(self.connections, self.firewall, self.resolved)
+
+
+def _parse_write_seconds(report: Report) -> list[float]:
+    """How long each test write took to be on the disk."""
+    return [float(seconds) for (seconds,) in report.of_kind("sync")]
+
+
+WRITE_SECONDS = Probe(_parse_write_seconds, host_scripts.DISK_LATENCY)
+
+
+def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
+    """Ask the host of a member, with the questions ``also``."""
+    member = config.member(host.name)
+    others = [other for other in config.members if other != member]
+    program = host_ports.with_targets(host_scripts.CHECKUP, member, others)
+    report, facts = read_output_and_facts(
+        host, config.backup.schedule.dir, also=also, program=program
+    )
+    state = replace(
+        parse(report, facts), denied=host.credentials.denial(facts.view.error)
+    )
+    if not facts.is_running:
+        return state
+    figures, error = _read_metrics(host, facts, time.time() + facts.clock[1])
+    return replace(
+        state,
+        metrics=figures,
+        metrics_error=error,
+        served=_served(host, config, member, facts),
+    )
+
+
+def parse(report: Report, facts: HostFacts) -> HostCheckup:
+    """Read the answer of checkup.sh."""
+    routes = host_ports.by_target(report, "route")
+    return HostCheckup(
+        **vars(facts),
+        hostname=report.get("hostname", ""),
+        account=report.get("account", ""),
+        has_kubeadm="kubeadm" in report,
+        can_call_urls="no_http_client" not in report,
+        filesystem=report.get("filesystem", ""),
+        restarts=int(report.get("restarts") or 0),
+        load=float(report.get("load") or 0),
+        processors=int(report.get("processors") or 0) or 1,
+        connections=host_ports.parse_connections(report),
+        sources={target: source for target, [source] in routes.items() if source},
+        firewall=host_ports.parse_firewall(report),
+        is_firewall_unread="firewall_unread" in report,
+    )
+
+
+def _read_metrics(
+    host: Host, facts: HostFacts, now: float
+) -> tuple[Metrics | None, str]:
+    """The metrics, if etcd serves them without TLS; else why there are none."""
+    urls = facts.running.get("ETCD_LISTEN_METRICS_URLS", "")
+    plain = next((url for url in urls.split(",") if url.startswith("http:")), "")
+    if not plain:
+        return None, "etcd has no listen-metrics-urls with http"
+    try:
+        answer = get_by_http(host, plain, "/metrics")
+    except (HostError, OSError) as error:
+        return None, describe_error(error)
+    status, _, figures = answer.partition("\r\n")
+    if " 200 " not in status:
+        return None, f"{plain}/metrics answers {status or 'nothing'}"
+    return parse_metrics(figures, now), ""
+
+
+def get_by_http(host: Host, url: str, path: str) -> str:
+    """The answer to a GET request without TLS that the host sends, with its head."""
+    at = HostPort.of(url)
+    answer = b""
+    # for the kernel, 0.0.0.0 and :: are loopback here
+    with open_stream(host, at) as stream:
+        stream.sendall(f"GET {path} HTTP/1.0\r\nHost: {at.host}\r\n\r\n".encode())
+        while (chunk := stream.recv(65536)) and len(answer) < LARGEST:
+            answer += chunk
+    return answer.decode(errors="replace")
+
+
+def _served(
+    host: Host, config: Config, member: Member, facts: HostFacts
+) -> dict[str, Served]:
+    """What each port with TLS shows to a client with the operator's, or the member's
+    own, certificate."""
+    folder = config.resolve(config.pki.dir)
+    stage = tls_stage.to_keep(facts, config.cluster.tls)
+    served = {}
+    if HTTPS in stage.clients:
+        context = client_context(folder / "client")
+        served[paths.SERVER] = try_connection(host, member.for_clients, context)
+    if stage.peers == HTTPS:
+        context = client_context(folder / MEMBERS / member.name / "peer")
+        served[paths.PEER] = try_connection(host, member.for_peers, context)
+    return served
+
+
+@dataclass(frozen=True)
+class Checkup:
+    """What is known of the hosts and their cluster.
+
+    Where something could not be read, the error says why.
+    """
+
+    config: Config
+    hosts: Answers[HostCheckup]
+    now: datetime
+    desired: Mapping[str, DesiredHost] = field(default_factory=dict)
+    pki_items: Sequence[FileAction] = ()
+    # by application
+    client_items: Mapping[str, Sequence[FileAction]] = field(default_factory=dict)
+    prometheus_expiry: str = ""  # why its certificate must be renewed
+    pki_error: OpsError | None = None  # also why ``desired`` is empty
+    former_members: Sequence[str] = ()  # whose certificates still give access
+    leaf_rotation_began: datetime | None = None
+    ca_rotation: CaRotation | None = None
+    # whether a certificate for clients also counts between members
+    lets_clients_in: bool = False
+    last_upkeep: LastRun | None = None
+    newest_backup: Manifest | None = None
+    store: str = ""
+    stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
+    store_health: StoreHealth | None = None  # None: the store was not read
+    store_error: OpsError | None = None
+    folder_warning: Reason | None = None  # this folder or its stored copy is old
+    lingering: Reason | None = None
+    has_upkeep_timer: bool = False
+    rollback: ClusterRollback | None = None
+    diverged_members: Sequence[Reason] = ()  # those that were thrown out
+    unused_settings: Sequence[Unused] = ()
+    release_errors: Sequence[OpsError] = ()
+    postgres: Sequence[Postgres] | None = None  # None: no member has told
+    kubernetes: Kubernetes | None = None
+
+    @property
+    def answers(self) -> Answers[View]:
+        """What the members say."""
+        return self.hosts.map(lambda host: host.view)
+
+    @property
+    def views(self) -> Answers[View]:
+        """What the members say, without alarms: these have a rule of their own.
+
+        So do the members of an older cluster.
+        """
+        older = preflight.member_list.hosts_of_older_cluster(self.hosts)
+        return self.answers.without(older).map(View.without_alarms)
+
+    @property
+    def statuses(self) -> dict[str, EndpointStatus]:
+        return statuses_of(self.views)
+
+    @property
+    def running(self) -> dict[str, HostCheckup]:
+        return {name: host for name, host in self.hosts.items() if host.is_running}
+
+    @property
+    def by_hand(self) -> list[unmanaged_files.HandMade]:
+        """What somebody has changed in the files that etcdops writes."""
+        wanted = self.desired.values()
+        return [
+            made for want in wanted for made in unmanaged_files.find(want, self.now)
+        ]
+
+    @property
+    def metrics(self) -> dict[str, Metrics]:
+        return {name: host.metrics for name, host in self.hosts.items() if host.metrics}
+
+    @property
+    def versions(self) -> dict[str, str]:
+        """The releases that run.
+
+        Nobody knows that of an etcd from elsewhere that does not answer, or of a trial
+        build.
+        """
+        running = {name: host.running_version for name, host in self.running.items()}
+        running |= {name: status.version for name, status in self.statuses.items()}
+        return {
+            name: number
+            for name, number in running.items()
+            if re.fullmatch(r"\d+\.\d+\.\d+", number)
+        }
+
+    @property
+    def runtime(self) -> Runtime:
+        """Who runs the members; a container, as long as one of them is in it."""
+        runtimes = [fact.runtime for fact in self.hosts.values()]
+        return max(runtimes, key=attrgetter("in_container"), default=OWN)
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether another tool, such as kubeadm, runs the members."""
+        return self.runtime.in_container
+
+    @property
+    def is_new(self) -> bool:
+        """Whether no reachable host has anything of this cluster yet.
+
+        A foreign etcd does not count.
+        """
+        return bool(self.hosts) and not any(
+            (fact.is_running and not fact.runs_foreign_etcd)
+            or fact.has_data
+            or fact.identity
+            for fact in self.hosts.values()
+        )
+
+
+def collect(run: Run, *also: Probe[Any]) -> Checkup:
+    """Ask every host, and compare it with config.yaml and pki.dir; the hosts answer
+    ``also`` in addition."""
+    hosts = run.fleet.try_all(lambda host: examine(host, run.config, also))
+    state = Checkup(run.config, hosts, run.now(), last_upkeep=LastRun.read(run.config))
+    try:
+        return _with_pki(run, state)
+    except OpsError as error:
+        return replace(state, pki_error=error)
+
+
+def _with_pki(run: Run, state: Checkup) -> Checkup:
+    """Add what pki.dir has, and what should be on the hosts."""
+    older = preflight.member_list.hosts_of_older_cluster(state.hosts)
+    present = state.hosts.without(older)
+    if not run.config.cluster.tls:
+        return replace(state, desired=host_changes.desired_states(run, present))
+    keystore = run.keystore
+    items = certificates.update_all(run, dry_run=True)
+    desired = host_changes.desired_states(run, present)
+    known = {*run.names}
+    for fact in state.hosts.values():
+        known |= {member.name for member in fact.view.members or ()}
+    former = [
+        folder.name
+        for folder in (keystore.folder / MEMBERS).glob("*/")
+        if folder.name not in known and revocation.serials_in(folder)
+    ]
+    stage = ca_rollover.current_stage(keystore.folder)
+    return replace(
+        state,
+        desired=desired,
+        pki_items=items,
+        client_items=certificate.plan_all(keystore, state.now),
+        prometheus_expiry=expires_soon(run.config, state.now),
+        former_members=sorted(former),
+        leaf_rotation_began=keystore.rotating_since(state.now),
+        ca_rotation=CaRotation(stage, find_missing(desired)) if stage else None,
+        lets_clients_in=keystore.members_let_clients_in,
+    )
+
+
+def with_applications(run: Run, state: Checkup) -> Checkup:
+    """Add what Patroni and Kubernetes record about themselves in etcd."""
+    serving = [name for name, view in state.views.items() if view.has_quorum]
+    reading = state_keys.in_cluster(run.only(serving[:1])) if serving else None
+    if reading is None:
+        return state
+    return replace(
+        state,
+        postgres=[*clusters_in(reading.keys).values()],
+        kubernetes=Kubernetes.find(reading.keys),
+    )
+
+
+def with_store(repository: Repository, state: Checkup) -> Checkup:
+    """Add what the backup store has."""
+    try:
+        listing = repository.listing()
+        return replace(
+            state,
+            store=listing.where,
+            stored={backup.name: backup for backup in listing.backups},
+            store_health=repository.health(cluster_ids_of(state.answers)),
+        )
+    except OpsError as error:
+        return replace(state, store_error=error)
+
+
+def with_newest_backup(run: Run, state: Checkup) -> Checkup:
+    """Add what the backup store has, and whether the cluster has lost writes that are
+    there."""
+    if preflight.split_brain.of_hosts(
+        state.hosts
+    ):  # their revisions cannot be compared
+        return state
+    with open_repository(run) as repository:
+        state = with_store(repository, state)
+        missing = rollback.find(repository, state.answers, [*state.stored.values()])
+        if state.stored:
+            _, warning = check_project_dir(run.config, repository.store)
+            state = replace(state, folder_warning=warning)
+    timelines = state.store_health.catalog.followed if state.store_health else []
+    backups = [
+        backup
+        for timeline in timelines
+        for backup in timeline.bases
+        if not is_ahead(backup, state.now)
+    ]
+    return replace(
+        state,
+        newest_backup=max(backups, key=attrgetter("taken"), default=None),
+        rollback=missing,
+        lingering=Units.of(run.config).lingering_is_off(),
+        has_upkeep_timer=os.access(Units.of(run.config).timer, os.F_OK),
+        diverged_members=[*diverged_member.of_former_members(run, state.answers)],
+    )
+
+
+def with_release_errors(run: Run, state: Checkup) -> Checkup:
+    """Add why the release cannot be downloaded, where a host needs it.
+
+    Downloads nothing.
+    """
+    releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
+    version = run.config.cluster.version
+    needed = {
+        architecture(fact.machine)
+        for fact in state.hosts.values()
+        if version not in fact.releases
+    }
+    errors = []
+    for arch in sorted(filter(None, needed)):
+        try:
+            releases.look(version, arch)
+        except OpsError as error:
+            errors.append(error)
+    return replace(state, release_errors=errors)

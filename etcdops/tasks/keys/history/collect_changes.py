@@ -1,0 +1,266 @@
+"""Collects what happened to the keys: from the history of a snapshot, and where that
+begins too late, from a WAL."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+from itertools import pairwise
+from typing import NamedTuple
+
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.change_groups import Groups, group
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.wal_entries import Request
+from etcdops.formats.kubernetes.deletions import Deletion, Deletions
+from etcdops.formats.kubernetes.objects import names_routine
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.execution.latest import find_snapshot
+from etcdops.recovery.execution.plan_replay import PlanReplay
+from etcdops.recovery.plan.planner import Plan
+from etcdops.recovery.plan.recovery_target import END, AtTime, ChangesSince, Wanted
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.replay.python_replayer import PythonReplayer
+from etcdops.recovery.replay.replay import Replayer, WalReplay
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_ref import Latest, Stored
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.tasks.keys.history.writers import (
+    UNKNOWN,
+    Writer,
+    find_writer,
+    find_writers,
+    member_names,
+)
+
+NO_WRITERS = (
+    "it is not shown who has made the changes, because etcd's own replay does not tell"
+    " that; a --since after the next backup may show it"
+)
+
+
+@dataclass(frozen=True)
+class Seen:
+    """The changes after the revision ``after``, up to ``revision``.
+
+    ``name``: of the snapshot or backup that they come from. ``stored``: that name, if
+    a command can take the keys from there. ``is_current``: no later change is missing.
+    ``deletions``: those of Kubernetes, which are not in the ``groups``; also earlier
+    ones, and those of other keys.
+    """
+
+    name: str
+    stored: str
+    after: int
+    revision: int
+    groups: Groups
+    known: Sequence[RevisionTime]
+    has_writers: bool
+    is_current: bool = False
+    deletions: Sequence[Deletion] = ()
+
+    def after_those_of(self, earlier: Seen) -> Seen:
+        groups = Groups(
+            [*earlier.groups.all, *self.groups.all],
+            earlier.groups.count + self.groups.count,
+            earlier.groups.joined or self.groups.joined,
+        )
+        return replace(
+            self,
+            stored="",
+            after=earlier.after,
+            groups=groups,
+            known=[*earlier.known, *self.known],
+            has_writers=earlier.has_writers or self.has_writers,
+            deletions=[*earlier.deletions, *self.deletions],
+        )
+
+
+class KeyFilter(NamedTuple):
+    """The keys that begin with ``prefix``; of Kubernetes' own routine, such as leases
+    and events, only ``with_noise`` or if the prefix names them."""
+
+    prefix: bytes
+    with_noise: bool = False
+
+
+def sort_out(
+    changes: Iterable[KeyValue],
+    keys: KeyFilter,
+    after: int,
+    writer_of: Callable[[int], Writer] = lambda revision: UNKNOWN,
+) -> tuple[Groups, list[Deletion]]:
+    """The deletions of Kubernetes, and the groups of all other changes."""
+    deletions = Deletions(with_noise=keys.with_noise or names_routine(keys.prefix))
+    others = deletions.sift(changes, writer_of)
+    groups = group(others, keys.prefix, after, writer_of)
+    deletions.mark_objects(groups.all)
+    return groups, deletions.all
+
+
+def seen_in_backup(
+    backups: Backups, stored: Stored, since: Wanted | None, keys: KeyFilter
+) -> Seen:
+    """All that one backup has in its own history."""
+    snapshot = find_snapshot(backups, stored)
+    known = revision_times.recorded(snapshot.manifest, backups.repository.manifests())
+    after = since.revision_before(known) if since else 0
+    return _in_snapshot(backups, snapshot, known, after, keys)
+
+
+def seen_until_now(backups: Backups, since: Wanted | None, keys: KeyFilter) -> Seen:
+    """From ``since`` on, or as far back as backups and WALs allow; also from before a
+    restore. Without ``since``, what etcd's own history has."""
+    executor = Executor.with_hosts(backups)
+    timelines = executor.catalog.unchosen_running[:1] or executor.catalog.followed
+    timelines = [one for one in timelines if one.running or one.backups or one.wals]
+    if not timelines:
+        return seen_in_backup(backups, Latest(), since, keys)  # which says why not
+    if isinstance(since, AtTime):
+        executor.read_times_around(since)
+    seen = _in_timeline(executor, timelines[0], since, keys)
+    for later, timeline in pairwise(timelines):
+        if not since or since.revision_before(seen.known) >= seen.after:
+            break
+        revisions = (record.revision for record in later.times_near(later.began))
+        has_gap = seen.after > min(revisions, default=0)
+        # Before 3.4.27 and 3.5.10, a restore makes etcd count the same revisions again.
+        if has_gap or timeline.revision > seen.after:
+            break
+        backups.run.ui.step(f"Look before the restore, on timeline {timeline.id}")
+        seen = seen.after_those_of(_in_timeline(executor, timeline, since, keys))
+    return seen
+
+
+def _in_timeline(
+    executor: Executor, timeline: Timeline, since: Wanted | None, keys: KeyFilter
+) -> Seen:
+    backups = executor.backups
+    last = executor.snapshot_after(timeline, timeline.revision)
+    before = (last.info.compact_revision or 0) if last else timeline.revision
+    near = since.time if isinstance(since, AtTime) else timeline.began
+    after = since.revision_before(timeline.times_near(near)) if since else before
+    target = ChangesSince(timeline, after, END, END)
+    if last and not timeline.ends_in_wal:
+        target = ChangesSince(timeline, after, before, last.info.revision)
+
+    def in_wal() -> Seen:
+        while True:
+            with executor.attempt():
+                return _in_wal(executor, last, after, keys, executor.plan(target))
+
+    if not last:
+        return in_wal()
+    if after < target.before:
+        try:
+            return in_wal()
+        except Refused as why:
+            if why.kind != "no-earlier-backup" or executor.damage.files:
+                backups.run.ui.warn(f"{why}; this is all that {last.name} has")
+    seen = _in_snapshot(backups, last, _times_since(timeline, after), after, keys)
+    return replace(seen, is_current=bool(timeline.running))
+
+
+def _times_since(timeline: Timeline, revision: int) -> list[RevisionTime]:
+    return timeline.times([one for one in timeline.backups if one.revision >= revision])
+
+
+def _in_snapshot(
+    backups: Backups,
+    snapshot: Snapshot,
+    known: Sequence[RevisionTime],
+    after: int,
+    keys: KeyFilter,
+) -> Seen:
+    after = max(after, snapshot.info.compact_revision or 0)
+    writers = find_writers(backups.run, snapshot, after, backups.work)
+    groups, deletions = sort_out(
+        read_changes(snapshot.path),
+        keys,
+        after,
+        lambda revision: writers.get(revision, UNKNOWN),
+    )
+    stored = (
+        snapshot.name if snapshot.manifest in backups.repository.manifests() else ""
+    )
+    revision = snapshot.info.revision
+    seen = Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
+    return replace(seen, deletions=deletions)
+
+
+def _in_wal(
+    executor: Executor, last: Snapshot | None, after: int, keys: KeyFilter, plan: Plan
+) -> Seen:
+    """The changes along a plan, which are checked against the ``last`` snapshot."""
+    run = executor.backups.run
+    timeline = plan.timeline
+    members = member_names(timeline.running, timeline.backups)
+    end = plan.end.revision
+    replay = PlanReplay(executor, plan, last)
+
+    def work(wal: WalReplay[Replayer]) -> Seen:
+        seen = seen_in_replay(wal, end, after, keys, members, run.config)
+        replay.go_to_end(wal)
+        if last:
+            wal.compare(last)
+        if trouble := end == END and replay.trouble:
+            run.ui.warn(f"later changes may be missing: {trouble}")
+        name = last.name if last else wal.origin
+        known = _times_since(timeline, seen.after)
+        if not seen.has_writers:
+            run.ui.warn(NO_WRITERS)
+        return replace(seen, name=name, revision=wal.revision, known=known)
+
+    return replay.to_look(work)
+
+
+def seen_in_replay(
+    wal: WalReplay[Replayer],
+    end: int,
+    after: int,
+    keys: KeyFilter,
+    members: Mapping[int, str],
+    config: Config | None,
+) -> Seen:
+    """The changes in the history of the replay's base, and those in the WAL up to the
+    revision ``end``."""
+
+    @cache
+    def writer(kind: str, client: str, member: int) -> Writer:
+        return find_writer([Request(kind, client, member, b"")], members, config)
+
+    base = wal.base
+    oldest = (base and base.info.compact_revision) or 0
+    first = max(after, oldest)
+    newest = wal.revision
+    # of the two newest revisions: a revision is known to end when the next begins
+    writers: deque[Writer] = deque(maxlen=2)
+
+    def writer_of(revision: int) -> Writer:
+        age = newest - revision
+        return writers[-1 - age] if age < len(writers) else UNKNOWN
+
+    def changes() -> Iterator[KeyValue]:
+        nonlocal newest
+        if base:
+            yield from read_changes(base.path)
+        for request, written in wal.writes(end):
+            newest = written[0].changed
+            writers.append(
+                writer(request.kind, request.client, request.member)
+                if request
+                else UNKNOWN
+            )
+            yield from written
+
+    groups, deletions = sort_out(changes(), keys, first, writer_of)
+    has_writers = isinstance(wal.replayer, PythonReplayer)
+    return Seen(
+        wal.origin, "", first, wal.revision, groups, (), has_writers, True, deletions
+    )

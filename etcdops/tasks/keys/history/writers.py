@@ -1,0 +1,194 @@
+"""Finds out which client has written each revision in a backup.
+
+A member's WAL has every request with the name of its client. Which revision a request
+has written follows from those before it. So the WAL is read from a time on at which
+its host has recorded both, as record-times.sh does every minute.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from etcdops import host_scripts
+from etcdops.config.settings import Config
+from etcdops.errors import HostError
+from etcdops.formats.etcd.credentials import ROOT
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.formats.etcd_files.wal_entries import (
+    Request,
+    last_entry_in,
+    parse_request,
+    read_entries,
+)
+from etcdops.formats.etcd_files.wal_revisions import find_revisions
+from etcdops.host_results import Answers
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.store.fetch_file import fetch_file
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+
+class Writer(NamedTuple):
+    """Who has written something.
+
+    ``client`` is the name in its certificate, or the user that it has logged in as; ''
+    if it has none. ``kind``: ``application``, ``operator``, ``gateway`` (it has the
+    certificate of a member: a client of etcd's JSON gateway, or etcdctl on an adopted
+    host), ``lease`` (etcd has deleted the keys, because their lease has ended), or
+    ``unknown``. ``member`` took the request; '' if that is unknown.
+    """
+
+    kind: str
+    client: str
+    member: str
+
+    def __str__(self) -> str:
+        if self.kind == "lease":
+            return "the end of a lease"
+        names = {
+            "gateway": f"somebody with the certificate of {self.client}",
+            "unknown": "an unknown client",
+        }
+        who = names.get(self.kind, self.client)
+        return f"{who} through {self.member}" if self.member else who
+
+
+UNKNOWN = Writer("unknown", "", "")
+
+
+def kind_of(client: str, config: Config | None) -> str:
+    """What a client is that has this name in the WAL."""
+    if not client:
+        return "unknown"
+    if not config:
+        return "operator" if client == ROOT else "application"
+    if client in config.names:  # the gateway has used the certificate of its member
+        return "gateway"
+    return "operator" if client in (ROOT, config.auth.user) else "application"
+
+
+def member_names(
+    views: Mapping[str, View], backups: Iterable[Manifest] = ()
+) -> dict[int, str]:
+    """The names of the members by the lowest 16 bits of their ids, which each request
+    in a WAL has; those that two members share are left out."""
+    members = {
+        int(member.id, 16): member.name
+        for backup in backups
+        for member in backup.members
+    }
+    for view in views.values():
+        members |= {member.id: member.name for member in view.members or ()}
+    ends = [id_ & 0xFFFF for id_ in members]
+    return {
+        id_ & 0xFFFF: name
+        for id_, name in members.items()
+        if ends.count(id_ & 0xFFFF) == 1
+    }
+
+
+def followers_first(views: Answers[View]) -> list[str]:
+    """The members that belong to the quorum, those with less to do first.
+
+    The WAL of one that is cut off may end with requests that no other member has.
+    """
+    running = [
+        name for name, view in views.items() if view.status and view.status.leader
+    ]
+    return leader_last(running, views)
+
+
+def find_writers(
+    run: Run, snapshot: Snapshot, after: int, work: Path
+) -> dict[int, Writer]:
+    """Who has written each revision of ``snapshot`` after a revision, as far as the WAL
+    of a member tells; {} if none does."""
+    manifest = snapshot.manifest
+    if not manifest or not manifest.cluster_id or snapshot.info.revision <= after:
+        return {}
+    views = ask_members(run)
+    members = member_names(views)
+    oldest = max(snapshot.info.compact_revision or 0, 1)
+    newest = snapshot.info.revision
+    words = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
+    # What comes later in the WAL is not in the backup. But a rescue may be
+    # from another etcd, which counts the entries in another way.
+    is_stored = manifest.purpose == "backup"
+    last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
+    why: object = "this backup is from before a restore, or of another cluster"
+    for name in followers_first(views):
+        status = views[name].status
+        if not status or f"{status.cluster_id:x}" != manifest.cluster_id:
+            continue
+        run.ui.step(f"Read the WAL of {name} to see who has written what")
+        read = partial(_read_wal, run, words, last, work / f"{name}.requests")
+        answers = run.fleet.try_all(read, [name])
+        if not answers:
+            why = answers.errors[name]
+            continue
+        start, logged = answers[name]
+        if possible := find_revisions(logged, snapshot.path, start):
+            return {
+                revision: find_writer(requests, members, run.config)
+                for revision, requests in possible.items()
+            }
+        why = f"{name}: its WAL does not lead to the data in the backup"
+    run.ui.line(f"who has written it is not known: {why}")
+    return {}
+
+
+def find_writer(
+    requests: Iterable[Request], members: Mapping[int, str], config: Config | None
+) -> Writer:
+    """Who has sent one of these ``requests``; ``UNKNOWN`` if it may be one of several
+    clients."""
+    writers = set()
+    for request in requests:
+        kind = kind_of(request.client, config)
+        # with authentication on, etcd ends a lease as root
+        if request.kind == "lease revoke" and request.client in ("", ROOT):
+            kind = "lease"
+        member = members.get(request.member, "")
+        writers.add(Writer(kind, request.client, member))
+    clients = one_for_each_client(writers)
+    return clients.pop() if len(clients) == 1 else UNKNOWN
+
+
+def one_for_each_client(writers: set[Writer]) -> set[Writer]:
+    """``writers``; without the members, if one client has used several."""
+    clients = {writer._replace(member="") for writer in writers}
+    return clients if len(clients) < len(writers) else writers
+
+
+def _read_wal(
+    run: Run, words: tuple[int, ...], last: int, path: Path, host: Host
+) -> tuple[int, list[Request]]:
+    """The requests in the WAL of the member on ``host``, from shortly before a revision
+    to the entry ``last``; and the revision before the first of them.
+
+    ``words`` are those of wal-since.sh. ``path`` is for the WAL, until it is
+    read.
+    """
+    script = partial(host.run, host_scripts.WAL_SINCE, *map(str, words))
+    with run.ui.transfer("fetch the WAL from") as progress:
+        report = fetch_file(host, script, path, progress)
+    revision, before = map(int, report["start"].split())
+    requests = []
+    with path.open("rb") as stream:
+        for entry in read_entries(stream):
+            if not before < entry.index <= last:
+                continue
+            before += 1
+            if entry.index != before:
+                raise HostError(f"its WAL has no entry {before}", host=host.name)
+            if request := parse_request(entry):
+                requests.append(request)
+    path.unlink()
+    return revision, requests

@@ -1,0 +1,252 @@
+"""Takes the applications from the old cluster to the restored one, for restore and
+recover."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Self
+
+from etcdops.errors import OpsError, Reason, Refused
+from etcdops.formats.etcd_state import snapshots
+from etcdops.recovery.execution.restored_snapshot import rewritten
+from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.applications import hooks, state_keys
+from etcdops.tasks.applications.base import KeysByName
+from etcdops.tasks.applications.kubernetes import Kubernetes
+from etcdops.tasks.applications.patroni import restore as patroni
+from etcdops.tasks.applications.patroni.postgres import clusters_in
+from etcdops.tasks.clients import application, users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.restore import passwords
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.passwords import InSnapshot
+
+
+@dataclass(frozen=True)
+class Handover:
+    """``restored``: the applications' keys in the snapshot. ``present``: those in the
+    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni.
+
+    ``is_copy``: the snapshot is of another cluster. Its applications stay with that
+    one, so nobody waits for them, and no advice is about them.
+    ``old_passwords``: the applications whose password in pki.dir is known to be old.
+    ``failed_users``: the applications that ``finish`` could not give their user again.
+    """
+
+    run: Run
+    old: OldCluster
+    snapshot: Snapshot
+    restored: KeysByName
+    as_it_is: bool
+    present: KeysByName | None = None
+    is_copy: bool = False
+    old_passwords: Container[str] = ()
+    failed_users: list[Reason] = field(default_factory=list)
+
+    @classmethod
+    def plan(
+        cls,
+        run: Run,
+        old: OldCluster,
+        snapshot: Snapshot,
+        *,
+        as_it_is: bool = False,
+        is_copy: bool = False,
+        old_passwords: Container[str] = (),
+    ) -> Self:
+        restored = state_keys.in_snapshot(snapshot.path)
+        handover = cls(
+            run,
+            old,
+            snapshot,
+            restored,
+            as_it_is,
+            is_copy=is_copy,
+            old_passwords=old_passwords,
+        )
+        return handover.after_look_at(old)
+
+    def after_look_at(self, old: OldCluster) -> Self:
+        """With the keys that the cluster has now, if it tells them."""
+        folders = clusters_in(self.restored)
+        reading = state_keys.in_cluster(self.run, *folders) if old.with_quorum else None
+        return replace(self, old=old, present=reading.keys if reading else self.present)
+
+    @cached_property
+    def postgres(self) -> list[patroni.Kept]:
+        return (
+            [] if self.as_it_is else patroni.to_keep(self.present or {}, self.restored)
+        )
+
+    @cached_property
+    def _kubernetes(self) -> Kubernetes | None:
+        known = Kubernetes.after_restore_of(self.restored, self.present or {})
+        original = Kubernetes.find(self.restored) if self.is_copy else None
+        if known and original and {*known.servers} <= {*original.servers}:
+            known = None  # no API server of its own runs on the copy
+        # its keys may have any prefix
+        return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
+
+    @cached_property
+    def _without_user(self) -> list[Application]:
+        """The applications of client.add that the snapshot does not know."""
+        users = snapshots.users_in(self.snapshot.path).users
+        return [
+            client
+            for client in application.read_all(self.run.keystore)
+            if client.name.encode() not in users
+        ]
+
+    @property
+    def _to_recreate(self) -> list[Application]:
+        """Evaluated late, because a restore may add revocations to pki.dir."""
+        keystore = self.run.keystore
+        return [
+            client
+            for client in self._without_user
+            if not application.is_revoked(keystore, client.name)
+        ]
+
+    def lets_in(self, name: str) -> bool:
+        """Whether the snapshot has this user, or needs none."""
+        known = snapshots.users_in(self.snapshot.path)
+        return name.encode() in known.users or not known.is_enabled
+
+    @cached_property
+    def _passwords(self) -> dict[str, InSnapshot]:
+        return passwords.compare(self.run.keystore, self.snapshot.path)
+
+    @property
+    def known_passwords(self) -> list[str]:
+        """The applications whose password after the restore has been in pki.dir."""
+        known = self._passwords
+        names = [name for name in known if known[name] is not InSnapshot.UNKNOWN]
+        return names + [client.name for client in self._to_recreate]
+
+    @cached_property
+    def _with_newer_password(self) -> list[Application]:
+        return [
+            client
+            for client in application.read_all(self.run.keystore)
+            if self._passwords.get(client.name) is InSnapshot.FORMER
+            and client.name not in self.old_passwords
+        ]
+
+    def reasons_against(self) -> Iterator[Refused]:
+        """Where PostgreSQL could lose commits."""
+        for cluster in clusters_in(self.present or {}).values():
+            if self.as_it_is and cluster.nodes:
+                yield Refused(
+                    f"{cluster} runs, and with its old keys it may promote the"
+                    " wrong node",
+                    hint="leave out --as-it-is, or stop Patroni on all nodes",
+                    kind="patroni-runs",
+                )
+        # it cannot be paused if neither a member nor the snapshot has its keys
+        is_newer = any(client.program == "patroni" for client in self._without_user)
+        if is_newer and self.present is None and not (self.postgres or self.as_it_is):
+            yield Refused(
+                "the snapshot is from before Patroni, and no member tells which node is"
+                " the primary: a replica that lags could be promoted",
+                hint=(
+                    "use a later backup; or stop Patroni on all nodes, restore with"
+                    " --as-it-is, and start Patroni first where the primary was"
+                ),
+                kind="patroni-unknown",
+            )
+
+    @property
+    def lines(self) -> list[str]:
+        """For the plan."""
+        lines = [line for kept in self.postgres for line in kept.lines]
+        if self.as_it_is:
+            lines.append("restore Patroni's old keys: it must be stopped on all nodes")
+        if self._kubernetes:
+            lines.append(f"wait for {self._kubernetes}, which goes back, too")
+        for client in self._to_recreate:
+            lines.append(f"recreate the user and role of {client.name}")
+        return lines + [
+            f"give {client.name} its present password again"
+            for client in self._with_newer_password
+        ]
+
+    def data(self, work: Path) -> Snapshot:
+        """What is restored: the snapshot, with other keys for Patroni."""
+        snapshot = self.snapshot
+        if not self.postgres:
+            return snapshot
+        with editing(Sites(self.run, work), snapshot) as editor:
+            for folder, values in patroni.keys_by_folder(self.postgres).items():
+                editor.replace(folder, values)
+            editor.drop_history()  # or a watch could still see an old leader
+            return rewritten(snapshot, editor.save(work / "for-patroni.db"))
+
+    def finish(self) -> list[Reason]:
+        """In the restored cluster. Returns what is left to do."""
+        with self.when_restored():
+            return self._finish(self.run.without_password())
+
+    @contextmanager
+    def when_restored(self) -> Iterator[None]:
+        """Say what a failure or Ctrl-C in the block leaves behind."""
+        try:
+            yield
+        except BaseException:
+            if self.postgres:
+                self.run.ui.warn(
+                    "the data is restored, and Patroni may still be paused; to see"
+                    " what to do: `inv doctor`"
+                )
+            raise
+
+    def _finish(self, run: Run) -> list[Reason]:
+        for client in self._with_newer_password:
+            command = users_and_roles.new_password(client)
+            password = application.password_of(run.keystore, client.name)
+            try:
+                users_and_roles.change(run, run.names[0], [command], password)
+            except OpsError as error:  # Patroni must be resumed nevertheless
+                what = f"{client.name} has the password of the snapshot"
+                way = f"`inv client.renew {client.name} --password`"
+                run.go_on_despite(str(error), Reason(what, way))
+        for client in self._to_recreate:
+            self._recreate(run, client)
+        to_do = [
+            Reason(
+                f"{name} keeps the password of the snapshot, which"
+                f" {run.config.pki.dir} does not have",
+                f"only if it cannot log in, `inv client.renew {name} --password`",
+            )
+            for name in self._passwords
+            if name not in self.known_passwords
+        ]
+        postgres = [one for one in self.postgres if one.runs_here or not self.is_copy]
+        if postgres:
+            to_do += hooks.show(run, patroni.resume(run, postgres))
+        if self._kubernetes:
+            to_do += hooks.show(run, self._kubernetes.wait(run))
+            to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
+        return to_do
+
+    def _recreate(self, run: Run, client: Application) -> None:
+        """Repeat what client.add did in etcd after the snapshot was taken."""
+        name = client.name
+        try:
+            member, access = users_and_roles.read(run, [name])
+            for refusal in users_and_roles.reasons_against(client, access):
+                raise refusal
+            commands = users_and_roles.plan(client, access)
+            password = application.password_of(run.keystore, name)
+            users_and_roles.change(run, member, commands, password)
+        except OpsError as error:  # Patroni must be resumed nevertheless
+            missing = Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
+            run.go_on_despite(str(error), missing)
+            if not self.lets_in(name):
+                self.failed_users.append(missing)

@@ -1,0 +1,98 @@
+"""The commands that restore-keys advises for an object that it has not restored."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass
+
+from etcdops.formats.etcd.key_format import as_argument
+from etcdops.formats.kubernetes.keys import CLAIMS, IN_EACH_NAMESPACE
+from etcdops.formats.kubernetes.object_selector import target_of
+from etcdops.formats.kubernetes.objects import Object
+from etcdops.formats.kubernetes.restore_order import Objects, Relations, is_there
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+
+
+@dataclass(frozen=True)
+class Commands:
+    """``selection``: the words that say what this run restores. The other fields say
+    from where.
+
+    Each command names the recovery target. Without it, a later run may find a newer
+    deletion, and --at=10m would be another time.
+    """
+
+    selection: str
+    backup: str | None
+    wanted: AtRevision | AtTime | None
+    raw: bool = False
+    in_hex: bool = False
+
+    @property
+    def again(self) -> str:
+        """This run once more, without --overwrite."""
+        return self._restore_keys(self.selection)
+
+    def with_family(self, one: Object) -> str:
+        """Writes this object and what it has owned, and looks at its owners."""
+        if (self.backup or "").endswith(".json"):  # only a prefix can read that
+            return self.again
+        return self._restore_keys(target_of(one).flags)
+
+    def restore(self, one: Object) -> str:
+        """Writes only this object."""
+        if one.opaque and not one.is_container:
+            return self.with_family(one)
+        return self._restore_keys(f"{key_argument(one.key, self.in_hex)} --exact")
+
+    def replace(self, one: Object) -> str:
+        return f"{self.restore(one).removesuffix('`')} --overwrite`"
+
+    def way_out(self, one: Object, old: Relations, present: Objects) -> str:
+        """How to get an old object that must not replace the present one. It can only
+        come back with its owners, so this begins at the topmost one that is gone."""
+        top, *owners = old.lineage(one)
+        for owner in owners:
+            if is_there(owner, present):
+                break
+            top = owner
+        resource, namespace, name = top.place
+        if (resource, name) in IN_EACH_NAMESPACE:
+            return "Kubernetes makes this one itself; name the others with --object"
+        if old.may_lack_owners(top):
+            return f"this also looks at its owners: {self.with_family(top)}"
+        if top.key not in present:
+            return f"restore its owner first: {self.with_family(top)}"
+        caution = _about_old_volumes(top, old, present)
+        where = [f"--namespace={namespace}"] if namespace else []
+        delete = shlex.join(["kubectl", "delete", *where, f"{resource}/{name}"])
+        return (
+            f"to give up the present {top.kind} with all that it owns and"
+            f" stores{caution}: `{delete}`; then {self.with_family(top)}"
+        )
+
+    def _restore_keys(self, selection: str) -> str:
+        flags = [f"--snapshot={self.backup}"] if self.backup else []
+        if self.raw:
+            flags.append("--raw")
+        match self.wanted:
+            case AtRevision(revision):
+                flags.append(f"--revision={revision}")
+            case AtTime(time):
+                flags.append(f"--at={time.isoformat(timespec='seconds')}")
+        arguments = f"{selection} {shlex.join(flags)}".rstrip()
+        return f"`inv restore-keys {arguments}`"
+
+
+def _about_old_volumes(top: Object, old: Relations, present: Objects) -> str:
+    """So that nobody gives up a volume for a claim that has none any more."""
+    volumes = [volume for _, volume in old.volumes(old.family(top))]
+    if not all(is_there(volume, present) for volume in volumes):
+        return ", although the old volume is gone"
+    if top.place.resource == CLAIMS and not volumes:  # they are outside of the prefix
+        return ", if kubectl get pv still shows the old volume"
+    return ""
+
+
+def key_argument(key: bytes, in_hex: bool) -> str:
+    return f"{shlex.quote(key.hex())} --hex" if in_hex else as_argument(key)

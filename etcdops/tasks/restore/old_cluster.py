@@ -1,0 +1,280 @@
+"""The cluster whose data a restore replaces: what runs on its hosts, and what earlier
+restores have left there."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.errors import HostsFailed, Reason, Refused, Unreachable
+from etcdops.formats.etcd.etcdctl_output import EndpointStatus
+from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses_of
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd.runtime import KubeadmPods
+from etcdops.formats.etcd.split_brain import Split
+from etcdops.host_results import Answers
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts import preflight, runtime_support
+from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
+from etcdops.remote.runs.run import Run
+
+
+@dataclass(frozen=True)
+class OldCluster:
+    """The facts of every host that answers, and what restores have left there."""
+
+    facts: Answers[HostFacts]
+
+    @property
+    def restores(self) -> dict[str, RestoreState]:
+        return {name: fact.view.restore for name, fact in self.facts.items()}
+
+    @property
+    def is_kubeadm(self) -> bool:
+        """Whether its members are static pods, which kubeadm has set up."""
+        return any(
+            isinstance(fact.runtime, KubeadmPods) for fact in self.facts.values()
+        )
+
+    @property
+    def statuses(self) -> dict[str, EndpointStatus]:
+        return statuses_of(views_of(self.facts))
+
+    @property
+    def running(self) -> list[str]:
+        """The members that run, the leader last: if it stops alone, it does not wait to
+        hand over."""
+        names = [name for name, fact in self.facts.items() if fact.is_running]
+        return leader_last(names, views_of(self.facts))
+
+    @property
+    def stopped(self) -> list[str]:
+        """The members that have data and do not run."""
+        return [
+            name
+            for name, fact in self.facts.items()
+            if fact.has_data and not fact.is_running
+        ]
+
+    @property
+    def cluster_ids(self) -> set[int]:
+        """The ids of the clusters that the members run in: more than one if some missed
+        a restore."""
+        return {status.cluster_id for status in self.statuses.values()}
+
+    @property
+    def split(self) -> Split | None:
+        """The separate clusters that its hosts have become."""
+        return preflight.split_brain.of_hosts(self.facts)
+
+    @property
+    def recorded_id(self) -> str:
+        """The hexadecimal id of the cluster that the hosts were last set up for; '' if
+        they record none or several."""
+        ids = {
+            str(fact.identity.get("cluster_id", "")) for fact in self.facts.values()
+        } - {""}
+        return ids.pop() if len(ids) == 1 else ""
+
+    @property
+    def revision(self) -> int:
+        """The newest revision that a running member has, 0 if none runs."""
+        return max((status.revision for status in self.statuses.values()), default=0)
+
+    @property
+    def database_size(self) -> int:
+        """Of the largest database, whether its member runs or not."""
+        running = [status.db_size for status in self.statuses.values()]
+        stopped = [fact.database_size for fact in self.facts.values()]
+        return max([0, *running, *stopped])
+
+    def warning_of_newer_data(self, backup: Manifest | None) -> str:
+        """Return a warning if a restore would replace data that no member reports."""
+        names = [name for name, fact in self.facts.items() if fact.has_data]
+        if self.statuses or not names:
+            return ""
+        if self.damaged and backup and backup.cluster_id == self.recorded_id:
+            way = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
+            return (
+                f"the WALs on {', '.join(self.damaged)} may have later writes than this"
+                f" snapshot; to keep them, use this instead: {way}"
+            )
+        return (
+            f"the data on disk on {', '.join(names)} may be newer than this backup, and"
+            " the restored cluster will not have those writes; to keep them, first see"
+            " why etcd does not respond: `inv status`; to restore a member's own data"
+            " instead, without any writes that only other members have:"
+            f" `inv restore {names[0] if len(names) == 1 else 'MEMBER'}`"
+        )
+
+    def given_up(self, config: Config) -> list[str]:
+        """The members that a new cluster on these hosts will not have, with their
+        addresses if config.yaml does not have them."""
+        others = preflight.member_list.members_not_in_config(config, self.facts)
+        names = [*self.facts.errors]
+        for name, member in others.items():
+            urls = ", ".join(member.peer_urls)
+            names.append(f"{name} ({urls})")
+        return names
+
+    @property
+    def unfinished(self) -> str:
+        """The id of a restore that was interrupted, 'recover' for a recovery before its
+        swap of data, '' for nothing."""
+        return self.unfinished_swap or (
+            paths.RECOVERY if self.stopped_by_recover else ""
+        )
+
+    @property
+    def may_have_served(self) -> bool:
+        """Whether etcd was allowed to start with the data of a restore that was
+        interrupted, on some host."""
+        return any(
+            restore.swapped and not restore.blocked_by
+            for restore in self.restores.values()
+        )
+
+    @property
+    def survivors(self) -> list[str]:
+        """The hosts that have a member's data, and etcd can read it."""
+        return [
+            name
+            for name, fact in self.facts.items()
+            if fact.has_data and not fact.view.is_damaged
+        ]
+
+    @property
+    def damaged(self) -> dict[str, str]:
+        """The hosts whose data is damaged, each with the error with which etcd ends
+        there."""
+        return {
+            name: fact.view.failure
+            for name, fact in self.facts.items()
+            if fact.view.is_damaged
+        }
+
+    @property
+    def with_quorum(self) -> list[str]:
+        """The members that can commit, whatever alarm is raised."""
+        return [name for name, fact in self.facts.items() if fact.view.has_quorum]
+
+    @property
+    def stopped_by_recover(self) -> list[str]:
+        """The hosts where a recovery that was interrupted keeps etcd from starting.
+
+        Their data is as it was.
+        """
+        return [
+            name
+            for name, restore in self.restores.items()
+            if restore.blocked_by == paths.RECOVERY
+        ]
+
+    @property
+    def unfinished_swap(self) -> str:
+        """The id of a swap of data that was interrupted, '' if there is none, or only a
+        recovery before its swap."""
+        ids = {restore.unfinished for restore in self.restores.values()}
+        return next(iter(ids - {"", paths.RECOVERY}), "")
+
+
+def read(run: Run) -> OldCluster:
+    """Read every host.
+
+    None may be missing: it would come back later with the old data.
+    """
+    old = _read(run)
+    runtimes = [fact.runtime for fact in old.facts.values()]
+    for runtime in runtimes:
+        # restore.sh can swap only what is there
+        if runtime.in_container and runtime.data_dir != paths.STATE_DIR:
+            raise runtime_support.container_refusal("restore", runtime)
+    if len({runtime.manager for runtime in runtimes}) > 1:
+        raise Refused(
+            "some members have left kubeadm, and others are still static pods",
+            hint=(
+                "to move them: `inv deploy --from-kubeadm`; then run the same command"
+                " again"
+            ),
+            kind="partly-left-kubeadm",
+        )
+    errors = [*old.facts.errors.values()]
+    if errors and all(isinstance(error, Unreachable) for error in errors):
+        raise HostsFailed(errors, hint=way_without_lost_hosts(run.config, old))
+    old.facts.raise_errors()
+    return old
+
+
+def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
+    """What to do if hosts do not answer.
+
+    If they are a quorum of the cluster, they would serve the old data when they are
+    back. So then nobody is told to leave them out, unless the others have no data.
+    """
+    for split in preflight.split_brain.separate_clusters(old.facts):
+        return f"{split}; {split.hint}"
+    if old.with_quorum:
+        removals = (f"`inv remove-member {name}`" for name in old.facts.errors)
+        return (
+            "if they are lost for good, remove them, which loses no data:"
+            f" {'; then '.join(removals)}; then the same command again"
+        )
+    needed = quorum(preflight.member_list.members_at_start(config, old.facts))
+    if len(old.facts.errors) >= needed and old.survivors:
+        return (
+            "switch them on: when they are back, they serve the old data by"
+            " themselves; if they are lost for good, use the data of the others, which"
+            " is newer than any backup: `inv recover`"
+        )
+    return (
+        f"if they are lost for good, take them out of {config.path.name}, then the same"
+        " command again"
+    )
+
+
+def only_on_hosts(names: str) -> Reason:
+    """What is left to do if the data of these members has not been saved."""
+    return Reason(
+        f"no rescue backup has the old data of {names}, which is only set aside there",
+        "`inv snapshot.list --set-aside`",
+    )
+
+
+def warn_of_given_up(run: Run, old: OldCluster) -> None:
+    """Say who is not in the new cluster, and must not come back."""
+    if given_up := old.given_up(run.config):
+        run.ui.warn(
+            f"not in the new cluster: {', '.join(given_up)}; their old etcd must never"
+            " start again, because clients could write there; to revoke the keys of"
+            " each: `inv remove-member NAME`; then, for each new host:"
+            " `inv add-member NAME --address=IP`"
+        )
+
+
+def read_reachable(run: Run) -> OldCluster:
+    """Read every host that answers.
+
+    ``HostsFailed`` if one answers but refuses the login: it is not lost.
+    """
+    old = _read(run)
+    if failed := [
+        error
+        for error in old.facts.errors.values()
+        if not isinstance(error, Unreachable)
+    ]:
+        raise HostsFailed(
+            failed,
+            hint=(
+                "a host that answers may still have its data: correct the error; or, if"
+                " the host is lost, take it out of config.yaml"
+            ),
+        )
+    if not old.facts:
+        old.facts.raise_errors()
+    return old
+
+
+def _read(run: Run) -> OldCluster:
+    run.announce_look()
+    return OldCluster(run.fleet.try_all(read_facts))

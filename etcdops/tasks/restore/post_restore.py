@@ -1,0 +1,144 @@
+"""Makes a cluster ready for the next disaster, right after a restore or a recovery.
+
+The new cluster has another id, and no WAL leads there from an older backup. So there is
+no point-in-time recovery until it has a backup of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from etcdops import paths
+from etcdops.errors import OpsError, Reason
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.repository import new_backup
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.timeline_switch import send_records
+from etcdops.recovery.store import legacy_manifests
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, do_all
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.backup import schedule
+from etcdops.tasks.monitoring import export_metrics
+
+NOT_HANDED_OVER = Reason("nobody has looked at the applications", "`inv doctor`")
+NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
+NO_ARCHIVE = Reason(
+    "the WAL is not archived any more", "`inv config backup.continuous.keep DURATION`"
+)
+NO_METRICS = Reason("the hosts export no metrics", "`inv export-metrics`")
+NO_SCHEDULE = Reason("not all hosts make backups again", "`inv snapshot.schedule`")
+
+
+def steps(
+    repository: Repository,
+    facts: Facts,
+    stored: Catalog,
+    hand_over: Callable[[], Sequence[Reason]],
+    timers: Collection[str] = (),
+    *,
+    may_be_new: bool = False,
+) -> list[Step]:
+    """Wait for the applications, store a backup, schedule backups where the cluster had
+    that, and list what is left to the operator. None of it can fail the restore.
+
+    ``facts``: of the hosts before it. ``stored``: the store before it.
+    ``hand_over`` returns what is left to do for the applications. ``may_be_new``: the
+    ``facts`` do not tell whether the hosts had a cluster before. ``timers``: the tasks
+    whose timers the hosts had, as far as the store knows.
+    """
+    run = repository.run
+    lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
+    had_schedule = len(lacking) < len(facts)
+    had_metrics = False
+    if may_be_new or not any(fact.identity for fact in facts.values()):
+        had_schedule |= "snapshot.schedule" in timers
+        had_schedule |= was_scheduled(stored.own_backups)
+        had_metrics = "export-metrics" in timers
+    left = list(_left_to_do(run, had_schedule))
+    with_data = [timeline for timeline in stored.followed if timeline.bases]
+    was_archived = any(timeline.archive for timeline in with_data[:1])
+    if was_archived and not run.config.backup.continuous:
+        left.insert(0, NO_ARCHIVE)
+
+    def back_up() -> None:
+        restored = run.without_password()
+        manifest = new_backup.backup_without_pruning(
+            restored, ask_members(restored), repository
+        )
+        run.ui.line(manifest.file)
+        send_records(repository)  # the store may have been empty until now
+
+    def attempt(work: Callable[[], object], missing: Reason) -> None:
+        try:
+            work()
+        except OpsError as error:
+            run.go_on_despite(error.summary, missing)
+
+    def look_at_applications() -> None:
+        run.left_to_do[:0] = hand_over()  # they are the most urgent
+
+    return [
+        Step([], lambda: attempt(look_at_applications, NOT_HANDED_OVER)),
+        Step(
+            ["here  store a backup of the new cluster"],
+            lambda: attempt(back_up, NO_BACKUP),
+        ),
+        Step.on(
+            lacking if had_schedule else [],
+            "schedule backups again",
+            lambda: attempt(
+                lambda: schedule.schedule(run.without_password(), {}),
+                NO_SCHEDULE,
+            ),
+        ),
+        Step.on(
+            facts if had_metrics else [],
+            "export metrics again",
+            lambda: attempt(
+                lambda: export_metrics.install(run.without_password()), NO_METRICS
+            ),
+        ),
+        Step([], lambda: run.left_to_do.extend(left)),
+    ]
+
+
+def catch_up(
+    repository: Repository,
+    facts: Facts,
+    hand_over: Callable[[], Sequence[Reason]] = lambda: [NOT_HANDED_OVER],
+    timers: Collection[str] = (),
+) -> None:
+    """Do the ``steps`` of a run that was killed when its cluster already served."""
+    stored = repository.catalog()
+    do_all(steps(repository, facts, stored, hand_over, timers, may_be_new=True))
+    ports.for_restore(repository.run.without_password(), facts).remove.do()
+
+
+def was_scheduled(backups: Sequence[Manifest]) -> bool:
+    """Whether the hosts made backups by themselves when the newest one was taken."""
+    newest = next((backup for backup in backups if backup.purpose == "backup"), None)
+    if newest is None:
+        return False
+    return newest.scheduled or legacy_manifests.was_made_by_host(newest)
+
+
+def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
+    if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
+        yield Reason(
+            "the CAs are new, so no client gets in with its old certificate",
+            "for each application: `inv client.add NAME`",
+        )
+    if not had_schedule:
+        yield Reason(
+            "the hosts make no backups by themselves", "`inv snapshot.schedule`"
+        )
+    upkeep = LastRun.read(run.config)
+    if not upkeep or not upkeep.next_by:
+        yield Reason(
+            "upkeep has not run by itself on this machine", "`inv upkeep.schedule`"
+        )

@@ -1,0 +1,177 @@
+"""Reasons to refuse a restore."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.config.types import HostPort
+from etcdops.errors import Refused
+from etcdops.formats.etcd.releases import parse_version, too_new
+from etcdops.formats.etcd_files.verify import SnapshotInfo
+from etcdops.pki.layout import MEMBERS
+from etcdops.pki.read_certificate import PemError, inspect
+from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster import host_changes
+from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.preflight.settings import exceeds_quota
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+from etcdops.tasks.restore.old_cluster import OldCluster
+
+
+def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
+    """``Refused``, with every reason not to restore this snapshot on these hosts."""
+    preflight.refuse(
+        [
+            *data_cannot_be_replaced(run, old),
+            *preflight.tls.restore_changes_scheme(run.config, old.facts),
+            *preflight.member_list.members_at_other_addresses(run.config, old.facts),
+            *running_members_not_in_config(run, old.facts, "status"),
+            *snapshot_does_not_fit(
+                run.config, snapshot.info, snapshot.manifest, of_cluster
+            ),
+            *keys_of_other_cluster(run, snapshot.manifest),
+        ]
+    )
+
+
+def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refused]:
+    """The snapshot is of another cluster, and pki.dir is a copy of that one's: it has a
+    certificate for one of its hosts. Each host here could then read and write there."""
+    config = run.config
+    if (
+        not manifest
+        or manifest.cluster == config.cluster.name
+        or not config.cluster.tls
+    ):
+        return
+    theirs = {
+        HostPort.of(url).host for member in manifest.members for url in member.peer_urls
+    }
+    theirs -= {name for member in config.members for name in member.own_addresses}
+    for path in sorted(run.keystore.folder.glob(f"{MEMBERS}/*/peer.pem")):
+        with suppress(PemError):
+            if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
+                yield Refused(
+                    f"{config.pki.dir} is that of the cluster {manifest.cluster}, with"
+                    f" a key for {shared[0]}: the hosts of {config.cluster.name} could"
+                    " read and write there",
+                    hint=(
+                        f"move {config.pki.dir} away, then the restore makes new CAs;"
+                        " docs/restore.md#a-copy-for-staging has the steps"
+                    ),
+                    kind="pki-of-other-cluster",
+                )
+                return
+
+
+def snapshot_does_not_fit(
+    config: Config, info: SnapshotInfo, manifest: Manifest | None, of_cluster: str
+) -> Iterator[Refused]:
+    """The snapshot is not of the cluster ``of_cluster`` (this one if ''), or its etcd,
+    users or size do not fit."""
+    expected = of_cluster or config.cluster.name
+    if manifest and manifest.cluster != expected:
+        yield Refused(
+            f"the snapshot is of the cluster {manifest.cluster}, not of {expected}",
+            hint=f"to restore it anyway: --of-cluster={manifest.cluster}",
+            kind="snapshot-of-other-cluster",
+        )
+    if info.auth_enabled and not (config.cluster.tls or config.auth.user):
+        yield Refused(
+            "authentication is on in the snapshot, and without TLS the restored cluster"
+            " asks for a user and password",
+            hint=(
+                "set auth.user in config.yaml to a user in the snapshot that has the"
+                " role root, such as root"
+            ),
+            kind="password-needed",
+        )
+    yield from exceeds_quota(config, info.size)
+    snapshot_version = etcd_version(info, manifest)
+    wanted = config.cluster.version
+    if not snapshot_version:
+        return
+    theirs = parse_version(snapshot_version)[1]
+    ours = parse_version(wanted)[1]
+    if reason := too_new(snapshot_version):
+        yield Refused(reason.message, hint=reason.hint, kind="snapshot-too-new")
+    elif theirs > ours:
+        yield Refused(
+            f"the snapshot is of etcd {snapshot_version}, newer than {wanted}, which"
+            " may not be able to read it",
+            hint=f"set cluster.version to a 3.{theirs} release",
+            kind="snapshot-too-new",
+        )
+    elif theirs < ours - 1:
+        yield Refused(
+            f"the snapshot is of etcd {snapshot_version}, too old for {wanted}, which"
+            f" can read data of 3.{ours - 1} or newer",
+            hint=(
+                f"set cluster.version to 3.{theirs + 1}.x, restore, and upgrade from"
+                " there"
+            ),
+            kind="snapshot-too-old",
+        )
+
+
+def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
+    """Reasons against any restore: the hosts are not suitable, or their data cannot be
+    renamed."""
+    reasons = [*preflight.for_restore(run.config, old.facts)]
+    for want in host_changes.desired_states(run, old.facts, "").values():
+        reasons += preflight.trusted_cas.unfit(want.facts, want.pki) if want.pki else ()
+    for fact in old.facts.values():
+        if fact.mounted:
+            message = f"{paths.DATA_DIR} is a mount point, and cannot be renamed"
+            reasons.append(
+                fact.refused(
+                    message,
+                    f"mount the disk at {paths.STATE_DIR}",
+                    kind="data-not-replaceable",
+                )
+            )
+    return reasons
+
+
+def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Refused]:
+    """Members of the cluster that config.yaml does not have, and that run: they would
+    go on with the old data.
+
+    ``query``: "status", which each member answers, or "health", which takes a quorum.
+    """
+    members = preflight.member_list.members_not_in_config(run.config, facts)
+    if not members:
+        return []
+    # this one has etcdctl and certificates
+    asked = [name for name, fact in facts.items() if fact.has_data][:1]
+    urls = {name: ",".join(member.client_urls) for name, member in members.items()}
+    running = run.fleet.all(
+        lambda host: [name for name in urls if _answers(host, urls[name], query)], asked
+    )
+    return [
+        Refused(
+            f"{name} ({urls[name]}) runs, is not in config.yaml, and would go on with"
+            " the old data",
+            hint=(
+                f"on its host: `systemctl disable --now etcd`; or add {name} to"
+                " config.yaml"
+            ),
+            kind="not-in-config",
+        )
+        for names in running.values()
+        for name in names
+    ]
+
+
+def _answers(host: Host, urls: str, query: str) -> bool:
+    script = (
+        'etcdctl --endpoints="$1" $SECURE --dial-timeout=4s --command-timeout=3s'
+        ' endpoint "$2" >/dev/null 2>&1'
+    )
+    return host.run_with_credentials(script, urls, query, check=False).rc == 0

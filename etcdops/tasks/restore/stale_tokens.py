@@ -1,0 +1,55 @@
+"""Lets a restored cluster answer clients that have logged in to the old one.
+
+etcd_files/raft_index.py says why they would wait. This changes the restored data on a
+host, before it replaces the old.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from functools import cache
+from pathlib import Path
+
+from etcdops.formats.etcd_files import raft_index
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.ssh import Host
+from etcdops.tasks.restore import host_steps
+
+BLOCK = 128 << 10  # bytes that are fetched at once, as in restore.sh
+
+
+def raise_raft_index(host: Host, id_: str, index: int) -> None:
+    """Let the member begin at ``index`` with the data of the restore ``id_``."""
+    staged = Report(host_steps.step(host, "show_staged", id_))
+    database = _StagedDatabase(host, id_, int(staged["size"]))
+    in_database = database.place_of(b"meta", b"consistent_index")
+    in_log, records = raft_index.end_of_log(b64decode(staged["log"]), index)
+    snap = b64decode(staged["snap"])  # etcd plans to do without this file
+    contents = (index.to_bytes(8), records, snap and raft_index.snap_file(snap, index))
+    host_steps.step(
+        host,
+        "raise_index",
+        id_,
+        *map(str, (index, in_database, in_log)),
+        *(b64encode(content).decode() for content in contents),
+    )
+
+
+class _StagedDatabase(Database):
+    """The restored database on a host. Only the pages that are read come here."""
+
+    def __init__(self, host: Host, id_: str, size: int) -> None:
+        self.path = Path(f"{host.name}:restore-{id_}")
+        self._size = size
+
+        @cache
+        def block(number: int) -> bytes:
+            return b64decode(host_steps.step(host, "send_block", id_, str(number)))
+
+        self._block = block
+
+    def _read(self, offset: int, length: int) -> bytes:
+        first, start = divmod(offset, BLOCK)
+        numbers = range(first, (offset + length - 1) // BLOCK + 1)
+        return b"".join(map(self._block, numbers))[start : start + length]

@@ -1,0 +1,263 @@
+"""What status finds out about the cluster, the store and this machine.
+
+Every member is asked on its own host, all at the same time, so that a host that is down
+hides no other. The store is listed meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from etcdops.config.settings import Config
+from etcdops.errors import (
+    OpsError,
+    Reason,
+    UsageError,
+)
+from etcdops.formats.etcd.quorum_and_leader import (
+    Views,
+    cluster_ids_of,
+)
+from etcdops.formats.etcd.running_restore import running_restore
+from etcdops.formats.etcd.split_brain import find_split
+from etcdops.formats.etcd.why_unhealthy import OLDER, is_no_member
+from etcdops.host_results import Answers
+from etcdops.pki import ca_rollover, read_certificate
+from etcdops.recovery.lost_writes import diverged_member, rollback
+from etcdops.recovery.plan.catalog import Listing, catalog_of
+from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.project_dir.comparison import check_project_dir
+from etcdops.recovery.repository.last_seen import known_loss
+from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.facts import Facts, read_facts
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.restart_state import NEXT_START
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.hosts.tls_stage import STAGE
+from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.ssh.background import in_background
+
+if TYPE_CHECKING:
+    from etcdops.tasks.certificates.rotate_ca import CaRotation
+
+
+PATIENCE = 15.0  # seconds that a store may take longer than the hosts
+
+
+def _parse_certificate(report: Report) -> bytes:
+    return report.texts("answer").get("certificate", "").encode()
+
+
+CERTIFICATE = Probe(_parse_certificate, query="certificate")
+PROBES = (*rollback.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
+
+
+@dataclass(frozen=True)
+class Situation:
+    """``split`` says why the hosts are not one cluster. ``store`` is an empty one if it
+    could not be read, and ``store_error`` says why."""
+
+    config: Config
+    now: datetime
+    views: Views
+    split: Sequence[Reason]
+    closed_ports: Sequence[ClosedPort]
+    lost_writes: Sequence[Reason]
+    known_loss: Reached | None
+    store: StoreHealth
+    store_error: OpsError | None
+    expired_ca: str  # the name of its file
+    ca_rotation: CaRotation | None
+    upkeep: LastRun | None
+    way_back: str = ""  # a line with the command that writes the folder again
+    # about this machine: its copy of the folder, and its timer
+    warnings: Sequence[Reason] = ()
+
+
+def look(run: Run) -> Situation:
+    config = run.config
+    with open_repository(run) as repository:
+        listing = in_background(lambda: _read_store(repository))
+        views = ask_members(run, also=PROBES)
+        facts = run.fleet.try_all(read_facts) if find_split(views) else {}
+        views = _with_moved_hosts(run, _with_older_clusters(views, facts))
+        is_restoring = running_restore(views) is not None
+        split = [] if is_restoring else _why_not_one_cluster(run, facts)
+        if not split:
+            _mark_given_up(views)
+        deployed = [name for name, view in views.items() if not view.is_new]
+        closed_ports = ports.find_closed(run, deployed)
+        error = _wait_for(listing)
+        way_back, of_folder = ("", None) if error else listing.result()
+        store = _store_health(repository, views, is_listed=not error)
+        upkeep = LastRun.read(config)
+        restored_at = datetime.now(UTC) if is_restoring else store.switched_at
+        return Situation(
+            config=config,
+            now=run.now(),
+            views=views,
+            split=split,
+            closed_ports=closed_ports,
+            lost_writes=[]
+            if split or is_restoring
+            else _lost_writes(repository, views),
+            known_loss=known_loss(config),
+            store=store,
+            store_error=error,
+            expired_ca=_expired_ca(run),
+            ca_rotation=_ca_rotation(run),
+            upkeep=upkeep and upkeep.after_restore(restored_at),
+            way_back=way_back,
+            warnings=[*filter(None, [of_folder, Units.of(config).lingering_is_off()])],
+        )
+
+
+def _read_store(repository: Repository) -> tuple[str, Reason | None]:
+    config = repository.run.config
+    clusters = {backup.cluster for backup in repository.listing().backups}
+    way_back, warning = check_project_dir(config, repository.store)
+    return way_back if config.cluster.name in clusters else "", warning
+
+
+def _wait_for(listing: Future[Any]) -> OpsError | None:
+    try:
+        listing.result(PATIENCE)
+    except TimeoutError:
+        return OpsError(
+            f"no answer within {PATIENCE:.0f} s", hint="`inv snapshot.list`"
+        )
+    except OpsError as error:
+        return error
+    return None
+
+
+def _store_health(
+    repository: Repository, views: Views, *, is_listed: bool
+) -> StoreHealth:
+    running = cluster_ids_of(views)
+    if is_listed:
+        health = repository.health(running)
+        if not health.timeline:  # a restore may have finished since the listing
+            repository.forget_listing()
+            with suppress(OpsError):
+                health = repository.health(running)
+        return health
+    run = repository.run
+    empty = catalog_of(Listing(), run.config, run.now(), running.values())
+    return StoreHealth(empty, NO_DAMAGE, running, run.now())
+
+
+def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
+    if missing := rollback.find(repository, views):
+        return [missing.reason]
+    return [*diverged_member.of_former_members(repository.run, views)]
+
+
+def _mark_given_up(views: Views) -> None:
+    """Do not advise to bring back a host that the cluster has gone on without, as after
+    `inv recover`: its old etcd must not start."""
+    serving = {name: view for name, view in views.items() if view.has_quorum}
+    for name, error in views.errors.items():
+        if is_no_member(name, serving):
+            error.message += ", and it is no member any more"
+            error.hint = (
+                "keep its etcd off; to revoke its keys and set its old data aside:"
+                f" `inv remove-member {name}`"
+            )
+
+
+def _why_not_one_cluster(run: Run, facts: Facts) -> list[Reason]:
+    """Hosts that have only missed a restore are marked in their rows instead."""
+    if preflight.member_list.hosts_of_older_cluster(facts):
+        return []
+    causes = [
+        cause
+        for fact in facts.values()
+        for cause in preflight.host.is_other_member(run.config, fact)
+    ] or preflight.data.members_in_different_clusters(facts)
+    return [Reason(cause.message, cause.hint, cause.host) for cause in causes]
+
+
+def _with_older_clusters(views: Views, facts: Facts) -> Views:
+    """Mark the members that still run in the cluster from before a restore."""
+    older = preflight.member_list.hosts_of_older_cluster(facts)
+    marked = {
+        name: replace(views[name], healthy=False, error=OLDER, members=None)
+        for name in older
+        if name in views  # it may answer only now
+    }
+    return Answers({**views, **views.errors, **marked}) if marked else views
+
+
+def _with_moved_hosts(run: Run, views: Views) -> Views:
+    """Mark the members that are down because their hosts have new addresses: `inv
+    start` refuses these."""
+    suspects = [
+        name
+        for name, view in views.items()
+        if not view.healthy and NEXT_START.of(view).foreign_addresses
+    ]
+    if not suspects:
+        return views
+    facts = run.fleet.try_all(read_facts)
+    marked = {}
+    for name in suspects:
+        if name not in facts or not facts[name].has_moved:
+            continue
+        way = f"`inv move-member {name} --address=ADDRESS`"
+        if facts[name].has_address(run.config.member(name).address):
+            way = preflight.member_list.way_to_new_addresses(run.config, facts)
+        error = f"its host has a new address; {way}"
+        marked[name] = replace(views[name], error=error, service=None)
+    return Answers(
+        {
+            name: views.errors.get(name) or marked.get(name, views[name])
+            for name in views.names
+        }
+    )
+
+
+def _expired_ca(run: Run) -> str:
+    folder = run.config.resolve(run.config.pki.dir)
+    for path in (folder / "ca.pem", folder / "peer-ca.pem"):
+        # who may not read pki.dir, or has none, may still look at the cluster
+        with suppress(OSError, UsageError):
+            authority = read_certificate.inspect(path.read_bytes())
+            if run.config.cluster.tls and authority.days_left(run.now()) < 0:
+                return path.name
+    return ""
+
+
+def _ca_rotation(run: Run) -> CaRotation | None:
+    """How far a CA rotation has come on the hosts that answer; None if pki.dir has
+    none."""
+    try:
+        stage = ca_rollover.current_stage(run.config.resolve(run.config.pki.dir))
+    except PermissionError:  # who may not read pki.dir may still look at the cluster
+        return None
+    if not (stage and run.config.cluster.tls):
+        return None
+    from etcdops.remote.cluster import host_changes  # it loads all that a deploy needs
+    from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
+
+    facts = run.fleet.try_all(read_facts)
+    try:
+        missing = find_missing(host_changes.desired_states(run, facts))
+    except UsageError as error:  # status must work even if pki.dir is damaged
+        return CaRotation(stage, dict.fromkeys(run.names, error.message))
+    missing |= dict.fromkeys(facts.errors, "does not answer")
+    return CaRotation(stage, missing)

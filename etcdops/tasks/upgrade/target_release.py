@@ -1,0 +1,83 @@
+"""config.yaml and the hosts as they are with another release of etcd."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from etcdops import paths
+from etcdops.config import edit_config
+from etcdops.config.edit_config import Edit
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.translate_settings import Translation, translate_flags
+from etcdops.remote.cluster import host_changes
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.hosts import desired, preflight
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.resources import facts_after
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+
+
+def translate_settings(config: Config, version: str) -> Translation:
+    """The settings as the other release names them; within a minor they stay."""
+    if minor(version) == config.cluster.minor:
+        return Translation(dict(config.cluster.settings))
+    translated = translate_flags(config.cluster.settings, version)
+    preflight.refuse(
+        Refused(
+            reason,
+            hint="remove it from config.yaml, if you do not need it",
+            kind="setting-not-in-release",
+        )
+        for reason in translated.reasons
+    )
+    return translated
+
+
+def config_for(config: Config, version: str) -> Config:
+    changes = {
+        "version": version,
+        "settings": translate_settings(config, version).settings,
+    }
+    return config.model_copy(
+        update={"cluster": config.cluster.model_copy(update=changes)}
+    )
+
+
+def edit_version(config: Config, version: str) -> Edit:
+    return edit_config.change_release(
+        config,
+        config_for(config, version),
+        translate_settings(config, version).replaced,
+    )
+
+
+def write_version(run: Run, now: str, version: str) -> Step:
+    """The step that writes ``version`` to config.yaml, if that has another one
+    ``now``."""
+
+    def write() -> None:
+        edit_version(run.config, version).write()
+        run.reload_config()
+        run.ui.line(f"{run.path.name} has cluster.version: {version} now")
+
+    places = ["here"] if now != version else []
+    return Step.on(places, f"{run.path.name}: cluster.version {version}", write)
+
+
+def changes_for_release(run: Run, facts: Facts) -> Changes:
+    """What to change on each host for the release in the configuration of ``run``."""
+    wanted = host_changes.desired_states(run, facts)
+    return host_changes.changes_for(wanted, desired.install, desired.configure)
+
+
+def facts_with_release(run: Run, facts: Facts) -> Facts:
+    """What the hosts will report once their members run the release of ``run``."""
+    changes = changes_for_release(run, facts)
+    program = f"{paths.RELEASES}/{run.config.cluster.version}/etcd"
+    return {
+        name: replace(facts_after(changes[name], fact), executable=program)
+        for name, fact in facts.items()
+    }

@@ -1,0 +1,75 @@
+"""Which answers show separate clusters, and which only an election or a new member."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Refused, Unreachable, refusal_kinds
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.split_brain import parts_of
+from etcdops.host_results import Answers
+from etcdops.remote.hosts import preflight
+from tests.unit.build import NAMES, config, member, serving, status, three, view
+
+
+def restored(name: str, revision: int = 41) -> View:
+    """After `etcdutl snapshot restore` without flags."""
+    own = replace(
+        status(cluster_id=0xCD, member_id=0x8E, revision=revision), leader=0x8E
+    )
+    listed = member(name, id=0x8E, peer_urls=("http://localhost:2380",))
+    return view(status=own, members=(listed,))
+
+
+def leading(name: str, term: int, **known: Any) -> View:
+    return view(status=status(name, leader=name, term=term), **known)
+
+
+def forced(name: str, term: int) -> View:
+    return leading(name, term, members=(member(name),))
+
+
+LEFT_ALONE = View(False, status=status("etcd03", leader=""))
+TWO = (member("etcd01"), member("etcd02"))
+CASES = {
+    "healthy": ([*map(view, NAMES)], 1),
+    "election": ([view(), leading("etcd02", 3), LEFT_ALONE], 1),
+    "new member": ([view(), view("etcd02", members=TWO), view("etcd03")], 1),
+    "one host twice": ([view(), view(), view("etcd03")], 1),
+    "all restored": ([*map(restored, NAMES)], 3),
+    "one restored": ([restored("etcd01"), view("etcd02"), view("etcd03")], 2),
+    "two forced": ([forced("etcd01", 3), forced("etcd02", 4), LEFT_ALONE], 3),
+    "two leaders in a term": ([view(), leading("etcd02", 2), view("etcd03")], 2),
+}
+
+
+@pytest.mark.parametrize(("views", "parts"), CASES.values(), ids=CASES)
+def test_parts(views: list[View], parts: int) -> None:
+    assert len(parts_of(dict(zip(NAMES, views, strict=True)))) == parts
+
+
+SPLIT = three(
+    lambda name: serving(name, view=restored(name)),
+    serving("etcd02", view=restored("etcd02", 50)),
+)
+
+
+def test_it_is_the_only_reason_and_its_cure_is_not_refused() -> None:
+    with pytest.raises(Refused) as caught:
+        preflight.refuse(preflight.for_deploy(config(), SPLIT))
+    assert refusal_kinds(caught.value) == {"separate-clusters": []}
+    (reason,) = caught.value.reasons
+    assert "etcd01 at revision 41, etcd02 at revision 50" in reason.message
+    assert reason.hint.startswith("a restore saves the data of each")
+    assert "`inv restore etcd02`" in reason.hint
+    assert not [*preflight.member_list.members_at_other_addresses(config(), SPLIT)]
+
+
+def test_without_all_hosts_the_cure_is_recover() -> None:
+    facts = Answers({**SPLIT, "etcd03": Unreachable("no answer")})
+    (reason,) = preflight.split_brain.separate_clusters(facts)
+    assert "inv recover" in reason.hint
+    assert "inv restore" not in reason.hint

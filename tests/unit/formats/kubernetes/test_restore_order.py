@@ -1,0 +1,421 @@
+"""restore-keys with objects of Kubernetes: which it writes, in which order, and when it
+fails."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from etcdops.errors import OpsError, Refused
+from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.kubernetes import restore_order
+from etcdops.formats.kubernetes.object_selector import parse_target
+from etcdops.output.markup import plain
+from etcdops.output.text import error_lines
+from etcdops.recovery.execution import executor
+from etcdops.recovery.plan.member_wal import TIMES
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.keys.history import collect_changes
+from etcdops.tasks.restore import restore_keys, restore_objects, write_objects
+from etcdops.tasks.restore.plan_objects import (
+    WritePlan,
+    make_plan,
+    objects_among,
+    with_present_owners,
+)
+from tests.unit import registry, snapshots
+from tests.unit.build import status, view
+from tests.unit.fleet import Answering, run_of
+from tests.unit.logs_on_hosts import set_members
+from tests.unit.registry import made_up, with_spec
+
+WIDGET = b"/registry/example.com/widgets/blog/till"
+SECRET = b"/registry/secrets/blog/till-key"
+
+
+class Cluster:
+    """Has the keys of the real cluster at a revision. ``meanwhile`` is what Kubernetes
+    does whenever the task waits."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.keys = registry.keys_at(registry.AFTER_THREE_DELETIONS)
+        self.transactions: list[list[bytes]] = []
+        self.meanwhile: Callable[[float], object] = lambda seconds: None
+
+    @property
+    def written(self) -> list[bytes]:
+        return [key for keys in self.transactions for key in keys]
+
+    def cluster_id(self) -> str:
+        return ""
+
+    def read(self, first: bytes, end: bytes, revision: int = 0) -> list[KeyValue]:
+        keys = registry.keys_at(revision) if revision else self.keys
+        return [entry for key, entry in sorted(keys.items()) if first <= key < end]
+
+    def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
+        return [self.keys[key] for key in keys if key in self.keys]
+
+    def created(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        return {entry.key: entry.changed for entry in self.read_each(keys)}
+
+    def send_all(self, requests: Sequence[str], conditions: Sequence[str]) -> bool:
+        words = [request.split('"')[1::2] for request in requests]
+        pairs = [[codecs.escape_decode(word)[0] for word in pair] for pair in words]
+        now = {key: entry.changed for key, entry in self.keys.items()}
+        if conditions != [unchanged_since(now.get(key, 0), key) for key, _ in pairs]:
+            return False
+        self.transactions.append([key for key, _ in pairs])
+        self.keys |= {key: KeyValue(key, value, 900) for key, value in pairs}
+        return True
+
+    def restore(
+        self, namespace: str | None, object_: str | None = None, **given: Any
+    ) -> None:
+        flags = {"at": None, "revision": None, "overwrite": False} | given
+        target = parse_target(namespace, object_)
+        restore_objects.restore_objects(self.run, target, None, **flags)
+
+    def restore_prefix(self, prefix: str, revision: str) -> None:
+        flags = dict.fromkeys(("exact", "overwrite", "in_hex"), False)
+        restore_keys.restore_keys(
+            self.run, prefix, None, at=None, revision=revision, to=None, **flags
+        )
+
+    def plan(self, *wanted: KeyValue) -> WritePlan:
+        old = with_present_owners(self, registry.relations(wanted).objects)
+        return make_plan(self, old, wanted, b"")
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
+    run = run_of(Answering({}))
+    run.config, run.yes = snapshots.config(tmp_path, dir=str(tmp_path)), True
+    cluster = Cluster(run)
+
+    def take(run: object, views: object, target: Path) -> Manifest:
+        data = snapshots.put(target, registry.content()).read_bytes()
+        return snapshots.manifest(data, revision=875)
+
+    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(collect_changes, "find_writers", lambda *words: {})
+    member = view(status=status(cluster_id=0xB, revision=875), probed={TIMES: []})
+    set_members(monkeypatch, member)
+    for module in (restore_objects, restore_keys):
+        monkeypatch.setattr(module, "KeyClient", lambda run: cluster)
+    monkeypatch.setattr("time.sleep", lambda seconds: cluster.meanwhile(seconds))
+    return cluster
+
+
+def test_a_namespace_comes_back_and_nothing_else(cluster: Cluster, capsys: Any) -> None:
+    cluster.restore("shop")
+    before = registry.keys_at(522)
+    of_shop = [key for key in before if b"/shop/" in key and b"/events/" not in key]
+    assert sorted(cluster.written[:-1]) == sorted(of_shop)
+    assert cluster.transactions[-1] == [b"/registry/namespaces/shop"]
+    assert all(cluster.keys[key].value == before[key].value for key in cluster.written)
+    said = capsys.readouterr()
+    assert "    1 Secret: shop/till-key\n" in said.err
+    assert said.err.count("Take a snapshot") == 1
+    assert said.out == "Namespace shop is back: 19 objects restored\n"
+    cluster.restore("shop")
+    assert capsys.readouterr().out == "nothing to do\n"
+
+
+def test_each_generation_after_the_second_has_a_transaction(cluster: Cluster) -> None:
+    cluster.restore("blog", "deployment/web")
+    folders = [[key.split(b"/")[2] for key in keys] for keys in cluster.transactions]
+    assert folders == [[b"deployments", b"replicasets"], [b"pods"]]
+
+
+def test_an_encrypted_object_comes_with_the_owner_of_its_name(cluster: Cluster) -> None:
+    cluster.restore("blog", "widget/till")
+    (keys,) = cluster.transactions
+    assert keys[:2] == [WIDGET, SECRET]
+
+
+def test_a_definition_comes_before_its_objects(cluster: Cluster) -> None:
+    cluster.keys = registry.keys_at(842)
+    cluster.restore(None, "crd/widgets.example.com")
+    assert [len(keys) for keys in cluster.transactions] == [1, 9]
+    assert cluster.written[0].endswith(b"definitions/widgets.example.com")
+
+
+def test_a_dry_run_names_the_objects(cluster: Cluster, capsys: Any) -> None:
+    cluster.run.dry_run = True
+    cluster.restore("blog", "widget/till")
+    assert capsys.readouterr().out.splitlines() == [
+        "2 ConfigMaps: blog/setting-0, blog/setting-1",
+        "1 Secret: blog/till-key",
+        "1 Widget: blog/till",
+    ]
+    assert not cluster.written
+
+
+def test_a_moment_within_the_deletion_is_an_error(cluster: Cluster) -> None:
+    with pytest.raises(OpsError, match="being deleted already"):
+        cluster.restore("shop", revision="530")
+    assert not cluster.written
+
+
+def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
+    with pytest.raises(OpsError, match="Namespace shop is not restored") as raised:
+        cluster.restore_prefix("/registry/", "530")
+    assert "restore-keys --namespace=shop" in raised.value.hint
+    assert cluster.written
+    assert not [key for key in cluster.written if b"shop" in key]
+
+
+def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
+    with pytest.raises(Refused, match="because namespace shop is deleted"):
+        cluster.restore("shop", "deployment/web")
+
+
+def test_a_prefix_in_a_deleted_namespace_is_refused(cluster):
+    with pytest.raises(Refused, match="because namespace shop is deleted") as raised:
+        cluster.restore_prefix("/registry/configmaps/shop/", "522")
+    assert raised.value.hint.endswith("`inv restore-keys --namespace=shop`")
+    assert not cluster.written
+
+
+def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> None:
+    key = b"/registry/persistentvolumes/shop"
+    with patch.object(restore_keys, "read_history") as read:
+        read.return_value = {key: volume(b"Delete")._replace(key=key)}
+        del cluster.keys[key]
+        with pytest.raises(Refused, match="because its claim is deleted"):
+            cluster.restore_prefix(key.decode(), "522")
+
+
+def test_what_nobody_has_deleted(cluster: Cluster) -> None:
+    with pytest.raises(OpsError, match="no deletion of namespace shp is known"):
+        cluster.restore("shp")
+
+
+def test_it_waits_for_a_deletion_that_is_under_way(cluster: Cluster) -> None:
+    ended = cluster.keys
+    cluster.keys = registry.keys_at(530)
+    with pytest.raises(Refused, match="still deleting Namespace shop"):
+        cluster.restore("shop")
+    assert not cluster.written
+    cluster.meanwhile = lambda seconds: setattr(cluster, "keys", ended)
+    cluster.restore("shop")
+    assert len(cluster.written) == 19
+
+
+def test_it_fails_if_the_objects_do_not_stay(cluster: Cluster) -> None:
+    def collect_garbage(seconds: float) -> None:
+        if seconds == write_objects.STAY_SECONDS:
+            del cluster.keys[b"/registry/configmaps/blog/setting-0"]
+            del cluster.keys[b"/registry/example.com/widgets/blog/till"]
+
+    cluster.meanwhile = collect_garbage
+    assert "again; the first, Widget blog/till," in errors(
+        cluster, "blog", "widget/till"
+    )
+
+
+def errors(cluster: Cluster, *target: str, **flags: Any) -> str:
+    with pytest.raises(OpsError) as raised:
+        cluster.restore(*target, **flags)
+    return "\n".join(error_lines(raised.value))
+
+
+def test_it_fails_if_an_encrypted_object_is_made_anew(cluster: Cluster) -> None:
+    new = KeyValue(SECRET, b"k8s:enc:new", 901)
+    cluster.meanwhile = lambda seconds: cluster.keys.update({SECRET: new})
+    command = "--namespace=blog --object=secrets/till-key --revision=828 --overwrite"
+    assert command in errors(cluster, "blog", "widget/till")
+    cluster.meanwhile = lambda seconds: None
+    cluster.restore("blog", "widget/till", overwrite=True)
+    assert cluster.transactions[-1] == [SECRET]
+
+
+def test_nothing_is_written_whose_owner_was_missed(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new = {WIDGET: made_up("example.com/widgets/blog/till")._replace(changed=901)}
+    monkeypatch.setattr(Run, "confirm", lambda run, what: cluster.keys.update(new))
+    assert errors(cluster, "blog", "widget/till").splitlines() == [
+        "error: Widget blog/till is not restored: a controller or a person was faster;"
+        f" `inv restore-keys {WIDGET.decode()} --exact --revision=828 --overwrite`",
+        "error: not written: 1 Secret, 2 ConfigMaps; `inv restore-keys"
+        " --namespace=blog --object=widget/till --revision=828`",
+        "error: the restore is not complete: 0 objects written",
+    ]
+    assert not cluster.written
+
+
+def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
+    new = registry.one_by_one(
+        made_up("deployments/blog/web"), made_up("pods/blog/a", "web")
+    )
+    cluster.keys |= {entry.key: entry for entry in new}
+    why = (
+        "Deployment blog/web cannot be replaced: it was made anew, and Pod blog/a"
+        " refers to its new UID; to give up the present Deployment with all that it"
+        " owns and stores: `kubectl delete --namespace=blog deployments/web`; then"
+        " `inv restore-keys --namespace=blog --object=deployments/web --revision=591`"
+    )
+    cluster.restore("blog", "deployment/web")
+    said = capsys.readouterr().err
+    assert plain(why) in said and "--overwrite" not in said
+    assert why in errors(cluster, "blog", "deployment/web", overwrite=True)
+    assert not cluster.written
+
+    del cluster.keys[b"/registry/pods/blog/a"]
+    cluster.restore("blog", "deployment/web")
+    assert "--overwrite replaces them" in capsys.readouterr().err
+    cluster.restore("blog", "deployment/web", overwrite=True)
+    assert len(cluster.written) == 3
+
+
+def test_a_service_whose_address_is_taken_is_left_out(cluster: Cluster) -> None:
+    old = registry.keys_at(522)[b"/registry/services/specs/shop/web"]
+    other = old._replace(key=b"/registry/services/specs/blog/pay")
+    cluster.keys[other.key] = other
+    assert "cannot be restored: Service blog/pay has its" in errors(cluster, "shop")
+    assert b"/registry/namespaces/shop" in cluster.written
+    assert old.key not in cluster.written
+
+
+def test_encrypted_services_are_unchecked(cluster: Cluster, capsys: Any) -> None:
+    other = KeyValue(b"/registry/services/specs/blog/pay", b"k8s:enc:", 1)
+    cluster.keys[other.key] = other
+    cluster.restore("shop")
+    assert "warning: Services are encrypted" in capsys.readouterr().err
+
+
+def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:
+    del cluster.keys[b"/registry/persistentvolumes/shop"]
+    cluster.restore("shop")
+    said = capsys.readouterr().err
+    assert "warning: PersistentVolume shop of PersistentVolumeClaim shop/data" in said
+
+
+def volume(policy: bytes) -> KeyValue:
+    claim = message((4, b"data"))
+    return with_spec(
+        "persistentvolumes/v", b"PersistentVolume", (4, claim), (5, policy)
+    )
+
+
+def test_a_volume_that_would_lose_its_data_needs_its_claim(cluster: Cluster) -> None:
+    assert cluster.plan(volume(b"Retain")).entries
+    assert not cluster.plan(volume(b"Delete")).entries
+    claim = made_up("persistentvolumeclaims/blog/data")
+    cluster.keys[claim.key] = claim
+    assert cluster.plan(volume(b"Delete")).entries
+
+
+def test_a_retained_volume_does_not_get_its_old_policy(cluster: Cluster) -> None:
+    retained = volume(b"Retain")._replace(changed=700)
+    cluster.keys[retained.key] = retained
+    assert not cluster.plan(volume(b"Delete")._replace(changed=700)).entries
+
+
+def test_a_volume_is_not_written_before_its_claim(cluster: Cluster) -> None:
+    owner = made_up("x.io/databases/blog/db")
+    claim = made_up("persistentvolumeclaims/blog/data", "db")
+    last = volume(b"Delete")
+    plan = cluster.plan(last, claim, owner)
+    assert plan.entries == [owner, claim, last]
+    assert plan.needs[last.key] == {claim.key}
+
+
+def test_a_node_whose_pod_network_is_taken_is_left_out(cluster: Cluster) -> None:
+    old, new = (
+        with_spec(f"minions/{name}", b"Node", (7, b"10.244.1.0/24")) for name in "ab"
+    )
+    assert cluster.plan(old).entries
+    cluster.keys[new.key] = new
+    (why,) = cluster.plan(old).taken.values()
+    assert why == "Node b has its pod network 10.244.1.0/24 now"
+
+
+def test_what_kubernetes_would_delete_again_is_left_out() -> None:
+    owners = [made_up("deployments/a/anew"), made_up("deployments/a/stayed")]
+    missing = [
+        made_up("configmaps/a/orphan", "anew"),
+        made_up("secrets/a/of-orphan", "orphan"),
+        made_up("pods/a/replaced", "stayed"),
+        made_up("pods/a/ending", dying=True),
+        made_up("configmaps/a/fine", "stayed"),
+    ]
+    old = registry.relations([*owners, *missing])
+    anew = made_up("deployments/a/anew", uid="2")
+    present = registry.relations([made_up("namespaces/a"), anew, owners[1]])
+    wanted = [old.objects[entry.key] for entry in missing]
+    assert {*restore_order.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
+
+
+@pytest.mark.parametrize(
+    ("namespaces", "reasons"),
+    [
+        ([], ["namespace a is deleted"]),
+        ([made_up("namespaces/a", dying=True)], ["namespace a is deleted"]),
+        ([made_up("namespaces/a")], []),
+    ],
+    ids=["deleted", "terminating", "active"],
+)
+def test_a_namespace_outside_of_the_prefix_must_be_active(namespaces, reasons):
+    old = registry.relations([made_up("example.com/widgets/a/db")])
+    present = registry.relations(namespaces).objects
+    assert [
+        *restore_order.left_out(old, old.objects.values(), present).values()
+    ] == reasons
+
+
+def test_only_what_has_a_controller_counts_as_replaced() -> None:
+    deployment = made_up("deployments/a/web")
+    others = [made_up("replicasets/a/set", "web"), made_up("pods/a/pod", "set")]
+    old = registry.relations([deployment, *others])
+    gone = [old.objects[entry.key] for entry in others]
+    assert (
+        restore_order.replaced(gone, old, registry.relations([deployment]).objects)
+        == gone
+    )
+    assert restore_order.replaced(gone, old, {}) == []
+
+
+def test_objects_that_own_each_other_are_written() -> None:
+    old = registry.relations([made_up("as/x/a", "b"), made_up("bs/x/b", "a")])
+    assert [
+        len(stage) for stage in restore_order.stages(old, old.objects.values(), {})
+    ] == [2]
+
+
+@pytest.mark.parametrize("value", [b"\xd9\xd9\xf7\xa0", b"\7new", b"kind: Widget"])
+def test_an_opaque_object_comes_back_with_its_namespace(
+    cluster: Cluster, value: bytes, monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    key = b"/registry/example.com/widgets/shop/till"
+    keys = registry.keys_at(522) | {key: KeyValue(key, value, 500)}
+    monkeypatch.setattr(restore_objects, "read_from", lambda *_: ("a backup", keys, ""))
+    cluster.restore("shop", revision="522")
+    assert cluster.keys[key].value == value
+    assert "1 widgets.example.com: shop/till" in capsys.readouterr().err
+
+
+def test_an_opaque_owner_is_written_with_what_it_owns() -> None:
+    owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
+    claim = made_up("persistentvolumeclaims/a/data", "db")
+    old = registry.relations([claim, owner])
+    family = old.family(old.objects[owner.key])
+    assert [one.key for one in family] == [owner.key, claim.key]
+    assert list(restore_order.stages(old, family, {})) == [[family]]
+
+
+def test_keys_of_another_program_are_no_objects(cluster: Cluster) -> None:
+    entry = KeyValue(b"/registry/apps/web/1", b"10.0.0.1", 0)
+    assert objects_among(cluster, [entry])
+    cluster.keys = {}
+    assert not objects_among(cluster, [entry])

@@ -1,0 +1,92 @@
+"""While a task waits, a terminal shows the time, and nothing of that stays."""
+
+from __future__ import annotations
+
+import re
+import termios
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, redirect_stderr
+
+import pytest
+
+from etcdops.output import Reporter, spinner
+from etcdops.output.spinner import QUIET_SECONDS, line
+from etcdops.output.terminal import Screen
+from etcdops.paths import ROOT
+from tests.terminal import SIGN_OF_LIFE, Terminal, visible_lines
+
+LONG_ENOUGH = 2 * QUIET_SECONDS  # for a sign of life to appear
+
+
+@pytest.fixture
+def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminal]:
+    monkeypatch.setenv("TERM", "xterm")
+    with closing(Terminal(60)) as terminal:
+        yield terminal
+
+
+@contextmanager
+def running(terminal: Terminal) -> Iterator[None]:
+    """A task whose stderr is the terminal."""
+    with (
+        open(terminal.device, "w", encoding="utf-8", closefd=False) as stream,
+        redirect_stderr(stream),
+        spinner.during("deploy"),
+    ):
+        yield
+
+
+def test_it_names_the_step_or_the_transfer_and_is_erased(terminal: Terminal) -> None:
+    ui = Reporter()
+    with running(terminal):
+        terminal.wait_for(f"{SIGN_OF_LIFE}deploy")
+        ui.step("Look")
+        with ui.transfer("send to") as advance:
+            advance("a", 1 << 20, 4 << 20)
+            advance("b", 2 << 20, 4 << 20)
+            terminal.wait_for(f"{SIGN_OF_LIFE}3.0 MiB of 8.0 MiB  send to a, b")
+        terminal.wait_for(f"{SIGN_OF_LIFE}Look")
+    terminal.read(LONG_ENOUGH)
+    assert visible_lines(terminal.received) == ["==> Look", ""]
+
+
+def test_a_question_is_left_alone(
+    terminal: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("builtins.input", lambda: terminal.read(LONG_ENOUGH))
+    with running(terminal):
+        terminal.wait_for(SIGN_OF_LIFE)
+        seen_while_asking = Reporter().ask("Go on?")
+    assert str(seen_while_asking).endswith(" \rGo on? ")
+
+
+def test_another_program_that_asks_for_a_password_is_left_alone(
+    terminal: Terminal,
+) -> None:
+    with running(terminal):
+        terminal.wait_for(SIGN_OF_LIFE)
+        modes = termios.tcgetattr(terminal.device)
+        modes[3] &= ~termios.ECHO
+        termios.tcsetattr(terminal.device, termios.TCSANOW, modes)
+        terminal.read(QUIET_SECONDS)
+        assert terminal.read(LONG_ENOUGH) == ""
+
+
+def test_a_pipe_gets_none() -> None:
+    threads = threading.active_count()
+    with spinner.during("deploy"):
+        assert not spinner.is_on
+        assert threading.active_count() <= threads
+
+
+def test_the_line_never_wraps() -> None:
+    screen = Screen(30, has_unicode=False)
+    assert line(125, "Look at etcd01, etcd02", screen) == "| 2 min 5 s  Look at etcd01,"
+
+
+def test_whatever_takes_the_terminal_pauses_it() -> None:
+    takes = re.compile(r"\b(input|getpass|os\.exec\w+)\(|sys\.std(in|out)\.buffer")
+    for path in (ROOT / "etcdops").rglob("*.py"):
+        text = path.read_text()
+        assert not takes.search(text) or "spinner.paused()" in text, path

@@ -1,0 +1,27 @@
+"""Starts of a replay that have no file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from etcdops.formats.etcd_files.verify import SnapshotInfo
+from etcdops.recovery.data_dir.start_points import ReplayStart
+from etcdops.recovery.snapshots.snapshot import Snapshot
+
+
+def start_at(
+    name: str, revision: int, entry: int, compacted: int | None = None
+) -> ReplayStart:
+    info = SnapshotInfo(
+        size=4096,
+        sha256="0" * 64,
+        raw=False,
+        revision=revision,
+        stored_revision=revision,
+        compact_revision=compacted,
+        members=(),
+        cluster_version="3.6.0",
+        storage_version="3.6.0",
+        auth_enabled=False,
+    )
+    return ReplayStart(Snapshot(name, Path(name), info, None), entry)

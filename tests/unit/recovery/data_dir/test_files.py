@@ -1,0 +1,51 @@
+"""The forms in which a data directory can be passed."""
+
+from __future__ import annotations
+
+import lzma
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import UsageError
+from etcdops.formats.etcd_files.bbolt_writer import write_database
+from etcdops.recovery.data_dir.files import MemberFiles, open_data_folder
+
+WAL = f"member/wal/{0:016x}-{0:016x}.wal"
+
+
+def opened(path: Path) -> MemberFiles:
+    with open_data_folder(path, path.parent) as files:
+        return files
+
+
+@pytest.mark.parametrize(
+    "part", ["", "member", "member/snap", "member/snap/db", "member/wal", WAL]
+)
+def test_any_part_stands_for_the_directory(tmp_path: Path, part: str) -> None:
+    files = [tmp_path / "member/snap/db", tmp_path / WAL]
+    for file in files:
+        file.parent.mkdir(parents=True)
+        file.touch()
+    assert opened(tmp_path / part).files == files
+
+
+def test_a_lone_database_is_a_directory_without_a_wal(tmp_path: Path) -> None:
+    write_database(tmp_path / "copy.db", {b"key": []})
+    assert opened(tmp_path / "copy.db") == MemberFiles(tmp_path / "copy.db", [])
+
+
+@pytest.mark.parametrize(
+    ("content", "message", "hint"),
+    [
+        (lzma.compress(b"tar"), "is compressed with xz", "unxz"),
+        (b"\x28\xb5\x2f\xfd" + bytes(20), "is compressed with zstd", "unzstd"),
+        (b"SQLite format 3\0", "SQLite", "pass etcd's data directory"),
+        (bytes(range(256)), "has neither", "pass etcd's data directory"),
+    ],
+)
+def test_other_files_are_identified(tmp_path: Path, content, message, hint) -> None:
+    (tmp_path / "data").write_bytes(content)
+    with pytest.raises(UsageError, match=message) as caught:
+        opened(tmp_path / "data")
+    assert hint in caught.value.hint

@@ -1,0 +1,41 @@
+"""What the planner makes of the starts of a data folder."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.recovery.data_dir.replay_plan import FolderPlan, plan_folder
+from etcdops.recovery.data_dir.start_points import ReplayStart
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.plan.recovery_target import END
+from tests.unit.recovery.data_dir.starts import start_at
+
+OWN = start_at("own", revision=100, entry=110, compacted=40)
+BASE = start_at("base", revision=50, entry=60)
+EMPTY = ReplayStart(None)
+WHOLE_WAL = FolderWal([], Beginning(7, True, True), [range(1, 120)])
+
+
+@pytest.mark.parametrize(
+    ("revision", "to_replay", "to_rewind"),
+    [
+        (END, [OWN, BASE, EMPTY], []),
+        (100, [OWN, BASE, EMPTY], []),
+        (99, [BASE, EMPTY], [OWN]),
+        (40, [EMPTY], [OWN, BASE]),
+        (39, [EMPTY], [BASE]),
+    ],
+)
+def test_each_start_is_replayed_or_rewound(revision, to_replay, to_rewind) -> None:
+    plan = plan_folder([OWN, BASE, EMPTY], WHOLE_WAL, revision)
+    assert plan == FolderPlan(to_replay, to_rewind)
+
+
+def test_the_empty_cluster_counts_only_if_it_is_a_start() -> None:
+    assert plan_folder([OWN], WHOLE_WAL, 39) == FolderPlan()
+
+
+@pytest.mark.parametrize("revision", [END, 100, 101])
+def test_a_database_needs_no_wal(revision: int) -> None:
+    assert plan_folder([OWN], FolderWal([]), revision) == FolderPlan([OWN])

@@ -1,0 +1,158 @@
+"""Which of two starts is used, and when the result counts as confirmed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.output import Reporter
+from etcdops.recovery.data_dir import rebuild
+from etcdops.recovery.data_dir.audit import Mismatch
+from etcdops.recovery.data_dir.comparison import RecordComparison
+from etcdops.recovery.data_dir.rebuild import Rebuilt, choose
+from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.data_dir.start_points import (
+    LATEST,
+    PREVIOUS,
+    ReplayStart,
+    Starts,
+    no_start,
+)
+from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
+from tests.unit.recovery.data_dir.starts import start_at
+
+NEW = start_at(LATEST, revision=5, entry=8)
+OLD = start_at(PREVIOUS, revision=4, entry=7)
+BASE = start_at("base.db", revision=2, entry=3)
+SAVED: Any = SimpleNamespace(info=NEW.snapshot.info)
+REPRODUCED = RecordComparison(equal=4, last_equal=5)
+
+
+def result(start: ReplayStart, **evidence: Any) -> Rebuilt:
+    return Rebuilt(SAVED, start, 5, **evidence)
+
+
+def source_with(*starts: ReplayStart) -> FolderSource:
+    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
+    wal = FolderWal([], Beginning(), [range(1, 10)])
+    return FolderSource(None, wal, Starts([*starts], no_start()), sites)
+
+
+def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
+    def replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+        if start in errors:
+            raise errors[start]
+        return result(start)
+
+    monkeypatch.setattr(rebuild, "_replay", replay)
+    return rebuild.rebuild(source_with(NEW, OLD), None)
+
+
+@pytest.mark.parametrize(("fails", "used"), [(NEW, OLD), (OLD, NEW)])
+def test_the_start_with_which_etcd_works_is_used(monkeypatch, capsys, fails, used):
+    found = rebuild_with(monkeypatch, {fails: EtcdFailed("etcd has stopped")})
+    assert (found.start, found.same_from) == (used, None)
+    assert "etcd has stopped" in capsys.readouterr().err
+
+
+def test_a_crash_on_both_commits_is_blamed_on_the_data(monkeypatch) -> None:
+    with pytest.raises(Refused) as caught:
+        rebuild_with(monkeypatch, dict.fromkeys([NEW, OLD], EtcdCrashed("panic: x")))
+    assert "--allow-damage" in caught.value.hint
+
+
+def test_a_full_disk_is_not_blamed_on_the_data(monkeypatch) -> None:
+    with pytest.raises(EtcdFailed, match="no space"):
+        rebuild_with(monkeypatch, dict.fromkeys([NEW, OLD], EtcdFailed("no space")))
+
+
+@pytest.mark.parametrize(
+    ("earlier", "latest", "used", "why"),
+    [
+        (result(BASE), result(NEW), BASE, "protected by checksums"),
+        (result(OLD), result(NEW), OLD, "most likely to damage the latest"),
+        (result(OLD, findings=("x",)), result(NEW), NEW, "matches the WAL better"),
+        (result(OLD), result(NEW, findings=("x",)), OLD, "matches the WAL better"),
+        (
+            result(OLD, comparison=RecordComparison(equal=99, different=11)),
+            result(NEW),
+            NEW,
+            "contradicts 11 records",
+        ),
+    ],
+)
+def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, why):
+    chosen = choose(earlier, latest)
+    assert chosen.start == used
+    assert f"the result is from {used}, because" in chosen.disagreement
+    assert why in chosen.disagreement
+    assert bool(chosen.doubts) == (used != BASE)
+
+
+@pytest.mark.parametrize(
+    ("found", "doubt"),
+    [
+        (result(BASE), ""),
+        (result(ReplayStart(None)), ""),
+        (result(OLD, comparison=REPRODUCED), ""),
+        (result(NEW), "no independent starting point"),
+        # no key was written between the commits, so they share all pages of the keys
+        (
+            result(OLD, comparison=RecordComparison(3, 4), same_from=NEW),
+            "no independent starting point",
+        ),
+        (result(OLD, comparison=REPRODUCED, findings=("a lease",)), "a lease"),
+        (result(replace(OLD, doubt="zeros"), comparison=REPRODUCED), "zeros"),
+        (result(OLD, comparison=replace(REPRODUCED, different=1)), "differ"),
+        (result(replace(BASE, unproven="that it fits")), "nothing verifies that it"),
+        (result(replace(BASE, unproven="that it fits"), comparison=REPRODUCED), ""),
+    ],
+)
+def test_only_a_verified_result_is_confirmed(found: Rebuilt, doubt: str) -> None:
+    assert len(found.doubts) == bool(doubt)
+    assert doubt in "".join(found.doubts)
+
+
+@pytest.mark.parametrize(
+    ("equal", "different", "is_refused"),
+    [(50_000, 10, False), (50_000, 11, True), (50_000, 3000, True), (2, 3, True)],
+)
+def test_a_base_is_refused_if_too_many_records_differ(
+    monkeypatch, equal: int, different: int, is_refused: bool
+) -> None:
+    comparison = RecordComparison(equal, 5, different, first_different=3)
+    monkeypatch.setattr(rebuild, "_replay", lambda *_: result(BASE))
+    monkeypatch.setattr(rebuild, "compare", lambda *_: comparison)
+    if is_refused:
+        with pytest.raises(Refused, match=f"{different:,} records in the database"):
+            rebuild.rebuild(source_with(BASE), None)
+    else:
+        assert rebuild.rebuild(source_with(BASE), None).comparison == comparison
+
+
+@pytest.mark.parametrize(
+    ("starts", "mismatch", "used", "warning"),
+    [
+        ([NEW, OLD], None, NEW, ""),
+        ([NEW, OLD, BASE], None, BASE, ""),
+        ([NEW, OLD], Mismatch("a key", is_certain=True), OLD, "is not used: a key"),
+        ([NEW, OLD], Mismatch("a lease"), NEW, "may be damaged: a lease"),
+    ],
+)
+def test_history_is_read_from_the_previous_commit_only_if_the_latest_is_damaged(
+    monkeypatch, capsys, starts, mismatch, used, warning
+) -> None:
+    def audit(snapshot: Path, wal: FolderWal, last_entry: int) -> list[Mismatch]:
+        return [mismatch] if mismatch and snapshot.name == LATEST else []
+
+    monkeypatch.setattr(rebuild, "audit", audit)
+    assert rebuild.start_for_history(source_with(*starts)) == used
+    reported = capsys.readouterr().err
+    assert warning in reported and bool(reported) == bool(warning)

@@ -1,0 +1,42 @@
+"""A copy reads the store of another cluster, and its advice works in its own folder."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.config.settings import CopyOfSection
+from etcdops.recovery.repository.source_cluster import advice_for_copy, config_of
+from tests.unit import build
+
+
+@pytest.mark.parametrize(
+    ("written", "shown"),
+    [
+        (
+            "this leaves out 5 writes; to restore them: `inv restore latest`",
+            "this leaves out 5 writes; to restore them:"
+            " `inv restore --of-cluster=prod latest`",
+        ),
+        (
+            "choose one: `inv restore --revision=4`; or `inv restore --revision=9`",
+            "choose one: `inv restore --of-cluster=prod --revision=4`;"
+            " or `inv restore --of-cluster=prod --revision=9`",
+        ),
+        (
+            "to make one: `inv backup`",
+            "in the folder of prod: to make one: `inv backup`",
+        ),
+        ("`inv restore latest --of-cluster=b`", "`inv restore latest --of-cluster=b`"),
+        ("back to revision 7", "back to revision 7"),
+    ],
+)
+def test_advice_fits_the_folder_of_the_copy(written: str, shown: str) -> None:
+    assert advice_for_copy(written, "prod") == shown
+
+
+def test_only_the_cluster_of_copy_of_has_another_store() -> None:
+    origin = CopyOfSection(cluster="prod", dir="/mnt/prod")
+    config = build.config().model_copy(update={"copy_of": origin})
+    assert config_of(config, "prod").cluster.name == "prod"
+    assert config_of(config, "prod").backup.dir == "/mnt/prod"
+    assert config_of(config, "other").backup == config.backup

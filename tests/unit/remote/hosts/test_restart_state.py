@@ -1,0 +1,280 @@
+"""What a member would find at its next start: the real script on a fake host, and what
+is made of its report."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from etcdops import host_scripts, paths
+from etcdops.host_results import Answers
+from etcdops.remote.hosts import restart_state
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.preflight import restart_safety as risks
+from etcdops.remote.hosts.restart_state import NEXT_START, DangerousSetting, NextStart
+from etcdops.remote.hosts.script_report import Report
+from etcdops.tasks.status import quota
+from tests.unit.build import ACTIVE, NAMES, serving, status, three, view
+from tests.unit.fake_host import FakeHost, FakeHosts
+
+pytestmark = pytest.mark.linux
+
+FIRST = f"{paths.WAL_DIR}/{0:016x}-{0:016x}.wal"
+DATABASE = f"{paths.DATA_DIR}/member/snap/db"
+DROP_IN = f"{paths.UNIT}.d/by-hand.conf"
+CONF = f'ETCD_NAME="etcd01"\nETCD_TRUSTED_CA_FILE="{paths.CLIENT_CA}"\n'
+
+
+def show(host: FakeHost, pid: int, flags: str = "", environment: str = "") -> None:
+    """What systemd has loaded."""
+    program = "/usr/local/bin/etcd"
+    unit = f"""ActiveState=active
+MainPID={pid}
+FragmentPath={paths.UNIT}
+ExecStart={{ path={program} ; argv[]={program} {flags} ; ignore_errors=no }}
+Environment={environment}
+EnvironmentFiles={paths.CONF} (ignore_errors=no)
+EnvironmentFiles={paths.TRUST} (ignore_errors=yes)
+"""
+    host.put("/run/show", unit)
+
+
+class Member:
+    """A member that runs on a fake host, with its files open."""
+
+    def __init__(self, hosts: FakeHosts) -> None:
+        self.run = hosts.run()
+        self.host = host = hosts["etcd01"]
+        self.pid = host.process("/usr/local/bin/etcd", ["/usr/local/bin/etcd"])
+        host.path("/usr/local/bin/etcd").chmod(0o755)
+        host.put(f"/proc/{self.pid}/environ", "ETCD_NAME=etcd01\0")
+        host.program("systemctl", '[ "$1" = daemon-reload ] || cat "/run/$1"')
+        host.program("id", "")
+        show(host, self.pid)
+        for path in (paths.UNIT, paths.CLIENT_CA, FIRST, DATABASE):
+            host.put(path, "content")
+        host.put(paths.CONF, CONF)
+        for number, path in enumerate((FIRST, DATABASE)):
+            host.link(f"/proc/{self.pid}/fd/{number}", path)
+
+    def keep_open(self, number: int, path: str) -> None:
+        """The file is deleted, and the process still has it."""
+        self.host.path(path).rename(self.host.path(f"{path} (deleted)"))
+        self.host.path(f"/proc/{self.pid}/fd/{number}").unlink()
+        self.host.link(f"/proc/{self.pid}/fd/{number}", f"{path} (deleted)")
+
+    def sh(self, script: str | host_scripts.ShellProgram) -> str:
+        return self.run.fleet.on("etcd01", lambda host: host.run(script)).stdout
+
+    def start(self) -> NextStart:
+        return restart_state.parse(Report(self.sh(host_scripts.NEXT_START)))
+
+    def risks(self) -> list[risks.Risk]:
+        return [*risks.risks({"etcd01": self.start()}, 1)]
+
+
+@pytest.fixture
+def member(fake_hosts: FakeHosts) -> Member:
+    return Member(fake_hosts)
+
+
+def add(path: str, text: str) -> Callable[[Member], None]:
+    before = CONF if path == paths.CONF else ""
+    return lambda member: member.host.put(path, before + text)
+
+
+def test_nothing_is_wrong_with_a_healthy_member(member: Member) -> None:
+    harmless = "#ETCD_FORCE_NEW_CLUSTER=true\nETCD_FORCE_NEW_CLUSTER='false'"
+    add(paths.CONF, harmless)(member)
+    add(DROP_IN, "ExecStart=etcd --force-new-cluster=${ETCD_FORCE_NEW_CLUSTER}")(member)
+    member.host.link(f"/proc/{member.pid}/fd/7", f"{DATABASE}.tmp.123")
+    assert member.start().has_seen_files
+    assert member.risks() == []
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "left"),
+    [
+        (paths.CONF, "ETCD_FORCE_NEW_CLUSTER=true", CONF),
+        (paths.CONF, 'ETCD_UNSAFE_NO_FSYNC="1"\n', CONF),
+        (DROP_IN, 'Environment="ETCD_FORCE_NEW_CLUSTER=true"\n', ""),
+        (DROP_IN, "Environment=A=1 ETCD_FORCE_NEW_CLUSTER=t\n", "Environment=A=1 \n"),
+        (DROP_IN, "ExecStart=etcd --force-new-cluster -x\n", "ExecStart=etcd  -x\n"),
+    ],
+)
+def test_the_command_in_the_hint_removes_a_dangerous_setting(
+    member: Member, path: str, text: str, left: str
+) -> None:
+    add(path, text)(member)
+    (risk,) = member.risks()
+    assert risk.refusal.kind == "dangerous-setting"
+    assert risk.deploy_mends is (path == paths.CONF)
+    (command,) = re.findall("on the host: (.*); then", risk.refusal.hint)
+    member.sh(command)
+    assert member.host.files()[path] == left
+    assert member.risks() == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "force-new-cluster : false",
+        "force-new-cluster:  # off",
+        "Description=never use force-new-cluster",
+    ],
+)
+def test_a_setting_that_is_only_named_is_harmless(line: str) -> None:
+    assert not restart_state.DANGEROUS.match(line)
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_deploy_does_not_go_back_from_a_copy_of_the_data(
+    member: Member, has_copy: bool
+) -> None:
+    add(paths.CONF, "ETCD_DATA_DIR=/var/lib/copy")(member)
+    if has_copy:
+        member.host.put("/var/lib/copy/member/wal/0-0.wal", "later writes")
+    (risk,) = member.risks()
+    assert risk.deploy_mends is not has_copy
+
+
+def with_config_file(member: Member) -> None:
+    show(member.host, member.pid, "--config-file /etc/etcd/etcd.yml")
+    member.host.put("/etc/etcd/etcd.yml", "name: etcd01\nforce-new-cluster: true")
+
+
+def replace_database(member: Member) -> None:
+    member.keep_open(1, DATABASE)
+    member.host.put(DATABASE, "a copy")
+
+
+def listen_elsewhere(member: Member) -> None:
+    member.host.put("/proc/sys/net/ipv4/ip_nonlocal_bind", "0\n")
+    member.host.put("/proc/net/fib_trie", "|-- 192.0.2.11\n")
+    urls = "https://192.0.2.11:2379,https://127.0.0.1:2379,https://192.0.2.1:2379"
+    add(paths.CONF, f"ETCD_LISTEN_CLIENT_URLS={urls}")(member)
+
+
+def lose_beginning(member: Member, version: str = "3.6.16") -> None:
+    member.host.put("/usr/local/bin/etcd", f"#!/bin/sh\necho 'etcd Version: {version}'")
+    member.host.path(FIRST).unlink()
+    member.host.path(f"/proc/{member.pid}/fd/0").unlink()
+    member.host.put(f"{paths.WAL_DIR}/{7:016x}-{900:016x}.wal", "content")
+
+
+FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
+    "configuration file": (with_config_file, "dangerous-setting", "etcd.yml"),
+    "environment of systemd": (
+        add("/run/show-environment", "ETCD_FORCE_NEW_CLUSTER=true\n"),
+        "dangerous-setting",
+        "systemctl unset-environment ETCD_FORCE_NEW_CLUSTER",
+    ),
+    "drop-in that is deleted, and still loaded": (
+        lambda member: show(member.host, member.pid, "--force-new-cluster"),
+        "dangerous-setting",
+        "on the host: `systemctl daemon-reload`",
+    ),
+    "other data directory": (
+        add(paths.CONF, "ETCD_DATA_DIR=/srv/etcd"),
+        "dangerous-setting",
+        "write data_dir into config.yaml",
+    ),
+    "log deleted": (
+        lambda member: member.keep_open(0, FIRST),
+        "files-lost",
+        "its write-ahead log",
+    ),
+    "log emptied": (add(FIRST, ""), "files-lost", "its write-ahead log"),
+    "database replaced": (replace_database, "files-lost", "its database"),
+    "no raft snapshot": (lose_beginning, "files-lost", "its raft snapshot"),
+    "CA deleted": (
+        lambda member: member.host.path(paths.CLIENT_CA).unlink(),
+        "would-not-start",
+        f"{paths.CLIENT_CA} is missing; to put it back: `inv deploy`",
+    ),
+    "program may not run": (
+        lambda member: member.host.path("/usr/local/bin/etcd").chmod(0o644),
+        "would-not-start",
+        "/usr/local/bin/etcd is missing",
+    ),
+    "wrong value": (
+        add(paths.CONF, "ETCD_QUOTA_BACKEND_BYTES=8GB"),
+        "would-not-start",
+        "quota-backend-bytes=8GB",
+    ),
+    "flag and variable": (
+        lambda member: show(member.host, member.pid, "--name etcd01"),
+        "would-not-start",
+        "name is both",
+    ),
+    "address of another host": (listen_elsewhere, "would-not-start", "192.0.2.1,"),
+    "no inodes": (
+        lambda member: member.host.program(
+            "stat", r'[ "$1" != -f ] || printf "start\troom\t99999 4096 0 50\n"'
+        ),
+        "would-not-start",
+        "has only 0 B left",
+    ),
+}
+
+
+@pytest.mark.parametrize(("fault", "kind", "words"), FAULTS.values(), ids=FAULTS)
+def test_fault(
+    member: Member, fault: Callable[[Member], object], kind: str, words: str
+) -> None:
+    fault(member)
+    (risk,) = member.risks()
+    assert risk.refusal.kind == kind
+    assert words in risk.reason.text
+    assert risk.reason.message.startswith("do not ") is risk.endangers_data
+
+
+def test_etcd_3_7_starts_without_a_raft_snapshot(member: Member) -> None:
+    lose_beginning(member, "3.7.4")
+    assert member.risks() == []
+
+
+def test_a_host_whose_unit_is_disabled_is_not_rebooted() -> None:
+    facts = three(serving, serving("etcd02", unit=replace(ACTIVE, enabled="disabled")))
+    assert [one.host for one in risks.unsafe_reboot(facts, NAMES)] == ["etcd02"]
+    assert [*risks.unsafe_restart(facts, NAMES)] == []
+
+
+def test_who_is_refused() -> None:
+    forced = NextStart(dangerous=(DangerousSetting("force-new-cluster", paths.CONF),))
+    facts = three(
+        serving,
+        serving("etcd01", next_start=forced),
+        serving("etcd02", next_start=NextStart(missing=(paths.PEER_CA,))),
+    )
+
+    def in_the_way(names: list[str], deployed: tuple[str, ...] = ()) -> list[str]:
+        return [one.host for one in risks.unsafe_restart(facts, names, deployed)]
+
+    assert in_the_way(["etcd03"]) == ["etcd01"]
+    assert in_the_way(["etcd02"]) == ["etcd01", "etcd02"]
+    assert in_the_way([*NAMES], deployed=NAMES) == in_the_way([]) == []
+    assert [*risks.data_in_danger(facts, ["etcd02", "etcd03"])] == []
+
+
+@pytest.mark.parametrize(
+    ("now", "later", "error", "warning"),
+    [
+        (200, 200, "", ""),
+        (-1, -1, "", ""),
+        (110, 110, "", "91 % of the quota"),
+        (83, 83, "120 % of the quota, so the next write is refused", ""),
+        (200, 50, "after a restart it would refuse all writes", ""),
+    ],
+)
+def test_quota(now: int, later: int, error: str, warning: str) -> None:
+    running, settings = (
+        EffectiveSettings({"quota-backend-bytes": str(size)}) for size in (now, later)
+    )
+    probed = {NEXT_START: NextStart(running=running, settings=settings)}
+    views = Answers({"etcd01": view(status=status(db_size=100), probed=probed)})
+    for words, found in ((error, quota.too_full), (warning, quota.nearly_full)):
+        assert [words in str(one) for one in found(views)] == [True] * bool(words)

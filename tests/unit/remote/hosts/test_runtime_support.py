@@ -1,0 +1,111 @@
+"""Every task has a row, and is refused as its row says, before it changes a host."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdops import paths
+from etcdops.cli.program import Inv
+from etcdops.cli.tasks import ns
+from etcdops.formats.etcd import runtime
+from etcdops.remote.hosts import runtime_support
+from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.tasks.doctor import dev_packages
+from tests.unit.build import NAMES, VERSION, address
+from tests.unit.fake_host import FakeHosts
+
+POD = f"MANAGER=kubeadm\nDATA_DIR={paths.STATE_DIR}\n"
+# the record of each kind on a host, and what a refusal says of it
+KINDS = {
+    "own": ("", ""),
+    "adopted": ("UNIT=member.service\nDATA_DIR=/data\n", "old setup"),
+    "kubeadm": (POD, "kubeadm"),
+    "container": (f"MANAGER=Docker\nDATA_DIR={paths.STATE_DIR}\n", "Docker"),
+}
+# what a task needs to come as far as the hosts
+WORDS = {
+    "add-member": "etcd04 --address=192.0.2.14 --yes",
+    "client.revoke": "prometheus",
+    "downgrade": "3.5.30",
+    "move-member": "etcd03 --address=192.0.2.23",
+    "remove-member": "etcd02",
+    "replace-member": "etcd02",
+    "restore": "etcd02",
+    "stop": "--yes",
+    "trust-ca": "etcd02",
+}
+REFUSED = [
+    (task, kind)
+    for task in runtime_support.ROWS
+    for kind, (record, _) in KINDS.items()
+    if not runtime_support.works(task, runtime.parse(parse_conf(record)))
+]
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    members = ", ".join(f"{{name: {name}, address: {address(name)}}}" for name in NAMES)
+    text = f"cluster: {{name: test, version: {VERSION}}}\nmembers: [{members}]\n"
+    (tmp_path / "config.yaml").write_text(text)
+    monkeypatch.setenv("ETCDOPS_CONFIG", str(tmp_path / "config.yaml"))
+    monkeypatch.setattr(sys, "argv", ["inv"])
+    monkeypatch.setattr(dev_packages, "install", lambda run: None)  # for `verify`
+
+
+def inv(command: str) -> object:
+    """Run a task in this process, and return its exit code."""
+    try:
+        Inv().run(["inv", *command.split()])
+    except SystemExit as end:
+        return end.code
+    return 0
+
+
+def test_every_task_has_one_row() -> None:
+    """For a new task, decide in remote/hosts/runtime_support.py where it works."""
+    rows = [
+        row for tasks in runtime_support.TABLE.values() for row in tasks.split(", ")
+    ]
+    assert len(rows) == len(set(rows))
+    # tasks.py adds those of a developer, which have no row and need no host
+    tasks = {ns[name].row for name in ns.task_names} - {""}
+    assert {row.split()[0] for row in rows} == tasks
+
+
+def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:
+    assert runtime_support.works("new", runtime.OWN)
+    assert not runtime_support.works("new", runtime.parse({"UNIT": "member.service"}))
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(("task", "kind"), REFUSED)
+def test_a_task_is_refused_as_its_row_says(
+    fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str], task: str, kind: str
+) -> None:
+    """One such member is enough, as in a cluster whose first deploy was interrupted."""
+    record, said = KINDS[kind]
+    fake_hosts["etcd02"].put(paths.ADOPTED, record)
+    if task in {"client.revoke", "verify"}:
+        assert (inv("gen-ca"), inv("monitoring")) == (0, 0)
+    before = {name: fake_hosts[name].files() for name in NAMES}
+    code = inv(f"{task} {WORDS.get(task, '')}")
+    assert said in capsys.readouterr().err
+    # `logs` goes on with the other hosts
+    assert code == (4 if task == "logs" else 3)
+    assert {name: fake_hosts[name].files() for name in NAMES} == before
+    calls = {call for name in NAMES for call in fake_hosts[name].systemctl_calls()}
+    looks = {"show", "show-environment", "--version", "is-active"}
+    assert {call.split()[0] for call in calls} <= looks
+
+
+@pytest.mark.linux
+def test_data_of_kubeadm_in_another_folder_is_not_replaced(
+    fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in NAMES:
+        fake_hosts[name].put(paths.ADOPTED, POD.replace(paths.STATE_DIR, "/data"))
+    assert inv("restore etcd02") == 3
+    assert "with its data in /data" in capsys.readouterr().err

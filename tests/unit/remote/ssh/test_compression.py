@@ -1,0 +1,116 @@
+"""Files on the wire: compression.py against the real pack.sh, in both directions."""
+
+from __future__ import annotations
+
+import gzip
+import random
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops import host_scripts
+from etcdops.recovery.store.fetch_file import fetch_file
+from etcdops.remote.ssh import Completed, compression
+from etcdops.remote.ssh.compression import Unpacker, packed
+
+pytestmark = pytest.mark.linux
+
+BLOCK = 1 << 18
+TEXT = b"plain 5\nend\ngzip 7\n" * (BLOCK // 19 + 1)  # it looks like the headers
+NOISE = random.Random(0).randbytes(BLOCK)
+FILES = {  # the content, and the most bytes that it may take on the wire
+    "empty": (b"", 4),
+    "one byte": (b"\n", 20),
+    "text": (TEXT * 3, BLOCK // 10),
+    "noise": (NOISE * 3, 3 * BLOCK + 50),
+    "both": (TEXT + NOISE + TEXT + b"x", BLOCK + BLOCK // 10),
+}
+
+
+def shell(script: str, *words: object, stdin: bytes = b"") -> bytes:
+    program = host_scripts.PACK.then(f"block_size={BLOCK}\n{script}")
+    argv = ["sh", "-c", program.text, "sh", *map(str, words)]
+    return subprocess.check_output(argv, input=stdin, timeout=60)
+
+
+def unpacked(wire: bytes, step: int) -> bytes | None:
+    """None if it is not whole."""
+    pieces: list[bytes] = []
+    unpacker = Unpacker(pieces.append)
+    for start in range(0, len(wire), step):
+        unpacker.take(wire[start : start + step])
+    return b"".join(pieces) if unpacker.is_whole else None
+
+
+@pytest.mark.parametrize(("content", "most"), FILES.values(), ids=FILES.keys())
+def test_to_a_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, most: int
+) -> None:
+    monkeypatch.setattr(compression, "BLOCK", BLOCK)
+    (tmp_path / "file").write_bytes(content)
+    told: list[int] = []
+    wire = b"".join(packed(tmp_path / "file", told.append))
+    assert len(wire) <= most
+    assert told[-1] == len(content)
+    script = "unpack && echo , && cat"
+    assert shell(script, stdin=wire + b"next") == content + b",\nnext"
+    assert shell("unpack >/dev/null 2>&1 || echo cut", stdin=wire[:-5]) == b"cut\n"
+
+
+@pytest.mark.parametrize(("content", "most"), FILES.values(), ids=FILES.keys())
+def test_from_a_host(tmp_path: Path, content: bytes, most: int) -> None:
+    file = tmp_path / "a file"
+    file.write_bytes(content)
+    wire = shell('pack "$1" "$1"', file)
+    assert len(wire) <= 2 * most + len("total 1234567\n")
+    for step in (7, 4096, 1 << 30):
+        assert unpacked(wire, step) == content * 2
+
+
+def test_the_size_of_several_files_is_known_from_the_first_byte(tmp_path: Path) -> None:
+    files = [tmp_path / "0.wal", tmp_path / "1.wal"]
+    files[0].write_bytes(TEXT * 3)
+    files[1].write_bytes(NOISE)
+    size = 3 * len(TEXT) + len(NOISE)
+
+    def send(*, relay, **_) -> Completed:
+        relay[0](shell('pack "$@"', *files))
+        return Completed(0, "", "", 0.1)
+
+    told = []
+    host = SimpleNamespace(name="etcd01")
+    fetch_file(host, send, tmp_path / "copy", lambda *now: told.append(now))
+    assert told[0] == ("etcd01", BLOCK, size)
+    assert told[-1] == ("etcd01", size, size)
+
+
+def test_a_host_without_gzip_sends_all_plain(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(TEXT)
+    wire = shell('gzip() { return 127; }; pack "$1"', tmp_path / "file")
+    assert unpacked(wire, 4096) == TEXT
+
+
+def test_a_block_may_unpack_to_many_chunks() -> None:
+    zeros = bytes(5 << 20)
+    block = b"gzip %d\n%s" % (len(zeros), gzip.compress(zeros))
+    assert unpacked(block * 2, 1 << 30) == zeros * 2
+
+
+ABC = gzip.compress(b"abc")
+FAULTS = {
+    "no header": b"abc\nplain 0\n",
+    "half a header": b"plain 3",
+    "a short block": b"plain 3\nab",
+    "gzip is cut off": b"gzip 3\n" + ABC[:-1],
+    "gzip was given too little": b"gzip 4\n" + ABC + b"plain 1\nd",
+    "gzip was given too much": b"gzip 2\n" + ABC,
+    "a wrong checksum": b"gzip 3\n" + ABC[:-8] + bytes(4) + ABC[-4:],
+}
+
+
+@pytest.mark.parametrize("wire", FAULTS.values(), ids=FAULTS.keys())
+def test_damage_is_noticed(wire: bytes) -> None:
+    assert unpacked(wire, 1) is None
+    assert unpacked(wire, 100) is None

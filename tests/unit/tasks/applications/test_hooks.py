@@ -1,0 +1,134 @@
+"""What put, del and compact say of the applications, and when they ask the cluster."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from etcdops.cli.task import _Applications
+from etcdops.errors import Refused
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.remote.runs.client_impact import OnClients, Revoked
+from etcdops.tasks.applications import state_keys
+from etcdops.tasks.applications.kubernetes import Kubernetes
+from etcdops.tasks.applications.patroni.patroni import Patroni
+from etcdops.tasks.keys import key_tasks
+from tests.unit.fleet import Fleet, ended, run_of
+
+VALUES = {
+    "/service/demo/config": b"{}",
+    "/service/demo/initialize": b"7445566778899001122",
+    "/service/demo/members/a": b"{}",
+    "/registry/namespaces/kube-system": b"",
+}
+
+
+@pytest.fixture
+def calls(monkeypatch):
+    """What is sent to a cluster with both applications."""
+    sent = []
+    keys = {name: KeyValue(name.encode(), value, 1) for name, value in VALUES.items()}
+
+    def look(run):
+        sent.append("look")
+        return state_keys.Reading(keys, 1)
+
+    def send(client, command, *operands):
+        sent.append(command.split()[0])
+        return {"header": {"revision": 2}, "count": 1, "deleted": 1}
+
+    monkeypatch.setattr(state_keys, "in_cluster", look)
+    monkeypatch.setattr(key_tasks.KeyClient, "send", send)
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: False)
+    return sent
+
+
+@pytest.fixture
+def run(calls):
+    run = run_of(Fleet(ended("nothing is sent to a host")))
+    run.listener = _Applications()
+    return run
+
+
+def warned_of(capsys):
+    said = capsys.readouterr().err
+    return [name for name in ("Patroni", "Kubernetes") if name in said]
+
+
+def test_another_key_costs_no_look(run, calls):
+    key_tasks.put(run, "/app/config", "1")
+    key_tasks.delete(run, "/app/config")
+    assert calls == ["put", "del"]
+
+
+@pytest.mark.parametrize(
+    ("key", "names"),
+    [
+        ("/service/demo/leader", ["Patroni"]),
+        ("/service/demo2/leader", []),
+        ("/app/leader", []),
+        ("/registry/pods/shop/web", ["Kubernetes"]),
+        ("/service/", []),
+    ],
+)
+def test_a_script_is_warned_and_goes_on(run, calls, capsys, key, names):
+    key_tasks.delete(run, key)
+    assert calls == ["look", "del"]
+    assert warned_of(capsys) == names
+
+
+@pytest.mark.parametrize(
+    ("prefix", "names"),
+    [
+        ("/", ["Patroni", "Kubernetes"]),
+        ("/reg", ["Kubernetes"]),
+        ("/service/demo/members/", ["Patroni"]),
+        ("/shop/", []),
+    ],
+)
+def test_the_warning_stands_before_the_question_for_a_prefix(
+    run, calls, capsys, prefix, names
+):
+    with pytest.raises(Refused, match="This deletes 1 key"):
+        key_tasks.delete(run, prefix, prefix=True)
+    assert warned_of(capsys) == names
+
+
+def test_a_person_is_asked_before_anything_is_written(run, calls, monkeypatch):
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    monkeypatch.setattr(run.ui, "ask", lambda question: "no")
+    with pytest.raises(Refused, match="not confirmed"):
+        key_tasks.put(run, "/service/demo/leader", "b", "30s")
+    assert calls == ["look"]
+
+
+def test_nobody_is_awaited_after_a_compaction_or_a_stop(run, monkeypatch, capsys):
+    waited = []
+    for kind in (Patroni, Kubernetes):
+        monkeypatch.setattr(kind, "wait", lambda one, run: waited.append(one) or ())
+    run.announce(OnClients.COMPACTION)
+    run.listener.watch.report(run)
+    assert (warned_of(capsys), waited) == (["Kubernetes"], [])
+    run.announce(OnClients.INTERRUPTION)  # as in space
+    run.listener.watch.report(run)
+    assert len(waited) == 2
+    run.announce(OnClients.OUTAGE)  # stop announces both
+    run.listener.watch.report(run)
+    assert len(waited) == 2
+
+
+def test_a_revocation_names_only_the_application_of_that_prefix(run, capsys):
+    run.announce(Revoked("api", "/registry/"))
+    assert warned_of(capsys) == ["Kubernetes"]
+    run.announce(Revoked("shop", "/shop/"))
+    assert warned_of(capsys) == []
+
+
+@pytest.mark.parametrize(
+    ("effect", "scheme"),
+    [(OnClients.CLOSED_HTTP, "https"), (OnClients.CLOSED_HTTPS, "http")],
+)
+def test_api_servers_are_told_the_scheme_that_stays(run, effect, scheme):
+    (reason,) = Kubernetes("/registry/", ()).harm(run, effect)
+    assert reason.hint.startswith(f"add {scheme}://")

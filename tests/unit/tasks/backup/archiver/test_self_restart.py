@@ -1,0 +1,166 @@
+"""After an error, backup --follow behaves like a new start."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import MagicMock, Mock
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.recovery.store.workspace import workspace
+from etcdops.remote.runs import run as run_module
+from etcdops.remote.runs import service_environment
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver import follow, self_restart
+from etcdops.tasks.backup.archiver.self_restart import Start
+from tests.unit.stored_log import file
+
+CONFIG = """
+cluster: {name: prod, version: 3.6.16}
+members: [{name: etcd01, address: 192.0.2.1}]
+auth: {user: root}
+backup: {continuous: {keep: 7d, every: 1h}}
+"""
+STORED = [file(1, 2, 0)]
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Run:
+    (tmp_path / "config.yaml").write_text(CONFIG)
+    return Run(tmp_path / "config.yaml")
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
+    """Stands for the store, the archiver and the time."""
+    world = MagicMock(now=0.0, asleep=0.0)
+    world.Tidying().is_running = False
+
+    def sleep(seconds: float) -> None:
+        world.now += seconds + world.asleep
+
+    for name in ("open_store", "Archiver", "Tidying", "Start", "gc"):
+        monkeypatch.setattr(follow, name, getattr(world, name))
+    monkeypatch.setattr(follow, "time", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(follow, "steady", lambda: world.now)
+    return world
+
+
+@pytest.mark.parametrize("error", [HostError("away"), RuntimeError("away")])
+def test_each_error_opens_all_again(run: Run, world: MagicMock, error) -> None:
+    world.open_store.side_effect = [
+        UsageError("no credentials"),
+        MagicMock(),
+        MagicMock(),
+    ]
+    archiver = world.Archiver.return_value
+    archiver.copy.side_effect = [error, KeyboardInterrupt]
+    follow.follow(run)
+    first_run, first_store, _ = world.Archiver.call_args.args
+    second_run, second_store = archiver.resume.call_args.args
+    assert first_run is not second_run
+    assert first_store is not second_store
+    assert world.Start.now().repeat_if_outdated.call_count == 2
+    assert world.now == 2 * follow.LONGEST_PAUSE
+    assert "away" in LastTry.read(run.config).error
+
+
+def test_a_machine_that_wakes_up_stores_at_once(run: Run, world: MagicMock) -> None:
+    world.asleep = 7200
+    world.Archiver().copy.side_effect = [STORED, KeyboardInterrupt]
+    follow.follow(run)
+    assert world.now <= 2 * (world.asleep + follow.LONGEST_PAUSE)
+    assert LastTry.read(run.config).error == ""
+
+
+def test_a_password_is_typed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask = Mock(side_effect=["typed"])
+    monkeypatch.delenv("ETCDOPS_ETCD_PASSWORD", raising=False)
+    monkeypatch.setattr(run_module, "password_prompt", lambda: ask)
+    for _ in range(3):
+        assert run.anew(run.config).credentials.password == "typed"
+
+
+def test_an_updated_program_is_started_when_it_works(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    execute = Mock()
+    monkeypatch.setattr(self_restart.os, "execv", execute)
+    monkeypatch.setattr(paths, "PACKAGE", tmp_path)
+    monkeypatch.setattr(paths, "program", Mock(side_effect=["true", "false", "true"]))
+    start = Start.now()
+    start.repeat_if_outdated(run)
+    (tmp_path / "new.py").touch()
+    start.repeat_if_outdated(run)
+    assert not execute.called
+    start.repeat_if_outdated(run)
+    words = ["true", "-f", str(run.path), "backup", "--follow"]
+    execute.assert_called_once_with("true", words)
+
+
+def test_a_service_ends_to_get_its_new_variables(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    secrets = tmp_path / "my secrets.env"
+    secrets.write_text("# ours\nA = 'one two'\r\nB=\"old\"\n")
+    answers = {
+        "show-environment": "PATH=/usr/bin\nA=0\n",
+        "show --value --property=Environment a": '"C=x y" B=0\n',
+        "show --value --property=EnvironmentFiles a": f"{secrets} (ignore_errors=no)\n",
+    }
+    monkeypatch.setattr(
+        service_environment, "_systemctl", lambda *words: answers[" ".join(words)]
+    )
+    monkeypatch.setattr(self_restart, "_own_service", lambda: "a")
+    monkeypatch.setattr(paths, "program", lambda: "true")
+    start = Start.now()
+    assert start.variables == {
+        "PATH": "/usr/bin",
+        "A": "one two",
+        "B": "old",
+        "C": "x y",
+    }
+    secrets.write_text("B=new\n")
+    with pytest.raises(OpsError, match="variables of this service have changed"):
+        start.repeat_if_outdated(run)
+
+
+def test_an_end_during_a_backup_leaves_no_plain_database(
+    run: Run, world: MagicMock, tmp_path: Path
+) -> None:
+    world.Archiver().copy.side_effect = KeyboardInterrupt
+    with workspace(tmp_path / "work") as work:
+        (work / "snapshot.db").touch()
+        follow.follow(run)
+        assert not work.exists()
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_replaced_single_file_in_tmp_is_started_only_if_it_is_ours(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_ours: bool
+) -> None:
+    execute = Mock()
+    tmp_path.chmod(0o1777)
+    program = tmp_path / "any name"
+    program.touch()
+    os.utime(program, (0, 0))
+    monkeypatch.setattr(self_restart.os, "execv", execute)
+    monkeypatch.setattr(paths, "IS_BUNDLED", True)
+    monkeypatch.setattr(paths, "program", lambda: program)
+    start = Start.now()
+    assert not start.is_file_replaced()
+
+    program.write_text("#!/bin/sh\n")
+    program.chmod(0o755)
+    if not is_ours and os.geteuid() == 0:
+        os.chown(program, 1, 1)
+    elif not is_ours:
+        monkeypatch.setattr(self_restart.os, "geteuid", lambda: 1)
+    assert start.is_file_replaced()
+    start.repeat_if_outdated(run)
+    assert execute.called == is_ours

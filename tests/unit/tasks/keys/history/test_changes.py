@@ -1,0 +1,174 @@
+"""snapshot.changes: its lines, its document, and the commands that it ends with."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.errors import UsageError
+from etcdops.formats.etcd.key_format import KeyValue, as_argument
+from etcdops.formats.etcd_files.change_groups import Group, group
+from etcdops.output.terminal import Screen
+from etcdops.recovery.plan.recovery_target import AtRevision
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.keys.history.changes import (
+    changes,
+    describe,
+    describe_span,
+    largest_changes,
+    older_backup,
+)
+from etcdops.tasks.keys.history.collect_changes import Seen
+from tests.unit import snapshots
+from tests.unit.fleet import Answering
+
+
+def show(
+    folder: Path,
+    capsys: Any,
+    *,
+    since: str = "",
+    prefix: str = "",
+    as_json: bool = False,
+) -> Any:
+    run = Run(folder / "config.yaml", json=as_json)
+    run.config = snapshots.config(folder)
+    run._fleet = Answering({})  # no member's log tells who it was
+    path = snapshots.put(folder / "a.db", snapshots.content("3.6.16"))
+    taken = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
+    times = [
+        f"{(taken - timedelta(minutes=8)).isoformat()} 34",
+        f"{(taken - timedelta(minutes=7)).isoformat()} 35",
+    ]
+    manifest = snapshots.manifest(path.read_bytes(), taken=taken, times=times)
+    path.with_suffix(".json").write_bytes(manifest.dump())
+    changes(run, str(path), prefix, since)
+    said = capsys.readouterr().out
+    return json.loads(said) if as_json else said.replace(str(path), "a.db").splitlines()
+
+
+def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> None:
+    assert show(tmp_path, capsys) == [
+        "by 2026-11-22 14:40  revision 36  deleted /registry/pods/default/pod-29",
+        "2026-11-22 14:32     revision 35  changed /registry/pods/default/pod-30",
+        "by 2026-11-22 14:32  revision 34  added /after",
+        "to go back to before revision 36:",
+        (
+            "    inv restore-keys /registry/pods/default/pod-29 --snapshot=a.db"
+            " --revision=35 --exact"
+        ),
+        "    inv restore a.db --revision=35",
+    ]
+
+
+def test_the_general_form_comes_after_the_ready_commands(
+    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_a_changed_object(*arguments: Any) -> list[Group]:
+        deleted, changed, added = largest_changes(*arguments)
+        return [deleted, replace(changed, changes_objects=True), added]
+
+    monkeypatch.setattr(f"{changes.__module__}.largest_changes", with_a_changed_object)
+    lines = show(tmp_path, capsys)
+    *ready, general = [line for line in lines if line.startswith("    inv ")]
+    assert "--at=TIME" in general
+    assert "--revision=" in ready[-1]
+
+
+def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
+    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Screen, "of", lambda stream: Screen(60, has_colours=True))
+    lines = show(tmp_path, capsys)
+    assert lines[:4] == [
+        "by 2026-11-22 14:40  revision 36",
+        "   deleted /registry/pods/default/pod-29",
+        "2026-11-22 14:32  revision 35",
+        "   changed /registry/pods/default/pod-30",
+    ]
+    assert lines[-1] == "    \x1b[36minv restore a.db --revision=35\x1b[0m"
+
+
+@pytest.mark.parametrize(
+    ("since", "revisions"),
+    [("35", [36, 35]), ("2026-11-22 14:33:30", [36]), ("37", [])],
+)
+def test_since_a_revision_or_a_time(
+    tmp_path: Path, capsys: Any, since: str, revisions: list[int]
+) -> None:
+    document = show(tmp_path, capsys, since=since, as_json=True)
+    assert [change["first_revision"] for change in document["changes"]] == revisions
+    assert document["revision_before"] == (35 if revisions else None)
+
+
+@pytest.mark.parametrize(
+    ("since", "message"),
+    [
+        ("2026-11-22 15:00", "a.db ends at 2026-11-22 14:40:00 .*, before that time"),
+        ("38", "a.db has not reached revision 38, only 36"),
+        ("1798259417", "a.db has not reached revision 1798259417, only 36"),
+    ],
+)
+def test_a_backup_cannot_tell_what_happened_after_it(
+    tmp_path: Path, capsys: Any, since: str, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
+        show(tmp_path, capsys, since=since)
+
+
+def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
+    begin = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
+    backups = [
+        snapshots.manifest(b"", taken=begin + timedelta(minutes=minutes))
+        for minutes in (-9, -1, 5)
+    ]
+    seen = Seen("", "", 50, 60, group([]), [RevisionTime(begin, 50)], has_writers=False)
+    assert older_backup(seen, backups).endswith(
+        f"`inv snapshot.changes {backups[1].name}`"
+    )
+    assert older_backup(seen, backups[2:]) == ""
+    assert older_backup(replace(seen, after=0), backups) == ""
+    looked = "looked at all changes after revision 50"
+    assert describe_span(seen, AtRevision(51), "more") == looked
+    said = describe_span(seen, AtRevision(40), "more")
+    assert said.startswith(f"{looked}, since 2026-11-22 14:40:00 ")
+    assert said.endswith("; more")
+
+
+def test_since_that_is_no_time(tmp_path: Path, capsys: Any) -> None:
+    with pytest.raises(UsageError, match="--since is a time, not 'noon'"):
+        show(tmp_path, capsys, since="noon")
+
+
+@pytest.mark.parametrize(
+    ("keys", "text"),
+    [
+        (["/a/1"], "deleted /a/1"),
+        (["/a/1", "/a/b/2"], "deleted 2 keys below /a/"),
+        (["a", "b"], "deleted 2 keys"),
+        (["/a\x1b[2J\n"], r"deleted /a\x1b[2J\n"),
+    ],
+)
+def test_describe(keys: list[str], text: str) -> None:
+    (deletion,) = group([KeyValue(key.encode(), b"", 5, version=0) for key in keys]).all
+    assert describe(deletion, in_hex=False) == text
+
+
+@pytest.mark.parametrize(
+    ("key", "argument"),
+    [
+        (b"/a/", "/a/"),
+        (b"/it's", """'/it'"'"'s'"""),
+        (b"", "''"),
+        (b"-a", "2d61 --hex"),
+        (b"/\xff", "2fff --hex"),
+    ],
+)
+def test_a_key_in_a_command_is_that_key(key: bytes, argument: str) -> None:
+    assert as_argument(key) == argument

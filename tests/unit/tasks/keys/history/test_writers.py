@@ -1,0 +1,117 @@
+"""Who has written a revision, and when that is not certain."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.wal_entries import Request, last_entry_in
+from etcdops.host_results import Answers
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Completed
+from etcdops.tasks.keys.history.writers import (
+    UNKNOWN,
+    Writer,
+    find_writer,
+    find_writers,
+    followers_first,
+    member_names,
+)
+from tests.unit import snapshots
+from tests.unit.build import CLUSTER_ID, NAMES, config, member, status, view
+from tests.unit.fleet import FakeFleet
+from tests.unit.wal_files import CLIENTS, log, snapshot
+
+MEMBERS = {1: "etcd01", 2: "etcd02"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "client", "expected"),
+    [
+        ("put", "shop", Writer("application", "shop", "etcd02")),
+        ("put", "root", Writer("operator", "root", "etcd02")),
+        ("put", "etcd02", Writer("gateway", "etcd02", "etcd02")),
+        ("put", "", Writer("unknown", "", "etcd02")),
+        ("lease revoke", "", Writer("lease", "", "etcd02")),
+        ("lease revoke", "root", Writer("lease", "root", "etcd02")),
+        ("lease revoke", "shop", Writer("application", "shop", "etcd02")),
+    ],
+)
+def test_a_writer(kind: str, client: str, expected: Writer) -> None:
+    request = Request(kind, client, 2, b"")
+    assert find_writer([request], MEMBERS, config()) == expected
+
+
+def test_one_of_several_clients_is_nobody() -> None:
+    shop, blog = (Request("put", client, 1, b"") for client in ("shop", "blog"))
+    assert find_writer([shop, blog, shop], MEMBERS, config()) == UNKNOWN
+    assert find_writer([], MEMBERS, config()) == UNKNOWN
+
+
+def test_one_client_through_one_of_several_members() -> None:
+    requests = [Request("put", "shop", member, b"") for member in (1, 2)]
+    expected = Writer("application", "shop", "")
+    assert find_writer(requests, MEMBERS, config()) == expected
+
+
+def test_what_a_change_says() -> None:
+    assert str(Writer("application", "shop", "etcd02")) == "shop through etcd02"
+    assert (
+        str(Writer("gateway", "etcd01", ""))
+        == "somebody with the certificate of etcd01"
+    )
+    assert str(Writer("lease", "", "etcd02")) == "the end of a lease"
+    assert str(UNKNOWN) == "an unknown client"
+
+
+def test_members_whose_ids_end_in_the_same_way_have_no_name() -> None:
+    members = (
+        member("etcd01", id=0x10001),
+        member("etcd02", id=0x20002),
+        member("etcd03", id=0x30001),
+    )
+    assert member_names({"etcd01": view(members=members)}) == {2: "etcd02"}
+
+
+def test_whose_log_is_read() -> None:
+    """That of a member without a leader may have what no other has."""
+    views = Answers({name: view(name) for name in NAMES})
+    cut_off = view("etcd02", status=status("etcd02", leader=""))
+    assert followers_first(views) == ["etcd02", "etcd03", "etcd01"]
+    assert followers_first(Answers({**views, "etcd02": cut_off})) == [
+        "etcd03",
+        "etcd01",
+    ]
+
+
+@pytest.mark.parametrize("missing", [0, 1000])
+def test_a_log_that_does_not_lead_to_the_backup_names_nobody(
+    missing: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its last bytes may be ``missing``, because the member is behind."""
+    name = CLIENTS[-1]
+    applied = last_entry_in(snapshot(tmp_path, f"{name}-before"))
+
+    def send_log(*_: Any, relay: Any, **__: Any) -> Completed:
+        data = log(name)[: len(log(name)) - missing]
+        relay[0](b"plain %d\n%s" % (len(data), data))
+        relay[1](f"start\t2 {applied}\n".encode())
+        return Completed(0, "", "", 0.1)
+
+    run = Run(tmp_path / "config.yaml")
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=send_log))
+    monkeypatch.setattr(
+        "etcdops.remote.cluster.query_members.ask_member",
+        lambda host, *_: view(host.name),
+    )
+    path = snapshot(tmp_path, f"{name}-after")
+    manifest = snapshots.manifest(cluster_id=f"{CLUSTER_ID:x}")
+    backup = Snapshot("a", path, verify_snapshot(path), manifest)
+    writers = find_writers(run, backup, 2, tmp_path)
+    assert sorted(writers) == ([] if missing else list(range(3, 11)))

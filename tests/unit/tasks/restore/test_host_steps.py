@@ -1,0 +1,61 @@
+"""By how much a restore raises revisions, and how long its steps may take."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.formats.etcd.releases import BUMP
+from etcdops.tasks.restore import host_steps
+
+NOW = 1_800_000_000_000_000  # as a revision
+
+
+@pytest.mark.parametrize(
+    ("version", "seen", "first"),
+    [
+        ("3.6.16", 0, NOW),  # nobody is left who knows any
+        ("3.6.16", 5 * BUMP, NOW),  # restored several times by an earlier release
+        ("3.6.16", NOW - 1, NOW),  # restored a moment ago
+        ("3.6.16", NOW + 7, NOW + 7 + BUMP),  # the clock was ahead, or is behind
+        ("3.5.10", 7, NOW),
+        ("3.5.9", 7, 0),
+        ("3.4.23", 250, 0),
+        ("3.4.27", 250, NOW),
+    ],
+)
+def test_restored_cluster_begins_above_all_that_clients_have_seen(
+    version: str, seen: int, first: int
+) -> None:
+    assert host_steps.first_revision(version, seen, NOW / 1_000_000) == first
+
+
+def test_hundreds_of_restores_stay_within_what_every_client_can_read() -> None:
+    """Numbers in JSON are exact up to 2^53 in many languages.
+
+    This clock is wrong by a day every other time.
+    """
+    seen = 0
+    for number in range(1000):
+        first = host_steps.first_revision(
+            "3.6.16", seen, NOW / 1_000_000 + 60 * number - 86400 * (number % 2)
+        )
+        assert first > seen
+        seen = first + 1000
+    assert seen < 1 << 53
+
+
+@pytest.mark.parametrize("step", ["halt", "undo"])
+def test_etcd_gets_time_to_stop(step: Any) -> None:
+    """However short ssh.command_timeout is: an API server takes 30 s to stop."""
+    asked = []
+
+    def run(*_: str, stdin: bytes, timeout: float | None) -> Any:
+        asked.append(timeout)
+        return SimpleNamespace(stdout="")
+
+    host_steps.step(SimpleNamespace(run=run), step, "id")  # type: ignore[arg-type]
+    host_steps.step(SimpleNamespace(run=run), "swap", "id")  # type: ignore[arg-type]
+    assert asked == [host_steps.STOP_TIMEOUT, None]

@@ -1,0 +1,67 @@
+"""What a restore says of hosts that do not answer, and of members that are left out."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.errors import Unreachable
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import Answers
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.tasks.restore.old_cluster import OldCluster, way_without_lost_hosts
+from tests.unit.build import (
+    NAMES,
+    address,
+    config,
+    fresh,
+    serving,
+    view,
+)
+
+ALONE = serving("etcd01", view=view("etcd01", healthy=False))
+
+
+def without(*lost: str, rest: HostFacts) -> OldCluster:
+    answers = {
+        name: Unreachable("no answer", host=name) if name in lost else rest
+        for name in NAMES
+    }
+    return OldCluster(Answers(answers))
+
+
+@pytest.mark.parametrize(
+    ("old", "advice"),
+    [
+        # They would serve the old data beside the restored one.
+        (without("etcd02", "etcd03", rest=ALONE), "inv recover"),
+        (without("etcd03", rest=ALONE), "take them out of config.yaml"),
+        (without(*NAMES, rest=ALONE), "take them out of config.yaml"),
+        # recover would have nothing to recover.
+        (without("etcd02", "etcd03", rest=fresh()), "take them out of config.yaml"),
+        # This cluster can do without them.
+        (without("etcd03", rest=serving()), "inv remove-member etcd03"),
+    ],
+)
+def test_a_quorum_of_the_old_cluster_is_not_left_out(
+    old: OldCluster, advice: str
+) -> None:
+    hint = way_without_lost_hosts(config(), old)
+    ways = {"inv recover", "take them out of config.yaml", "inv remove-member etcd03"}
+    assert {way for way in ways if way in hint} == {advice}
+
+
+def test_members_that_config_yaml_lacks_are_named() -> None:
+    old = OldCluster(Answers({"etcd01": serving()}))
+    assert old.given_up(config(members=("etcd01",))) == [
+        f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]
+    ]
+
+
+@pytest.mark.parametrize(
+    ("host", "warns"),
+    [(serving(view=View()), True), (serving(), False), (fresh(), False)],
+    ids=["silent", "serving", "empty"],
+)
+def test_warns_of_newer_data_only_if_no_member_responds(host, warns):
+    warning = without(rest=host).warning_of_newer_data(None)
+    assert ("may be newer than this backup" in warning) is warns

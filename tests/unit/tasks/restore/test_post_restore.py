@@ -1,0 +1,92 @@
+"""What follows a restore, and what its plan says of users and roles."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import OpsError
+from etcdops.formats.etcd_state.users import READ, WRITE, StoredRight, Users
+from etcdops.recovery.execution.restored_snapshot import later_changes
+from etcdops.recovery.repository import new_backup
+from etcdops.recovery.repository.repository import Repository
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import do_all, lines_of
+from etcdops.tasks.restore import post_restore
+from tests.unit import build
+from tests.unit.fleet import Answering
+from tests.unit.snapshots import manifest
+from tests.unit.stored_log import catalog
+
+BY_HAND = manifest(digits="1234", hash=1)
+WITH_SCHEDULE = manifest(digits="1234", hash=1, scheduled=True)
+BY_A_HOST = manifest()
+
+
+@pytest.fixture
+def run(tmp_path) -> Run:
+    run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+    run.config = build.config()
+    return run
+
+
+def host(is_new: bool = False, has_timer: bool = False):
+    return replace(
+        build.fresh("etcd01"),
+        identity={} if is_new else {"name": "etcd01"},
+        paths=dict.fromkeys([paths.BACKUP_TIMER] if has_timer else []),
+    )
+
+
+@pytest.mark.parametrize(
+    ("hosts", "backups", "scheduled_again"),
+    [
+        ([host(is_new=True)], [WITH_SCHEDULE], ["0"]),
+        ([host(is_new=True)], [BY_A_HOST], ["0"]),
+        ([host(is_new=True)], [BY_HAND, BY_A_HOST], []),
+        ([host(has_timer=True), host(is_new=True)], [], ["1"]),
+        ([host()], [WITH_SCHEDULE], []),  # somebody has ended it since
+    ],
+)
+def test_the_schedule_comes_back_where_it_was_lost(
+    run, hosts, backups, scheduled_again
+):
+    facts = {str(number): fact for number, fact in enumerate(hosts)}
+    _, *lines = lines_of(
+        post_restore.steps(Repository(run), facts, catalog([], backups), list)
+    )
+    assert [line.split()[0] for line in lines] == scheduled_again
+
+
+def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
+    def fail(*_):
+        raise OpsError("the store is read-only")
+
+    monkeypatch.setattr(new_backup, "backup_without_pruning", fail)
+    do_all(post_restore.steps(Repository(run), {"etcd01": host()}, catalog(), list))
+    run.show_left_to_do()
+    warning, title, *left = capsys.readouterr().err.splitlines()
+    assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
+    assert [line.rpartition("inv ")[2].split()[0] for line in left] == [
+        "backup",
+        "client.add",
+        "snapshot.schedule",
+        "upkeep.schedule",
+    ]
+
+
+def test_later_changes_of_users_and_roles():
+    def users(right: int, **roles: set[bytes]) -> Users:
+        named = {name.encode(): own for name, own in roles.items()}
+        return Users(users=named, roles={b"read": [StoredRight(b"/", b"", right)]})
+
+    then = users(READ, anna=set(), blog=set(), shop=set())
+    later = users(WRITE, anna={b"root"}, mallory=set(), shop=set())
+    assert later_changes(then, later) == [
+        "user anna was changed",
+        "user blog was deleted",
+        "user mallory was added",
+        "role read was changed",
+    ]

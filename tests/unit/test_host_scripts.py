@@ -1,0 +1,60 @@
+"""The table of the programs for the hosts."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from etcdops import host_scripts
+from etcdops.host_scripts import ShellProgram
+from tests.unit.shell import ALL, SCRIPTS
+
+
+def test_each_script_belongs_to_a_program() -> None:
+    used = {script for program in ALL.values() for script in program.scripts}
+    assert used == set(SCRIPTS)
+    assert used >= host_scripts.HELPERS
+
+
+# as the records of earlier releases have them
+NAMES = {
+    "apply": host_scripts.APPLY,
+    "restore": host_scripts.RESTORE,
+    "service": host_scripts.SERVICE,
+    "snapshot": host_scripts.SNAPSHOT,
+    "etcd-status": host_scripts.STATUS.given(QUERIES="health").then("report ended 1"),
+    "host-facts+etcd-status": host_scripts.FACTS,
+    "host-facts+schedule-status+etcd-status": host_scripts.FACTS.including(
+        "schedule-status"
+    ),
+    "host-facts+checkup+etcd-status": host_scripts.CHECKUP,
+    "inspect-etcd+etcd-status": host_scripts.INSPECT_ETCD,
+    "remove-metrics+clean-host": host_scripts.CLEAN_HOST,
+    "temporary-etcd+replay": host_scripts.REPLAY,
+    "while-connected": host_scripts.ETCDCTL.then("exec etcdctl"),
+    "set -eu": host_scripts.LEAVE_KUBEADM.then("back_to_container"),
+    'client move-leader "$1"': host_scripts.CLIENT.then(
+        '\n  client move-leader "$1"\n:'
+    ),
+    "systemctl reboot": ShellProgram().then("# a comment\nsystemctl reboot"),
+    "x" * 80: ShellProgram().then("x" * 81),
+    "": ShellProgram(),
+}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_name_in_the_record_of_a_run(name: str) -> None:
+    assert NAMES[name].name == name
+
+
+@pytest.mark.parametrize("text", ["", "a  b", "it's", "$(echo x) `echo y`", "a\nb"])
+def test_a_variable_reaches_the_program_as_text(text: str) -> None:
+    program = host_scripts.COMMON.given(TEXT=text).then('printf %s "$TEXT"')
+    assert subprocess.check_output(["sh", "-c", program.text], text=True) == text
+
+
+def test_an_included_script_comes_once_and_before_the_client() -> None:
+    program = host_scripts.STATUS.including(*host_scripts.MEMBER_WALS.scripts)
+    assert program.scripts[-3:] == ("member-wals", "client", "etcd-status")
+    assert program.scripts.count("common") == 1
