@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import random
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -103,6 +104,14 @@ def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if tier(item) in WITH_HOSTS and os.geteuid() != 0:
         pytest.fail("needs root: it starts real hosts on this machine", pytrace=False)
+
+
+@pytest.fixture
+def seed() -> int:
+    """A random seed, printed as the setting that reproduces the test."""
+    chosen = int(os.environ.get("ETCDOPS_SEED") or random.randrange(10**6))
+    print(f"ETCDOPS_SEED={chosen}")
+    return chosen
 
 
 @pytest.fixture(scope="session")

@@ -11,19 +11,26 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
+from tests.hosts import install
 from tests.unit.shell import ALL, SCRIPTS
 
-SHELLS = [shell for shell in ("sh", "dash", "bash", "busybox") if shutil.which(shell)]
+PACKAGES = {"sh": "dash", "dash": "dash", "bash": "bash", "busybox": "busybox-static"}
+# Only root can install a missing shell.
+SHELLS = [
+    pytest.param(shell, marks=() if shutil.which(shell) else pytest.mark.root)
+    for shell in PACKAGES
+]
 
 
 def test_scripts_are_found() -> None:
     assert {"apply", "common", "etcd-status", "host-facts", "service"} <= set(SCRIPTS)
-    assert "sh" in SHELLS
 
 
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize("name", ALL)
 def test_syntax(shell: str, name: str) -> None:
+    if not shutil.which(shell):
+        install([PACKAGES[shell]])
     argv = [shell, "sh", "-n"] if shell == "busybox" else [shell, "-n"]
     done = subprocess.run(
         argv, input=ALL[name].text, capture_output=True, text=True, timeout=60

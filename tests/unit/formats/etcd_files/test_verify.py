@@ -97,18 +97,14 @@ def test_count_keys_during_a_compaction(whole: bytes, tmp_path: Path) -> None:
     assert count_keys(path) == 20
 
 
-def test_a_flipped_bit_is_found(whole: bytes, tmp_path: Path) -> None:
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def test_a_flipped_bit_is_found(whole: bytes, tmp_path: Path, seed: int) -> None:
     for at in random.Random(seed).sample(range(len(whole)), 20):
         data = bytearray(whole)
         data[at] ^= 1 << (at % 8)
         assert SUM in complaint(put(tmp_path / "a.db", data)), at
 
 
-def test_a_truncated_file_is_found(whole: bytes, tmp_path: Path) -> None:
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def test_a_truncated_file_is_found(whole: bytes, tmp_path: Path, seed: int) -> None:
     for length in random.Random(seed).sample(range(len(whole) - 32), 20):
         assert complaint(put(tmp_path / "a.db", whole[:length])).startswith(
             ("is truncated", "is not an etcd database")
@@ -321,11 +317,9 @@ def test_a_missing_page_is_found(whole: bytes, tmp_path: Path) -> None:
     assert complaint(put(tmp_path / "a.db", snapshots.signed(data))) == said
 
 
-def test_random_damage_never_crashes(whole: bytes, tmp_path: Path) -> None:
+def test_random_damage_never_crashes(whole: bytes, tmp_path: Path, seed: int) -> None:
     """Random numbers in the headers of pages give an error or a result, but no
     traceback and no endless loop."""
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
     chance = random.Random(seed)
     errors = 0
     for _ in range(300):

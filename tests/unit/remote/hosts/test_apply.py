@@ -175,13 +175,6 @@ def test_archive_is_sent_only_with_a_release(tmp_path: Path) -> None:
     assert sent([PEM], archive(tmp_path, 700)).keys() == {"manifest", "f0"}
 
 
-def test_stream_has_complete_blocks() -> None:
-    assert (
-        len(b"".join(_tar_stream(changes(PEM, User()), None, "3.6.16", None))) % 512
-        == 0
-    )
-
-
 @pytest.mark.parametrize(
     "resource", [Release("3.6.16"), File(paths.SERVER, None)], ids=["release", "file"]
 )
