@@ -13,8 +13,8 @@ from etcdops.cli.task import Run, end, task
     words=True,
     help={
         "tier": (
-            "lint, unit, ssh, stores, cli, guide, infra, lab, chaos, vagrant, selinux"
-            " or arm64"
+            "lint, unit, ssh, stores, cli, guide, infra, lab, slow, chaos, vagrant,"
+            " selinux or arm64"
         ),
         "part": "One part of the slow tests: 2/18, or commit (the commit chooses)",
     },

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
@@ -82,6 +83,17 @@ def _turn(bundle: Seconds) -> tuple[bool, int]:
 
 def _length(seconds: Seconds) -> int:
     return sum(seconds.values())
+
+
+def one_case_each(tests: Iterable[str], rotation: int) -> set[str]:
+    """Select one parameter case of each test function.
+
+    Consecutive values of ``rotation`` cycle through all cases of every function.
+    """
+    cases = defaultdict(list)
+    for test in sorted(tests):
+        cases[test.partition("[")[0]].append(test)
+    return {names[rotation % len(names)] for names in cases.values()}
 
 
 def file_of(test: str) -> str:

@@ -48,7 +48,7 @@ SIDE_BY_SIDE = (
 )
 # A part takes a sample of what takes hours in the tier chaos.
 SAMPLES = {"ETCDOPS_CRASH_SAMPLE": "2", "ETCDOPS_WALK_SECONDS": "240"}
-SEEDS = ("ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
+SEEDS = ("ETCDOPS_SEED", "ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
 
 
 @dataclass(frozen=True)
@@ -64,7 +64,7 @@ class Selection:
         known = (*WITHOUT_HOSTS, *WITH_HOSTS)
         if tier not in known:
             raise UsageError(
-                f"there is no tier '{tier}'", hint=f"tiers: {', '.join(known)}"
+                f"there is no tier '{tier}'", hint=f"tiers: {', '.join(known)}, slow"
             )
         return SLOW if tier == "chaos" else cls([tier])
 
@@ -105,6 +105,8 @@ def test(run: Run, tier: str, part: str) -> int:
         raise UsageError("--tier and --part exclude each other", hint="give one")
     if part:
         return _test_part(run, part)
+    if tier == "slow":
+        return _test_scenarios(run)
     if tier == "lab":
         return _pytest_with_second_try(run, _prepare(run, Selection.of_tier(tier)))
     if tier:
@@ -115,7 +117,8 @@ def test(run: Run, tier: str, part: str) -> int:
     code = _pytest(run, _prepare(run, Selection(QUICK)))
     run.ui.step("More tests, on real hosts")
     run.ui.line("every task, and the most important faults: inv test --tier=lab")
-    run.ui.line(f"all other faults, in {PARTS} parts: inv test --part=1/{PARTS}")
+    run.ui.line("every slow scenario, with one case each: inv test --tier=slow")
+    run.ui.line(f"all their cases, in {PARTS} parts: inv test --part=1/{PARTS}")
     run.ui.line("the machines of the Vagrantfile: inv test --tier=vagrant")
     run.ui.line("a machine that enforces SELinux: inv test --tier=selinux")
     run.ui.line("an emulated arm64 member: inv test --tier=arm64")
@@ -123,18 +126,28 @@ def test(run: Run, tier: str, part: str) -> int:
 
 
 def _test_part(run: Run, text: str) -> int:
-    """Run one part of the slow tests.
-
-    The commit chooses the kills and the walk, so the second try repeats the first.
-    """
-    commit = _commit()
-    part = Part(commit % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
-    seeds = dict.fromkeys(SEEDS, str(commit % 10**6 + 1))
-    for name, value in (SAMPLES | seeds).items():
-        os.environ.setdefault(name, value)
+    """Run one part of the slow tests."""
+    part = Part(_commit() % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
     minutes = math.ceil(LONGEST_PART / 60 * PARTS / part.of)
     run.ui.step(f"Test part {part}: about {minutes} minutes on two processors")
-    return _pytest_with_second_try(run, [f"--part={part}", *_prepare(run, SLOW)])
+    return _test_slow(run, f"--part={part}")
+
+
+def _test_scenarios(run: Run) -> int:
+    """Run every slow test function with one case, which the commit selects."""
+    run.ui.step("Test every slow scenario: up to two hours on two processors")
+    return _test_slow(run, f"--rotation={_commit()}")
+
+
+def _test_slow(run: Run, selection: str) -> int:
+    """Run the slow tests that the pytest option ``selection`` selects.
+
+    The commit seeds the kills and the walks, so a retry repeats the first attempt.
+    """
+    seeds = dict.fromkeys(SEEDS, str(_commit() % 10**6 + 1))
+    for name, value in (SAMPLES | seeds).items():
+        os.environ.setdefault(name, value)
+    return _pytest_with_second_try(run, [selection, *_prepare(run, SLOW)])
 
 
 def _pytest_with_second_try(run: Run, arguments: Sequence[str]) -> int:

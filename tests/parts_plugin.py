@@ -1,5 +1,4 @@
-"""pytest's options --part, which selects a part of the slow tests, and --measure, which
-notes how long tests take."""
+"""The pytest options --part and --rotation, which select slow tests, and --measure."""
 
 from __future__ import annotations
 
@@ -15,6 +14,9 @@ from dev.testing import SLOW_MARKS
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--part", help="one part of the slow tests, such as 2/8")
+    parser.addoption(
+        "--rotation", type=int, help="run one case of each test, chosen by this number"
+    )
     parser.addoption(
         "--measure",
         action="store_true",
@@ -37,10 +39,13 @@ def is_slow(item: pytest.Item) -> bool:
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> None:
-    if not config.option.part:
+    slow = (item.nodeid for item in items if is_slow(item))
+    if config.option.part:
+        chosen = set(Part.parse(config.option.part).tests(parts.seconds_of(slow)))
+    elif config.option.rotation is not None:
+        chosen = parts.one_case_each(slow, config.option.rotation)
+    else:
         return
-    seconds = parts.seconds_of(item.nodeid for item in items if is_slow(item))
-    chosen = Part.parse(config.option.part).tests(seconds)
     others = [item for item in items if item.nodeid not in chosen]
     config.hook.pytest_deselected(items=others)
     items[:] = [item for item in items if item.nodeid in chosen]

@@ -55,6 +55,20 @@ def test_pytest_selects_the_part(packed: list[dict[str, int]]) -> None:
     assert collect(f"--part=2/{PARTS}", *FOLDERS) == set(packed[1])
 
 
+def test_pytest_selects_one_case_of_each_function() -> None:
+    (case,) = collect("--rotation=1", CRASH_MATRIX)
+    assert case.endswith("[backup]")
+
+
+def test_rotation_covers_every_function_and_eventually_every_case() -> None:
+    tests = ["a::x", "a::y[1]", "a::y[2]", "b::y[1]", "b::y[2]", "b::y[[3]]"]
+    assert [parts.one_case_each(tests, rotation) for rotation in range(3)] == [
+        {"a::x", "a::y[1]", "b::y[1]"},
+        {"a::x", "a::y[2]", "b::y[2]"},
+        {"a::x", "a::y[1]", "b::y[[3]]"},
+    ]
+
+
 @given(
     st.dictionaries(
         st.from_regex(r"[a-c]::[a-z]{2}", fullmatch=True), st.integers(1, 99)

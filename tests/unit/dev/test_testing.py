@@ -114,7 +114,7 @@ def test_the_tier_lab_has_workers(run: Run, fake: Pytest) -> None:
     assert arguments == ["tests/lab", "-m", NOT_SLOW, *SIDE_BY_SIDE]
 
 
-@pytest.mark.parametrize(("tier", "part"), [("slow", ""), ("", "9/8"), ("lab", "1/8")])
+@pytest.mark.parametrize(("tier", "part"), [("fast", ""), ("", "9/8"), ("lab", "1/8")])
 def test_wrong_flags(run: Run, fake: Pytest, tier: str, part: str) -> None:
     with pytest.raises(UsageError):
         testing.test(run, tier, part)
@@ -167,6 +167,17 @@ def test_the_commit_chooses_the_part_and_the_kills(
     (arguments,) = fake.calls
     assert f"--part=3/{PARTS}" in arguments
     assert os.environ["ETCDOPS_CRASH_SEED"] == str(5 * PARTS + 3)
+
+
+def test_slow_tier_rotates_cases_and_seeds_by_commit(
+    run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(testing, "_commit", lambda: 41)
+    assert testing.test(run, "slow", "") == 0
+    ((_, *arguments),) = fake.calls
+    tiers = ["tests/stores", "tests/chaos", "tests/lab"]
+    assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *SIDE_BY_SIDE]
+    assert os.environ["ETCDOPS_SEED"] == "42"
 
 
 @pytest.mark.parametrize(
