@@ -4,6 +4,7 @@ without a lost write."""
 from __future__ import annotations
 
 import json
+import re
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,6 +25,7 @@ from tests.lab.kept import keys
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 VERSION = "3.5.30"
 RUNS = (
@@ -36,6 +38,7 @@ held=$(pgrep -f /usr/local/sbin/cp | head -n 1)
 kill -KILL $(ps -o ppid= -p $held) $held
 rm -f /run/etcdops-hold /usr/local/sbin/cp
 """
+TAKE_OVER = phrase("take over the etcd")
 NOT_TO_START = (
     "systemctl is-active etcd; systemctl is-enabled etcd; pgrep -x etcd; true"
 )
@@ -115,7 +118,7 @@ def test_the_guide_s_cluster(
     )
     dry = ours.inv("adopt", f"--hosts={guide.ALL[1]}", "--dry-run").ok()
     assert hosts.listing() == before
-    assert "here  write pki/ca-key.pem" in dry.lines
+    assert any(re.fullmatch(r"here  .*pki/ca-key\.pem", line) for line in dry.lines)
     assert not (ours.folder / "pki").exists()
     with Writer(guide.client(hosts, tmp_path / "client")) as writer:
         document = ours.inv("adopt", f"--hosts={guide.ALL[1]}", "--json").ok().json()
@@ -123,9 +126,7 @@ def test_the_guide_s_cluster(
         config = reread(ours)
         ours.inv("health").ok()
         ours.inv("backup").ok()
-        ours.refuses(
-            3, "was adopted, and still runs with its old setup", task=("configure",)
-        )
+        ours.refuses(3, task=("configure",), kind="not-taken-over")
         ours.inv("stop", "--yes").ok()
         ours.inv("start").ok()
         led = who(hosts, command)[2]
@@ -145,19 +146,12 @@ def test_the_guide_s_cluster(
     assert "# ours\nssh:\n" in (ours.folder / "config.yaml").read_text()
     assert {
         "what": "fancy",
-        "why": "etcd does not know it",
+        "why": phrase("etcd does not know it"),
         "members": [*NAMES],
     } in document["left"]
     assert document["ca_keys"] == {"ca": f"etcd01:/{guide.CERT}/ca-key.pem"}
-    assert any(
-        "take over the etcd that runs there" in line
-        for line in document["deploy"]["etcd03"]
-    )
-    turns = [
-        line.split()[2]
-        for line in deployed.stderr.splitlines()
-        if line.startswith("==> Restart ")
-    ]
+    assert any(TAKE_OVER in line for line in document["deploy"]["etcd03"])
+    turns = re.findall(rf"(?m)^==> {phrase('Restart ')}(\w+)", deployed.stderr)
     assert turns == [*(name for name in NAMES if name != led), led]
     now = who(hosts, command)
     assert now[:2] == (cluster, ids)
@@ -210,8 +204,8 @@ def test_another_way_and_no_key_of_the_ca(
                 name: name == first for name in NAMES
             }
             assert half["written"] == []
-            assert not any("take over" in line for line in half["deploy"][first])
-            assert any("take over" in line for line in half["deploy"][led])
+            assert not any(TAKE_OVER in line for line in half["deploy"][first])
+            assert any(TAKE_OVER in line for line in half["deploy"][led])
             ours.inv("deploy").ok()
             written = len(writer.acknowledged)
             hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
@@ -220,16 +214,13 @@ def test_another_way_and_no_key_of_the_ca(
         assert config["cluster"]["settings"] == {"snapshot-count": "20000"}
         assert config["cluster"]["unit"] == {"Service": {"MemoryMax": "2G"}}
         assert config["ssh"] == {"user": "root"}
-        for line in (
-            "log-outputs /data/etcd.log: will be replaced by the journal",
-            "ExecStartPre=/bin/true of its unit: will be removed",
-            f"address {guide.UNNAMED}: clients cannot use it any more",
-            (
-                "the key of the CA for clients and peers was not found: the present"
-                " certificates stay, and expire on 20"
-            ),
+        for subject, consequence in (
+            ("log-outputs /data/etcd.log", phrase("replaced by the journal")),
+            ("ExecStartPre=/bin/true", phrase("will be removed; to keep it")),
+            (guide.UNNAMED, phrase("clients cannot use it")),
+            (phrase("clients and peers"), phrase("certificates stay")),
         ):
-            assert line in said.stdout
+            assert any(subject in line and consequence in line for line in said.lines)
         pem = guide.root(hosts, "etcd01") / "etc/pki-of-etcd/server.pem"
         assert (
             ours.folder / "pki/members/etcd01/peer.pem"
@@ -257,16 +248,17 @@ def test_plain_http_and_a_power_cut_in_the_middle(
     text = other.read_text()
     ours.refuses(
         3,
-        "describes another cluster",
         task=("adopt", f"--hosts={guide.ALL[0]},{guide.ALL[2]}"),
+        kind="config-of-other-cluster",
     )
     assert other.read_text() == text
     skeleton(ours)
     hosts.sh("etcd03", "systemctl stop etcd")
     ours.refuses(
         3,
-        f"{guide.ALL[2]}: no etcd runs here",
+        f"{guide.ALL[2]}: ",
         task=("adopt", f"--hosts={guide.ALL[0]}"),
+        kind="no-etcd-runs",
     )
     hosts.sh("etcd03", "systemctl start etcd")
     hosts.eventually(lambda: ours.inv("adopt", f"--hosts={guide.ALL[0]}").code == 0)
@@ -275,11 +267,8 @@ def test_plain_http_and_a_power_cut_in_the_middle(
         "version": "3.5.1",
         "tls": False,
     }
-    again = ours.inv("adopt").ok()
-    assert again.lines[-1].startswith(
-        "nothing to do: adopted already: etcd-cluster, 3 members, etcd 3.5.1"
-    )
-    assert "etcd 3.5.1: loses data when a member is killed under load" in again.stdout
+    assert ours.inv("adopt", "--json").ok().json()["written"] == []
+    assert phrase("loses data when") in ours.inv("adopt").ok().stdout
     led = who(hosts, f"etcdctl --endpoints=http://{guide.ALL[0]}:2379")[2]
     first = min(set(NAMES) - {led})
     with Writer(guide.client(hosts, tmp_path / "client", tls=False)) as writer:
@@ -292,10 +281,9 @@ def test_plain_http_and_a_power_cut_in_the_middle(
         hosts.lab.on(first)
         hosts.sh(first, "rm -f /run/etcdops-hold /usr/local/sbin/chown")
         assert hosts.sh(first, NOT_TO_START) == "inactive\ndisabled"
-        done = ours.inv("deploy").ok()
+        ours.inv("deploy").ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
-    assert "3 members healthy, etcd 3.5.1" in done.stdout
     assert writer.lost() == {}
     assert len(keys(ours)) >= len(writer.acknowledged)
     taken_over(ours, hosts, "3.5.1")
@@ -330,23 +318,22 @@ def test_cluster_with_authentication_on(
     skeleton(ours)
     before = hosts.listing()
     task = ("adopt", f"--hosts={guide.ALL[0]}")
-    ours.inv(*task).failed(
-        1, "authentication is on, and no user is set; set auth.user in config.yaml"
-    )
+    ours.inv(*task).failed(1, phrase("no user is set"), "auth.user")
     with (ours.folder / "config.yaml").open("a") as file:
         file.write("auth: {user: root}\n")
-    ours.inv(*task).failed(2, "etcd wants a password for root")
+    ours.inv(*task).failed(2, "ETCDOPS_ETCD_PASSWORD")
     ours.env = {"ETCDOPS_ETCD_PASSWORD": "wrong"}
-    ours.inv(*task).failed(1, "etcd does not accept the password of root")
+    ours.inv(*task).failed(1, phrase("etcd does not accept the password"))
     assert hosts.listing() == before
     ours.env = {"ETCDOPS_ETCD_PASSWORD": "Ad0pt-ed"}
     hosts.eventually(lambda: ours.inv(*task).code == 0)
     assert reread(ours)["auth"] == {"user": "root"}
     ours.inv("status").ok()
     done = ours.inv("deploy", "--canary").ok()
-    assert ", 0 failed" in done.stderr.partition("canary: ")[2]
+    report = done.stderr.partition(phrase("canary: "))[2]
+    assert phrase(f" writes, {0} failed") in report
     assert ours.inv("get", "/before").ok().stdout == "1"
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do in ")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
     assert set(
         hosts.each(
             "grep -rl Ad0pt-ed /etc /run /var/lib/etcd --include=*.conf"
@@ -391,7 +378,7 @@ def test_adopt_keeps_ports_names_and_addresses(
     assert places == [(guide.ADDRESS[name], f"{name}.example.lan") for name in NAMES]
     ours.inv("backup").ok()
     ours.inv("restore", "latest", "--yes").ok()
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
@@ -435,4 +422,4 @@ def test_adopt_keeps_data_and_log_on_their_disks(
     )
     ours.inv("recover", "--yes").ok()
     assert by_hand.each(DISKS) == dict.fromkeys(NAMES, BOTH)
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import itertools
 import random
+import re
 from typing import NamedTuple
 
 import pytest
@@ -15,6 +16,7 @@ from tests.lab.certificates import end, old_authorities
 from tests.lab.conftest import NewProject
 from tests.lab.members import FIVE, address
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 DAMAGE = f"dd if=/dev/zero of={DATA}/member/snap/db bs=4096 count=4 conv=notrunc"
@@ -204,8 +206,9 @@ def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
 @pytest.mark.slow
 def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
     hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
-    done = cluster.inv("start").failed(5, "inv stop; then inv start")
-    assert "waiting" not in done.stderr
+    done = cluster.inv("start").failed(5)
+    assert re.search("inv stop.*inv start", done.stderr)
+    assert phrase("waiting: ") not in done.stderr
     cluster.inv("stop", "--yes").ok()
     cluster.inv("start").ok()
     cluster.adopt()
@@ -216,8 +219,7 @@ def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
     """There is no quorum, and the task that stops all members needs all hosts."""
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "kill -STOP $(pgrep -x etcd)")
-    advice = "on the host: systemctl stop etcd; then inv start"
-    assert advice in cluster.inv("status").stdout
+    assert re.search("systemctl stop etcd.*inv start", cluster.inv("status").stdout)
     hosts.sh("etcd02", "systemctl stop etcd")
     cluster.inv("start").failed(4, "etcd03")
     cluster.inv("put", "/served", "again").ok()
@@ -339,9 +341,8 @@ def test_restart_while_the_data_of_a_member_is_gone(
     hosts.sh("etcd03", "systemctl restart etcd")
     cluster.healthy()
     hosts.sh("etcd03", f"mv {DATA} {DATA}.moved")
-    cluster.inv("restart").failed(
-        3, f"etcd03: has been a member, but {DATA} is empty or not mounted"
-    )
+    cluster.inv("restart").failed(3, DATA)
+    assert cluster.refusal_kinds()["data-gone"] == ["etcd03"]
     assert hosts.sh("etcd03", "systemctl is-active etcd") == "active"
     assert follow(cluster, "restart") == ["replace-member etcd03"]
     hosts.sh("etcd03", f"rm -r {DATA}.moved; test -d {DATA}/member/wal")

@@ -10,6 +10,7 @@ import pytest
 
 from tests.hosts import Hosts, Project
 from tests.lab.restarts import PROCESS
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +40,7 @@ def test_old_files_of_the_log_keep_no_member_down(
 
         hosts.sh(name, FILL)
         (hint,) = cluster.inv("status", "--json").failed(5).json()["reasons"]
-        assert "does not need: inv start" in hint
+        assert phrase("old WAL files") in hint and "inv start" in hint
         cluster.inv("start").ok()
         assert "ff-0.wal" not in hosts.sh(name, f"ls {OLD_WAL}")
     finally:
@@ -64,7 +65,7 @@ def test_a_lost_config_comes_back_from_the_hosts(
     (tmp_path / "config.yaml").write_text("".join(lines))
     new.inv("adopt", address).ok()
     shutil.copytree(cluster.folder / "pki", tmp_path / "pki")
-    assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+    assert new.inv("deploy", "--dry-run").ok().lines == [phrase("nothing to do")]
 
 
 def test_nothing_waits_for_hosts_that_stay_off(cluster: Project, hosts: Hosts) -> None:
@@ -73,7 +74,7 @@ def test_nothing_waits_for_hosts_that_stay_off(cluster: Project, hosts: Hosts) -
         with cluster.changed("ssh", connect_timeout=60):
             hosts.put("etcd03", "/usr/local/sbin/systemctl", NO_REBOOT)
             reboot = cluster.start("reboot", "etcd03")
-            hosts.eventually(lambda: "not booted" in reboot.complaints)
+            hosts.eventually(lambda: phrase("has not booted") in reboot.complaints)
             hosts.sh("etcd03", "rm /usr/local/sbin/systemctl")
             hosts.lab.off("etcd03")
             reboot.signal(signal.SIGINT)
@@ -82,7 +83,7 @@ def test_nothing_waits_for_hosts_that_stay_off(cluster: Project, hosts: Hosts) -
         hosts.lab.off("etcd02")
         hosts.sh("etcd01", "systemctl stop etcd; systemctl start --no-block etcd")
         for task in ("restore-keys / --revision=1 --dry-run", "put /a 1"):
-            cluster.inv(*task.split()).failed(1, "no quorum")
+            cluster.inv(*task.split()).failed(1, phrase("no quorum: no member"))
     finally:
         for name in others:
             hosts.lab.on(name)

@@ -12,9 +12,10 @@ import pytest
 from tests.hosts import Hosts, members
 from tests.lab import kept
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 from tests.stores.conftest import age
 
-MISFIT = "the secret key of none of backup.age.recipients"
+MISFIT = phrase("the secret key of none")
 
 
 @pytest.mark.slow
@@ -52,12 +53,15 @@ def test_a_new_key(project: NewProject, hosts: Hosts, tmp_path: Path) -> None:
 
     kept.fill(cluster, "after")
     assert {"backup", "drill"} <= upkeep(5)
-    cluster.inv("status").failed(5, "cannot read", "inv backup --new-store")
+    cluster.inv("status").failed(
+        5, phrase("identity cannot read"), "inv backup --new-store"
+    )
     warnings = cluster.inv("snapshot.list").ok().stderr
-    for name in re.findall(r"(\S+)\.db\.age is encrypted for another key", warnings):
+    unreadable = phrase("is encrypted for another key")
+    for name in re.findall(rf"(\S+)\.db\.age {unreadable}", warnings):
         for path in tmp_path.glob(f"backups/{name}.*"):
             path.unlink()
-    cluster.inv("status").failed(5, "no longer goes back")
+    cluster.inv("status").failed(5, phrase("no longer goes back"))
     cluster.inv("backup", "--new-store").ok()
     kept.fill(cluster, "last")
     assert not {"backup", "drill"} & upkeep(0)

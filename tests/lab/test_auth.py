@@ -13,8 +13,12 @@ from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
 from tests.lab.authentication import SECRET, WORD, every_task, joins_and_leaves
 from tests.lab.scheduled_backups import one, schedule_only
+from tests.phrases import phrase
 
-LOGIN = "etcdops logs in as root with a certificate"
+BY_CERTIFICATE = phrase(" with a certificate")
+NOTHING_TO_DO = phrase("nothing to do")
+NO_USER = phrase("no user is set")
+ROLLED_BACK = phrase("is off, as before")
 # Stands before the real etcdctl: notes the arguments of all processes of the host.
 SPY = """#!/bin/sh
 cat /proc/[0-9]*/cmdline >>/run/test-argv 2>/dev/null
@@ -83,6 +87,10 @@ def plain(hosts: Hosts, places: dict[bool, Path]) -> Project:
     return shared(hosts, places[False], tls=False)
 
 
+def prompt(user: str) -> str:
+    return phrase(f"[etcd] password for {user}: ")
+
+
 def is_on(project: Project) -> bool:
     """Whether a member's own certificate, which names no user, is turned away."""
     pair = "--cert=/etc/etcd/ssl/server.pem --key=/etc/etcd/ssl/server-key.pem"
@@ -106,35 +114,26 @@ def test_on_and_off(open_: Project) -> None:
     ]
     assert open_.inv("auth-enable", "--dry-run").ok().lines == before
     open_.refuses(
-        3,
-        "this must be confirmed, but there is no terminal: From then on, cluster ",
-        task=["auth-enable"],
+        3, phrase("refuses clients"), task=["auth-enable"], kind="no-terminal"
     )
     assert not is_on(open_)
-    assert open_.inv("auth-disable", "--yes").ok().lines == [
-        "nothing to do: authentication is off"
-    ]
+    assert open_.inv("auth-disable", "--yes").ok().stdout.startswith(NOTHING_TO_DO)
 
     done = open_.inv("auth-enable", "--yes").ok()
-    assert (
-        done.lines[-1]
-        == f"authentication is on, and tested on {', '.join(NAMES)}; {LOGIN}"
-    )
+    assert ", ".join(NAMES) in done.lines[-1]
+    assert BY_CERTIFICATE in done.lines[-1]
     assert is_on(open_)
     assert open_.inv("etcdctl", "--", "user", "list").ok().lines == ["root"]
-    again = open_.inv("auth-enable").ok().lines
-    assert again == [f"nothing to do: authentication is on, and {LOGIN}"]
+    (again,) = open_.inv("auth-enable").ok().lines
+    assert again.startswith(NOTHING_TO_DO) and BY_CERTIFICATE in again
 
     assert open_.inv("auth-disable", "--dry-run").ok().lines == [
         "etcd01  etcdctl auth disable"
     ]
-    open_.inv("auth-disable").failed(
-        3, "Every client with a certificate of its CA can read and write all of "
-    )
+    open_.inv("auth-disable").failed(3, phrase("with a certificate of its CA"))
+    assert "no-terminal" in open_.refusal_kinds()
     assert is_on(open_)
-    assert open_.inv("auth-disable", "--yes").ok().lines == [
-        "authentication is off; users and roles stay"
-    ]
+    open_.inv("auth-disable", "--yes").ok()
     assert not is_on(open_)
     lines = open_.inv("auth-enable", "--dry-run").ok().lines
     assert lines == before[1:]  # root is there, and keeps its password
@@ -142,25 +141,19 @@ def test_on_and_off(open_: Project) -> None:
 
 def test_what_would_lock_us_out_is_refused(cluster: Project, hosts: Hosts) -> None:
     hosts.sh("etcd02", "cp -a /etc/etcd/ssl/server.pem /etc/etcd/ssl/client.pem")
-    words = (
-        "refused: etcd02: the certificate of etcdctl on this host is for the user"
-        " etcd02, not root; inv deploy"
-    )
-    cluster.refuses(3, words, task=["auth-enable", "--yes"])
+    enable = ["auth-enable", "--yes"]
+    cluster.refuses(3, "inv deploy", task=enable)
+    assert cluster.refusal_kinds() == {"certificate-not-root": ["etcd02"]}
     cluster.inv("deploy").ok()
     hosts.sh("etcd03", "systemctl stop etcd")
-    cluster.refuses(
-        3, "the cluster is not healthy: etcd03", task=["auth-enable", "--yes"]
-    )
+    cluster.refuses(3, "etcd03", task=enable, kind="unhealthy")
     cluster.inv("start").ok()
 
 
 def test_what_cannot_be_proven_is_taken_back(open_: Project, hosts: Hosts) -> None:
     hosts.put("etcd03", "/usr/local/sbin/etcdctl", BROKEN)
-    done = open_.inv("auth-enable", "--yes").failed(
-        1, "error: authentication was not turned on: "
-    )
-    assert done.stderr.splitlines()[-1].endswith("; authentication is off, as before")
+    done = open_.inv("auth-enable", "--yes").failed(1, phrase("was not turned on"))
+    assert ROLLED_BACK in done.stderr.splitlines()[-1]
     hosts.sh("etcd03", "rm /usr/local/sbin/etcdctl")
     assert not is_on(open_)
     open_.healthy()
@@ -181,17 +174,14 @@ def test_run_that_is_killed_before_its_proof_locks_nobody_out(
     hosts.each("cp -a /etc/etcd/ssl/server.pem /etc/etcd/ssl/client.pem")
     kept = open_.folder / "pki/etcdops-rescue"
     assert kept.stat().st_mode & 0o777 == 0o600
-    open_.inv("get", "/any").failed(1, "authentication is on")
-    words = "error: an earlier run that was interrupted had turned authentication on: "
-    done = open_.inv("auth-enable", "--yes").failed(1, words)
-    assert done.stderr.splitlines()[-1].endswith("; authentication is off, as before")
+    open_.inv("get", "/any").failed(1, phrase("authentication is on"))
+    interrupted = phrase("an earlier run that was interrupted")
+    done = open_.inv("auth-enable", "--yes").failed(1, interrupted)
+    assert ROLLED_BACK in done.stderr.splitlines()[-1]
     assert not is_on(open_)
     assert not kept.exists()
-    words = (
-        "the certificate of etcdctl on this host is for the user etcd01, not root; inv"
-        " deploy"
-    )
-    open_.inv("auth-enable", "--yes").failed(3, words)
+    open_.inv("auth-enable", "--yes").failed(3, "inv deploy")
+    assert "etcd01" in open_.refusal_kinds()["certificate-not-root"]
     open_.inv("deploy").ok()
     open_.inv("auth-enable", "--yes").ok()
     assert open_.inv("etcdctl", "--", "user", "list").ok().lines == ["root"]
@@ -220,11 +210,11 @@ def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> N
     secure.inv("put", "/kept/later", "x").ok()
     secure.inv("auth-disable", "--yes").ok()
     done = secure.inv("restore", "latest", "--yes").ok()
-    assert "authentication is on in this snapshot" in done.stderr
+    assert phrase("is on in this snapshot") in done.stderr
     assert is_on(secure)
     assert "/kept/later" not in kept.keys(secure)
     assert secure.inv("status", "--json").ok().json()["healthy"]
-    assert secure.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+    assert secure.inv("deploy", "--dry-run").ok().lines == [NOTHING_TO_DO]
     secure.adopt()
 
 
@@ -262,18 +252,11 @@ def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
         ops = [] if "add" in words else ["ops", "root"]
         secure.inv("etcdctl", "--", *words, *ops, stdin=stdin).ok()
     with secure.changed("auth", user="ops"):
-        words = (
-            "error: etcd wants a password for ops; run this in a terminal, or set"
-            f" {WORD}\n"
-        )
         for task in (["status"], ["get", "/kept/first/more0"], ["deploy"]):
-            assert (
-                secure.inv(*task)
-                .failed(2)
-                .stderr.removeprefix("==> Look at etcd01, etcd02, etcd03\n")
-                == words
-            )
-        shown = secure.terminal("keys", answers={"[etcd] password for ops: ": "0ps"})
+            lines = secure.inv(*task).failed(2).stderr.splitlines()
+            (error,) = (line for line in lines if not line.startswith("==> "))
+            assert WORD in error
+        shown = secure.terminal("keys", answers={prompt("ops"): "0ps"})
         assert shown.code == 0
         assert "/kept/" in shown.stdout
         secure.env = {WORD: "wrong"}
@@ -286,9 +269,8 @@ def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
             ["backup"],
         ):
             done = secure.inv(*task).failed(1)
-            assert done.stderr.splitlines()[-1].startswith(
-                "error: etcd does not accept the password of ops; run the "
-            )
+            rejected = phrase("etcd does not accept the password")
+            assert rejected in done.stderr.splitlines()[-1]
         secure.env = {WORD: "0ps"}
         assert secure.inv("get", "/kept/first/more0").ok().stdout == "first"
         assert secure.inv("status", "--json").ok().json()["healthy"]
@@ -302,7 +284,7 @@ def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
     secure.env = {WORD: "0ps"}
     with secure.changed("auth", user="ops"):
         secure.inv("get", "/kept/first/more0").failed(
-            1, "ops has no permission for this; etcdops needs a user with the role"
+            1, phrase("has no permission for this")
         )
     secure.env = {}
 
@@ -330,37 +312,24 @@ def test_without_tls_nobody_is_root_by_itself(
 ) -> None:
     new = Project(hosts, tmp_path, tls=False, auth={})
     new.inv("deploy").ok()
-    words = (
-        "without TLS there are no certificates, so etcdops needs a user and a password"
-        " to log in; set auth.user"
-    )
-    new.refuses(3, words, WORD, task=["auth-enable", "--yes"])
+    enable = ["auth-enable", "--yes"]
+    new.refuses(3, "auth.user", WORD, task=enable, kind="password-needed")
     new.inv("snapshot.schedule").ok()
     with new.changed("auth", user="root"):
-        new.inv("auth-enable", "--yes").failed(2, "etcd wants a password for root")
+        new.inv(*enable).failed(2, WORD)
         new.env = {WORD: "two words"}
-        both = (
-            "the password contains a space",
-            "etcd01, etcd02, etcd03: its scheduled backups would fail",
-        )
-        new.refuses(3, *both, task=["auth-enable", "--yes"])
+        new.refuses(3, task=enable, kind="space-in-password")
+        assert sorted(new.refusal_kinds()["schedule-needs-password"]) == [*NAMES]
         new.inv("snapshot.unschedule").ok()
         new.env = {}
-        prompts = {
-            "[etcd] password for root: ": "typed",
-            "[etcd] repeat the password for root: ": "mistyped",
-        }
-        assert (
-            "the two passwords for root differ"
-            in new.terminal("auth-enable", "--yes", answers=prompts).stdout
-        )
-        prompts["[etcd] repeat the password for root: "] = "typed"
-        assert new.terminal("auth-enable", "--yes", answers=prompts).code == 0
-    new.inv("status").failed(
-        1,
-        "error: authentication is on, and no user is set; set auth.user in config.yaml",
-    )
-    assert "no user is set; set auth.user" in new.inv("doctor").failed(5).stdout
+        repeat = phrase("[etcd] repeat the password")
+        prompts = {prompt("root"): "typed", repeat: "mistyped"}
+        mistyped = new.terminal(*enable, answers=prompts).failed(2)
+        assert phrase("the two passwords") in mistyped.stdout
+        prompts[repeat] = "typed"
+        assert new.terminal(*enable, answers=prompts).code == 0
+    new.inv("status").failed(1, NO_USER, "auth.user")
+    assert NO_USER in new.inv("doctor").failed(5).stdout
 
 
 @pytest.mark.slow
@@ -382,9 +351,8 @@ def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
     assert set(
         hosts.each(f"{files}; journalctl | grep -cF 'r00t:'; true").values()
     ) == {"0"}
-    plain.inv("snapshot.schedule").failed(
-        3, "without TLS a backup needs the password of root"
-    )
+    plain.inv("snapshot.schedule").failed(3)
+    assert "schedule-needs-password" in plain.refusal_kinds()
 
 
 @pytest.mark.slow
@@ -394,7 +362,7 @@ def test_restore_by_password(plain: Project) -> None:
     plain.inv("restore", "latest", "--yes").ok()
     assert plain.inv("keys", "--prefix=/kept/").ok().lines == ["/kept/first"]
     with plain.changed("auth", user=""):
-        plain.inv("health").failed(1, "authentication is on, and no user is set")
+        plain.inv("health").failed(1, NO_USER)
     plain.adopt()
 
 

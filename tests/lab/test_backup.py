@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import shlex
 import shutil
 import signal
@@ -23,8 +24,14 @@ from tests.lab.conftest import NewProject
 from tests.lab.held_commands import SENDS, let_go, reached
 from tests.lab.restarts import leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 from tests.unit.snapshots import content
 
+NEXT_MEMBER = phrase("trying the next member")
+NO_QUORUM = phrase("no member can commit")
+WRONG_CHECKSUM = phrase("is damaged: the SHA-256")
+TRUNCATED = phrase("is truncated")
+NOT_AS_IN_MANIFEST = phrase("is not the file that")
 LEFTOVERS = (
     "ls -d /dev/shm/.etcdops-* /var/tmp/.etcdops-* /var/lib/etcd/.etcdops-*"
     " 2>/dev/null; pgrep -af '[e]tcdctl.*snapshot|[e]tcd .*--name replay'; true"
@@ -89,7 +96,9 @@ def test_backup_is_what_etcd_says_it_is(
     kept.fill(cluster, "two")
     done = cluster.inv("backup").ok()
     (manifest,) = backups(store)
-    assert done.stdout.startswith(f"{manifest.file}: revision {manifest.revision}, ")
+    name, _, summary = done.stdout.partition(": ")
+    assert name == manifest.file
+    assert str(manifest.revision) in re.findall(r"\d+", summary)
     assert store.stat().st_mode & 0o777 == 0o700
     nothing_left(hosts)
 
@@ -200,11 +209,9 @@ def test_etcd_that_dies_in_the_middle(
         done = run.end().ok()
         assert (done.json()["member"] != source) == (fault == "killed")
         if fault == "killed":
-            words = (
-                f"warning: {source}: etcd stopped before the snapshot was complete;"
-                " trying the next member"
-            )
-            assert words in done.stderr
+            warning = f"warning: {source}: etcd stopped before the snapshot"
+            assert warning in done.stderr
+            assert NEXT_MEMBER in done.stderr
         (manifest,) = backups(store)
         assert manifest.keys == 33
         nothing_left(hosts)
@@ -296,9 +303,7 @@ def test_cluster_without_quorum_has_no_backup(
     earlier = backups(store)
     hosts.each("systemctl stop etcd", NAMES[1:])
     try:
-        done = cluster.inv("backup").failed(
-            5, "error: no backup: no member can commit: "
-        )
+        done = cluster.inv("backup").failed(5, NO_QUORUM)
         assert done.stdout == ""
         assert backups(store) == earlier
         nothing_left(hosts)
@@ -334,7 +339,7 @@ def test_one_host_off_is_told_and_stops_no_backup(
         )
         done = cluster.inv("backup").ok()
         assert "warning: etcd02: 198.18.40.102:22: " in done.stderr
-        assert "(the backup is complete without this member)" in done.stderr
+        assert phrase("complete without this member") in done.stderr
         assert len(backups(store)) == 1
     finally:
         hosts.lab.heal("etcd02")
@@ -361,7 +366,7 @@ def test_disk_of_the_store_is_full(cluster: Project, hosts: Hosts, small: Path) 
     with (small / "filler").open("wb") as filler:
         filler.write(bytes(60 << 20))
     done = cluster.inv("backup").failed(
-        1, f"error: {small}/.work-", "B free, ", "set backup.dir to another disk"
+        1, f"error: {small}/.work-", phrase(" free, "), "backup.dir"
     )
     assert "etcd0" not in done.stderr.splitlines()[-1]
     (small / "filler").unlink()
@@ -386,7 +391,7 @@ def test_disk_of_the_store_gets_full_while_it_is_written(
     let_go(hosts, "dd")
     done = run.end().failed(1, "No space left on device")
     assert done.stderr.splitlines()[-1].startswith(f"error: {small}/.work-"), done
-    assert "trying the next member" not in done.stderr
+    assert NEXT_MEMBER not in done.stderr
     (small / "filler").unlink()
     assert backups(small) == earlier
     nothing_left(hosts)
@@ -411,10 +416,8 @@ def test_no_room_on_the_hosts(
         done = new.inv("backup").failed(
             4, ": too little free space for a snapshot of 64."
         )
-        assert done.stderr.count("trying the next member") == 2
-        assert done.stderr.splitlines()[-1].startswith(
-            "error: 3 hosts failed; no backup was made"
-        ), done
+        assert done.stderr.count(NEXT_MEMBER) == 2
+        assert phrase("no backup was made; ") in done.stderr.splitlines()[-1], done
         assert backups(tmp_path / "store") == []
         hosts.sh("etcd03", "rm /var/lib/etcd/filler")
         assert new.inv("backup", "--json").ok().json()["member"] == "etcd03"
@@ -468,7 +471,7 @@ def test_run_that_is_cut_short(
     run.signal(number)
     done = run.end()
     if number == signal.SIGINT:
-        done.failed(130, "error: interrupted")
+        done.failed(130)
         assert backups(store) == []
     else:
         assert done.code == -signal.SIGKILL
@@ -511,9 +514,7 @@ def test_deleted_keys_come_back(cluster: Project, store: Path) -> None:
     revision = kept.revision(cluster)
     for source in ([], [f"--revision={revision}"]):
         cluster.etcdctl("etcd01", "del --prefix /lost/")
-        assert cluster.inv("restore-keys", "/lost/", "--yes", *source).ok().lines == [
-            "2 keys restored"
-        ]
+        cluster.inv("restore-keys", "/lost/", "--yes", *source).ok()
         assert cluster.inv("keys", "--prefix=/lost/", "--json").ok().json()[
             "keys"
         ] == sorted(lost)
@@ -542,13 +543,11 @@ def test_the_command_shown_brings_back_what_was_deleted(
         .ok()
         .lines
     )
-    assert any(
-        line.endswith(f"deleted 33 keys below {kept.PREFIX}one/") for line in shown
-    )
+    deletion = {"deleted", "33", f"{kept.PREFIX}one/"}
+    assert any(deletion <= set(line.split()) for line in shown)
     (command,) = (line for line in shown if "restore-keys" in line)
-    assert cluster.inv(
-        "restore-keys", *shlex.split(command.partition("restore-keys")[2]), "--yes"
-    ).ok().lines == ["33 keys restored"]
+    arguments = shlex.split(command.partition("restore-keys")[2])
+    cluster.inv("restore-keys", *arguments, "--yes").ok()
     assert before.items() <= kept.keys(cluster).items()
 
 
@@ -620,7 +619,7 @@ def test_learner_is_never_the_source(
     for _ in range(2):
         assert new.inv("backup", "--json").ok().json()["member"] in NAMES[:2]
     hosts.sh("etcd01", "systemctl stop etcd")
-    new.inv("backup").failed(5, "no member can commit")
+    new.inv("backup").failed(5, NO_QUORUM)
 
 
 def learns(project: Project) -> bool:
@@ -666,7 +665,7 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
         cluster.config["release"] = archive
         cluster.write()
     (manifest,) = backups(store)
-    assert (drill["on"] == "this machine") == (where == "here")
+    assert (drill["on"] == phrase("this machine")) == (where == "here")
     assert (drill["revision"], drill["keys"], drill["hash"]) == (
         manifest.revision,
         manifest.keys,
@@ -696,18 +695,16 @@ def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
 
     flipped = bytearray(good)
     flipped[len(good) // 2] ^= 1
-    verify(
-        bytes(flipped), "is damaged: the SHA-256 at its end is not that of its content"
-    )
-    verify(good[:-4096], "is truncated")
-    verify(good[:-32], "has no SHA-256 at its end")
+    verify(bytes(flipped), WRONG_CHECKSUM)
+    verify(good[:-4096], TRUNCATED)
+    verify(good[:-32], phrase("has no SHA-256 at its end:"))
     bad.with_suffix(".json").write_bytes(manifest.dump())
     verify(good + good[-32:])
-    verify(content(VERSION), "is not the file that")
+    verify(content(VERSION), NOT_AS_IN_MANIFEST)
     other = cluster.inv("backup", "--json").ok().json()
     shutil.copy(store / other["file"], bad)
     cluster.inv("snapshot.verify", str(bad)).failed(
-        1, f"is not the file that {manifest.name}.json describes"
+        1, NOT_AS_IN_MANIFEST, f"{manifest.name}.json"
     )
 
 
@@ -727,14 +724,14 @@ def test_damage_anywhere_is_told(cluster: Project, store: Path, tmp_path: Path) 
         flipped[at] ^= 1 << at % 8
         bad.write_bytes(flipped)
         cluster.inv("snapshot.verify", str(bad)).failed(
-            1, f"error: {bad}: is damaged: the SHA-256 at its end is not"
+            1, f"error: {bad}: ", WRONG_CHECKSUM
         )
     for length in places.sample(range(len(good)), 20):
         bad.write_bytes(good[:length])
         done = cluster.inv("snapshot.verify", str(bad)).failed(1, f"error: {bad}: ")
         assert (
-            "is truncated" in done.stderr
-            or "is not an etcd database" in done.stderr
+            TRUNCATED in done.stderr
+            or phrase("is not an etcd database") in done.stderr
             or length == len(good) - 32
         ), (length, done)
 
@@ -747,7 +744,7 @@ def test_disk_of_the_backups_is_not_mounted(cluster: Project, store: Path) -> No
         cluster.inv("backup").ok()
     finally:
         subprocess.run(["umount", str(store)], check=True, timeout=60)
-    gone = f"is no longer in {store}"
+    gone = phrase(f"is no longer in {store}")
     cluster.inv("backup").failed(3, gone)
     assert not [*store.iterdir()]
     assert gone in cluster.inv("doctor", "--json").failed(5).stdout

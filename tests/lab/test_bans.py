@@ -13,6 +13,7 @@ import pytest
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.hosts import START_FIREWALLD, Hosts, Project
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +67,8 @@ def test_a_reboot_under_ufw_limit(with_firewall: Project, hosts: Hosts) -> None:
 
     hosts.put(NAME, "/etc/systemd/system/ssh.service.d/late.conf", LATE_SSHD, 0o644)
     hosts.sh(NAME, "ufw limit 22/tcp")
-    assert "1 host rebooted" in with_firewall.start("reboot").end(120).ok().stdout
+    done = with_firewall.start("reboot", "--json").end(120).ok()
+    assert done.json()["rebooted"] == [NAME]
 
 
 def test_the_sshd_of_debian_13(hosts: Hosts, tmp_path: Path) -> None:
@@ -84,10 +86,10 @@ def test_the_sshd_of_debian_13(hosts: Hosts, tmp_path: Path) -> None:
         wrong = tmp_path / "wrong"
         keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong)]
         subprocess.run(keygen, check=True, timeout=30)
-        banned = "has banned this machine"
+        banned = phrase("has banned this machine")
         with ours.changed("ssh", key=str(wrong), connect_timeout=2):
             hosts.eventually(lambda: banned in ours.inv("ssh", "all", "true").stderr)
         assert "penalty" in hosts.sh(NAME, log)
         with ours.changed("ssh", connect_timeout=2):
-            ours.inv("ssh", "all", "true").failed(4, banned, "ends by itself")
+            ours.inv("ssh", "all", "true").failed(4, banned, "PerSourcePenalties")
         hosts.eventually(lambda: ours.inv("ssh", "all", "true").code == 0)

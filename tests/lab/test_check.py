@@ -14,6 +14,7 @@ from etcdops.tasks.doctor.check_hosts import CHECK
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.findings import OFF_CLOCK, calm, findings, states
+from tests.phrases import phrase
 from tests.terminal import visible_lines
 
 Fault = Callable[[Project], AbstractContextManager[None]]
@@ -144,106 +145,97 @@ def ended_authority(project: Project) -> Iterator[None]:
         project.write()
 
 
-FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
+FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
     "packets dropped": (
         firewall("tcp dport 2380 drop"),
         "reach",
         "error",
         "etcd01",
-        (
-            "cannot reach etcd02 on port 2380: no answer within 2 s; open port 2380 of"
-            " etcd02 to the other members"
-        ),
+        ["etcd02", "2380", phrase("no answer within"), phrase("in every firewall")],
     ),
     "packets rejected": (
         firewall("tcp dport 2380 reject with icmp type host-unreachable"),
         "reach",
         "error",
         "etcd03",
-        "cannot reach etcd02 on port 2380: No route to host; ",
+        ["etcd02", "2380", "No route to host"],
     ),
     "one way only": (
         firewall("ip saddr 198.18.40.103 tcp dport 2379 drop"),
         "reach",
         "warning",
         "etcd03",
-        "cannot reach etcd02 on port 2379: no answer within 2 s; ",
+        ["etcd02", "2379", phrase("no answer within")],
     ),
     "bash without /dev/tcp": (
         instead("etcd02", "bash", NO_TCP),
         "reach",
         "note",
         "etcd02",
-        "its connections to the other hosts could not be tested: ",
+        ["/dev/tcp"],
     ),
     "port taken": (
         on("etcd02", SSHD, "systemctl stop test-thief"),
         "machine",
         "error",
         "etcd02",
-        "port 2380 is taken by sshd (pid ",
+        ["2380", "sshd"],
     ),
     "clock": (
         instead("etcd02", "date", OFF_CLOCK),
         "clock",
         "error",
         "etcd02",
-        "its clock differs by at least ",
+        ["chrony"],
     ),
     "data in memory": (
         on("etcd02", SMALL, "umount /var/lib/etcd; rmdir /var/lib/etcd"),
         "room",
         "error",
         "etcd02",
-        (
-            "/var/lib/etcd/default.etcd is in memory (tmpfs): a reboot deletes the"
-            " member's data; "
-        ),
+        ["/var/lib/etcd/default.etcd", "tmpfs"],
     ),
     "no room": (
         on("etcd02", SMALL, "umount /var/lib/etcd; rmdir /var/lib/etcd"),
         "machine",
         "error",
         "etcd02",
-        "64.0 MiB free for /var/lib/etcd/default.etcd, 512.0 MiB needed; ",
+        ["/var/lib/etcd/default.etcd", "64.0 MiB", "512.0 MiB"],
     ),
     "read-only folder": (
         on("etcd02", READ_ONLY, "umount /usr/local"),
         "machine",
         "error",
         "etcd02",
-        "/usr/local/bin is read-only, and /usr/local/bin/etcd must be written; ",
+        ["/usr/local/bin/etcd", phrase("is read-only, and")],
     ),
     "etcd of the distribution": (  # any program of that name, which does not answer
         on("etcd02", FOREIGN, "systemctl stop etcd; rm /usr/bin/etcd"),
         "machine",
         "error",
         "etcd02",
-        "an etcd that etcdops did not set up runs here (/usr/bin/etcd, ",
+        ["/usr/bin/etcd", "inv adopt"],
     ),
     "slow disk": (
         instead("etcd02", "dd", SLOW),
         "disk",
         "warning",
         "etcd02",
-        "a write to its disk takes 50.0 ms, ",
+        ["50.0 ms"],
     ),
     "hosts mixed up": (
         on("etcd02", "hostname etcd03", "hostname etcd02"),
         "names",
         "warning",
         "etcd02",
-        "its hostname is etcd03, the name of another member; ",
+        ["etcd03"],
     ),
     "account that can log in": (
         on("etcd02", "useradd --shell /bin/sh etcd", "userdel etcd"),
         "account",
         "note",
         "etcd02",
-        (
-            "its user etcd can log in (/bin/sh); on the host: usermod --shell"
-            " /usr/sbin/nologin etcd"
-        ),
+        ["/bin/sh", "usermod --shell /usr/sbin/nologin etcd"],
     ),
     "data of another cluster": (
         on(
@@ -254,23 +246,23 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "data",
         "error",
         "etcd02",
-        "/var/lib/etcd/default.etcd has data, but there is no /etc/etcd/etcd.conf",
+        ["/var/lib/etcd/default.etcd", "/etc/etcd/etcd.conf"],
     ),
     "archive that is not there": (
         section("release", archive="nowhere.tar.gz"),
         "release",
         "error",
         "",
-        "",
+        [],
     ),
     "release that loses data": (
         section("cluster", version="3.5.2"),
         "release",
         "error",
         "",
-        "etcd 3.5.2 loses data when a member is killed",
+        ["3.5.2", phrase("loses data when")],
     ),
-    "CA that has ended": (ended_authority, "pki", "error", "", ""),
+    "CA that has ended": (ended_authority, "pki", "error", "", []),
 }
 
 
@@ -292,14 +284,19 @@ AGAIN = {
 
 
 @pytest.mark.parametrize(
-    ("fault", "check", "level", "member", "words"),
+    ("fault", "check", "level", "member", "fragments"),
     [
         pytest.param(*values, id=name, marks=[pytest.mark.slow] * (name in AGAIN))
         for name, values in FAULTS.items()
     ],
 )
 def test_fault(
-    fresh: Project, fault: Fault, check: str, level: str, member: str, words: str
+    fresh: Project,
+    fault: Fault,
+    check: str,
+    level: str,
+    member: str,
+    fragments: list[str],
 ) -> None:
     with fault(fresh):
         done = fresh.inv("check", "--json")
@@ -309,10 +306,12 @@ def test_fault(
             done.failed(5, check)
         said = findings(done, check, level)
         assert [
-            text for name, text in said if name == member and text.startswith(words)
+            text
+            for name, text in said
+            if name == member and all(part in text for part in fragments)
         ], said
         assert [text for _, text in said if text.endswith("; ")] == [], (
-            "each says what to do"
+            "a finding has no advice"
         )
 
 

@@ -12,6 +12,7 @@ from tests.lab import kept
 from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.gateway import Gateway
+from tests.phrases import phrase
 
 PROCESS = "systemctl show etcd --property=MainPID"
 
@@ -80,22 +81,16 @@ def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:
 def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) -> None:
     """One that is known by its certificate, and one that speaks JSON and has a
     password."""
-    words = "shop can do everything, as every client, because authentication is off"
-    assert (
-        words
-        in open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env")
-        .ok()
-        .lines[-1]
-    )
+    done = open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+    assert phrase("can do everything, as every client") in done.lines[-1]
     open_.inv("client.add", "patroni").ok()
     folder = open_.folder / "pki/clients"
     assert Gateway(folder / "patroni").put("/other") == ""
     assert "password" not in (folder / "patroni/patroni.yaml").read_text()
     open_.inv("auth-enable", "--yes").ok()
-    limited = (
-        "patroni can read and write the keys that begin with /service/, and no others"
-    )
-    assert open_.inv("client.add", "patroni").ok().lines[-1] == limited
+    summary = open_.inv("client.add", "patroni").ok().lines[-1]
+    assert "/service/" in summary
+    assert phrase("can do everything") not in summary
     assert (folder / "patroni/password").read_text().strip() in (
         folder / "patroni/patroni.yaml"
     ).read_text()
@@ -118,10 +113,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
         ("shop", True),
     ]
     open_.inv("etcdctl", "--", "user", "delete", "shop").ok()
-    assert (
-        "has no user for it; inv client.add shop"
-        in open_.inv("client.list").ok().stdout
-    )
+    assert "inv client.add shop" in open_.inv("client.list").ok().stdout
     assert "client.renew" not in open_.inv("doctor").stdout
 
 
@@ -137,23 +129,21 @@ def test_a_revoked_application_is_refused_by_every_member(
     for name in ("shop", "blog", "good"):
         new.inv("client.add", name, f"--prefix=/{name}/").ok()
     revoked = {name: Gateway(folder / name) for name in ("shop", "blog", "good")}
-    new.refuses(3, "--yes", task=["client.revoke", "shop"])
+    new.refuses(3, "--yes", task=["client.revoke", "shop"], kind="no-terminal")
     new.inv("backup").ok()
     before = hosts.each(PROCESS)
     new.inv("client.revoke", "shop", "--yes").ok()
     older = (new.folder / "pki/revoked.crl").read_bytes()
     done = new.inv("client.revoke", "blog", "--yes").ok()
-    assert (
-        "blog has no access any more: etcd01, etcd02, etcd03 refuse its certificate"
-        in done.stdout
-    )
-    assert "another copy" not in done.stdout  # the store knows all its certificates
+    assert phrase(f"{', '.join(NAMES)} refuse its certificate") in done.stdout
+    # The store lists all of its certificates, so none can have been missed.
+    assert phrase("new one is not revoked") not in done.stdout
     assert hosts.each(PROCESS) == before
     for name in ("shop", "blog"):
         with pytest.raises(OSError, match=r"(?i)revoked|alert|reset|closed|eof"):
             revoked[name].put("/x")
     assert revoked["good"].put("/x") == ""
-    assert new.inv("deploy").ok().lines[0].startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
     new.inv("verify", "--", "-k", "test_folder").ok()
     newest = (new.folder / "pki/revoked.crl").read_bytes()
     (new.folder / "pki/revoked.crl").write_bytes(older)
@@ -163,14 +153,9 @@ def test_a_revoked_application_is_refused_by_every_member(
         ["replace-member", "etcd02"],
         ["remove-member", "etcd02"],
     ):
-        new.refuses(
-            3,
-            "names revoked certificates that revoked.crl in pki.dir on the control machine"
-            " lacks",
-            task=task,
-        )
+        new.refuses(3, task=task, kind="revocation-list-lost")
     (new.folder / "pki/revoked.crl").write_bytes(newest)
     hosts.sh("etcd02", "rm /etc/etcd/ssl/revoked.crl")
-    assert "/etc/etcd/ssl/revoked.crl is missing" in new.inv("doctor").failed(5).stdout
+    assert "/etc/etcd/ssl/revoked.crl" in new.inv("doctor").failed(5).stdout
     new.inv("distribute").ok()
     new.healthy()

@@ -17,6 +17,7 @@ from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.deployment import settled
 from tests.lab.members import keep_certificates, let_in
+from tests.phrases import phrase
 
 # they may find something about the machine that the tests run on
 LOOKS = {"doctor", "check"}
@@ -107,6 +108,7 @@ def test_its_backup_is_restored(old_cluster: Project) -> None:
     backup = min(path.stem for path in old_cluster.folder.glob("backups/*.json"))
     assert old_cluster.inv("get", "/school/class/name").ok().lines == ["selene"]
     old_cluster.inv("restore", backup).failed(3)
+    assert "no-terminal" in old_cluster.refusal_kinds()
     old_cluster.inv("restore", backup, "--yes").ok()
     assert old_cluster.inv("get", "/school/class/name").ok().lines == ["helios"]
     assert old_cluster.inv("get", "/school/class/room").ok().lines == ["12"]
@@ -124,10 +126,7 @@ def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> 
     settled(old_cluster)
     assert old_cluster.hosts.each(process) == before
     done = old_cluster.inv("client.revoke", "shop", "--yes").ok()
-    assert (
-        "shop has no access any more: etcd01, etcd02, etcd03 refuse its certificate"
-        in done.stdout
-    )
+    assert phrase(f"{', '.join(NAMES)} refuse its certificate") in done.stdout
     assert not before.items() & old_cluster.hosts.each(process).items()
     settled(old_cluster)
 
@@ -148,10 +147,8 @@ def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> N
     before = hosts.each(process, others)
     done = old_cluster.inv("remove-member", "etcd03", "--yes").ok()
     assert hosts.each(process, others) == before
-    assert (
-        "the certificates of etcd03 still give access to etcd01, etcd02" in done.stderr
-        and "one at a time: inv deploy" in done.stderr
-    )
+    assert phrase(f"still give access to {', '.join(others)}") in done.stderr
+    assert "inv deploy" in done.stderr
     # with two members, none could restart
     old_cluster.inv("add-member", "etcd03", "--address=198.18.40.103").ok()
     old_cluster.inv("deploy").ok()

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.lab.laptop import Laptop, laptop_with
+from tests.phrases import phrase
 from tests.process import Done
 
 pytestmark = pytest.mark.third_party
@@ -63,8 +64,8 @@ def printed(done: Done, pattern: str) -> str:
 
 def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> None:
     assert demo.engine in demo.done.stderr
-    demo.type(printed(demo.done, r"to try the cluster: (.*?);")).ok()
-    demo.type(*re.findall(r"to list them: (.*)", demo.done.stderr)).ok()
+    demo.type(printed(demo.done, phrase("to try the cluster: ") + "(.*?);")).ok()
+    demo.type(*re.findall(r"(\S*inv .*history latest)", demo.done.stderr)).ok()
     assert demo.type(f"{CLUSTER} get /demo/hello").ok().lines == ["world"]
     demo.type(f"{CLUSTER} snapshot.verify latest").ok()
     # etcd's ports are known as its own, so nothing is refused
@@ -77,7 +78,7 @@ def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> No
 
 
 def test_only_this_machine_gets_in_and_only_with_the_key(demo: Demo) -> None:
-    login = printed(demo.type("./inv lab.up").ok(), r"to log in to etcd01: (.*)")
+    login = printed(demo.type("./inv lab.up").ok(), r"\b(ssh -i .*)")
     assert demo.type(f"{login} hostname").ok().lines == ["etcd01"]
     sudo = {"ops": "sudo -n id -u", "opspw": "echo lab-sudo | sudo -S id -u"}
     for account, command in sudo.items():
@@ -124,14 +125,14 @@ def test_a_reboot_comes_back_and_a_shutdown_stays_off(demo: Demo) -> None:
 
 def test_a_fourth_host_joins_and_the_lab_is_deleted(demo: Demo) -> None:
     more = demo.type("./inv lab.up --hosts=4").ok()
-    demo.type(printed(more, r"etcd04 is not in this file; (.*)") + " --yes").ok()
+    demo.type(printed(more, r"(\S*inv .*add-member etcd04.*)") + " --yes").ok()
     demo.type(f"{CLUSTER} remove-member etcd04 --yes && ./inv lab.off etcd03").ok()
     new_host = "198.18.41.104 --ssh=127.0.0.1:22104"
     demo.type(f"{CLUSTER} replace-member etcd03 {new_host} --yes").ok()
     demo.type(f"{CLUSTER} health").ok()
     demo.type("./inv lab.up --engine=nspawn").failed(3, "lab.down")
 
-    demo.type(printed(demo.done, r"to delete it: (.*)")).ok()
+    demo.type(printed(demo.done, r"(\S*inv lab\.down)")).ok()
     assert demo.power() == []
     left = demo.type(f"{demo.engine} ps --all; {demo.engine} network ls; ss -Hltn")
     assert not re.search("etcdops|LISTEN", left.ok().stdout)

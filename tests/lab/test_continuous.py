@@ -28,6 +28,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 from tests.stores.conftest import (  # noqa: F401
     BUCKET,
     KEY,
@@ -54,6 +55,14 @@ $(head -c 900000 /dev/zero | base64 -w0)
 END"""
 
 
+LOST_WRITES = phrase("has lost writes that")
+
+
+def reads_from(name: str) -> str:
+    """Return the line with which the archiver reports its source."""
+    return phrase(f"the WAL comes from {name}")
+
+
 @pytest.mark.timeout(400)
 def test_all_hosts_burn_and_this_machine_too(
     project: NewProject,
@@ -70,7 +79,7 @@ def test_all_hosts_burn_and_this_machine_too(
     old = project(backup=backup)
     old.env |= LOGIN
     old.inv("deploy").ok()
-    old.inv("status").failed(5, "no WAL of this cluster yet")
+    old.inv("status").failed(5, phrase("no WAL of this cluster"))
     with ArchiverProcess(old, s3.bucket) as archiver:
         archiver.catches_up()
         kept.fill(old, "early")
@@ -92,11 +101,11 @@ def test_all_hosts_burn_and_this_machine_too(
     (tmp_path / "elsewhere").mkdir()
     new = Project(hosts, tmp_path / "elsewhere", backup=backup)
     new.env |= LOGIN
-    assert "recovery window of the store" in new.inv("snapshot.list").ok().stdout
+    assert phrase("recovery window of") in new.inv("snapshot.list").ok().stdout
     changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
     assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
     done = new.inv("restore", "latest", "--yes").ok()
-    assert "the WAL archive has all writes until" in done.stderr
+    assert phrase("has all writes until") in done.stderr
     assert everything(new) == last
     assert new.etcdctl("etcd01", "user list").split() == ["anna", "berta"]
     assert "TTL(3000s)" in new.etcdctl("etcd01", f"lease timetolive {lease}")
@@ -121,18 +130,18 @@ def test_members_the_store_and_the_follower_fail(
     cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
     store = cluster.folder / "backups"
     with Writer(cluster, patience=1) as writer, ArchiverProcess(cluster) as archiver:
-        archiver.says("the WAL comes from etcd01")
+        archiver.says(reads_from("etcd01"))
         hosts.sh("etcd01", "systemctl stop etcd")
-        archiver.says("the WAL comes from etcd02")
+        archiver.says(reads_from("etcd02"))
         hosts.sh("etcd01", "systemctl start etcd")
         hosts.firewall("etcd02", "drop")
         try:
-            archiver.says("the WAL comes from etcd03")
+            archiver.says(reads_from("etcd03"))
         finally:
             hosts.firewall("etcd02", "")
 
         with ArchiverProcess(cluster) as second:
-            second.says("the WAL comes from")
+            second.says(reads_from(""))
             archiver.catches_up()
         archiver.end()
         writer.goes_on()
@@ -141,7 +150,7 @@ def test_members_the_store_and_the_follower_fail(
 
         store.rename(tmp_path / "away")
         hosts.eventually(notifications.read_text, 120)
-        assert "the continuous backup of" in notifications.read_text()
+        assert phrase("the continuous backup") in notifications.read_text()
         writer.goes_on()
         (tmp_path / "away").rename(store)
         archiver.catches_up()
@@ -150,8 +159,9 @@ def test_members_the_store_and_the_follower_fail(
         assert len(cluster.inv("snapshot.list", "--json").json()["stored_log"]) == 1
         archiver.process.signal(signal.SIGINT)
         archiver.process.end().ok()
-    hosts.eventually(lambda: "WAL archive ends" in cluster.inv("status").stderr, 90)
-    assert "WAL archive ends" in cluster.inv("doctor").failed(5).stdout
+    stale = phrase("the WAL archive ends")
+    hosts.eventually(lambda: stale in cluster.inv("status").stderr, 90)
+    assert stale in cluster.inv("doctor").failed(5).stdout
 
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
@@ -187,7 +197,7 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
     with ArchiverProcess(cluster) as archiver:
         early = archiver.catches_up()
-        assert "the WAL comes from etcd01" in archiver.process.complaints
+        assert reads_from("etcd01") in archiver.process.complaints
     then = everything(cluster)
     assert list(kept.keys(cluster)) == ["/committed"]
 
@@ -199,13 +209,13 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     hosts.sh("etcd01", "journalctl -u etcd | grep -q 'applied incoming Raft snapshot'")
     with ArchiverProcess(cluster) as archiver:
         archiver.catches_up()
-        assert "the WAL comes from etcd02" in archiver.process.complaints
+        assert reads_from("etcd02") in archiver.process.complaints
     assert len(cluster.inv("snapshot.list", "--json").ok().json()["stored_log"]) == 1
 
     cluster.inv("compact", "--keep=0").ok()
     cluster.inv("backup").ok()
     pruned = cluster.inv("snapshot.prune", "--keep=1").ok()
-    assert "kept: the WAL archive leads on from it" in pruned.stdout
+    assert phrase("leads on from it") in pruned.stdout
     hosts.bare()
     cluster.inv("restore", f"--at={early:%Y-%m-%dT%H:%M:%SZ}", "--yes").ok()
     assert everything(cluster) == then
@@ -233,7 +243,7 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
             cluster.etcdctl("etcd01", FILL_A_FILE)
         cluster.inv("compact", "--keep=0").ok()
 
-    assert "the WAL is stored unencrypted" in upkeep()
+    assert phrase("stored unencrypted") in upkeep()
     fill_a_file()
     upkeep()
     assert spans() == 1
@@ -249,9 +259,9 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
     fill_a_file()
     # as etcd does it, on hosts that keep no old files
     hosts.each(f"cd {DATA}/member; rm -rf old-wal; rm -f wal/000000000000000[01]-*")
-    assert "has a gap from" in upkeep()
+    assert phrase("has a gap from") in upkeep()
     assert spans() == 2
-    assert ", but not from " in cluster.inv("status").ok().stdout
+    assert len(cluster.inv("status", "--json").ok().json()["stored_log"]) == 2
 
     kept.fill(cluster, "b")
     upkeep()
@@ -292,20 +302,17 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         for mark in "abcde":
             kept.fill(cluster, mark)
         archiver.process.signal(signal.SIGCONT)
-        archiver.says("has lost writes that the store has")
+        archiver.says(LOST_WRITES)
         hosts.eventually(
-            lambda: (
-                notifications.exists()
-                and "has lost writes" in notifications.read_text()
-            ),
+            lambda: notifications.exists() and LOST_WRITES in notifications.read_text(),
             120,
         )
         later = cluster.inv("backup", "--json").ok().json()["name"]
-        cluster.inv("status").failed(5, "has lost writes that the store has")
+        cluster.inv("status").failed(5, LOST_WRITES)
         at = f"--at={lost_at:%Y-%m-%dT%H:%M:%SZ}"
         assert "a0" not in cluster.inv("get", kept.PREFIX, "--prefix", at).stdout
         done = cluster.inv("restore", "latest", "--yes").ok()
-        assert f"{later} is newer" in done.stderr
+        assert phrase(f"{later} is newer, but the cluster") in done.stderr
         assert everything(cluster) == before
         assert "lost0" in cluster.inv("get", kept.PREFIX, "--prefix", at).ok().stdout
 
@@ -322,7 +329,7 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         hosts.bare()
         cluster.inv("deploy").ok()
         archiver.process.signal(signal.SIGCONT)
-        archiver.says("this cluster is new")
+        archiver.says(phrase("this cluster ") + phrase("is new"))
         cluster.inv("restore", "latest", "--yes").ok()
         assert everything(cluster) == last
         archiver.catches_up()
@@ -354,7 +361,7 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
         sections = json.loads(config.read_text())
         del sections["backup"]
         config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
-        assert "no WAL is archived" in archiver.process.end().ok().stdout
+        assert "backup.continuous" in archiver.process.end().ok().stdout
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert everything(cluster) == last
@@ -402,7 +409,7 @@ def test_config_changes_the_store_and_its_commands_copy_the_backups(
     names = {file.name for file in cluster.folder.glob("backups/*.json")}
     for words, store in moves:
         said = cluster.inv("config", *words).ok().stderr
-        _, commands = said.split("to copy them there:\n")
+        _, commands = said.split(phrase("to copy them there:") + "\n")
         subprocess.run(["sh", "-ec", commands], env=shell, check=True, timeout=60)
         names.add(cluster.inv("backup", "--json").ok().json()["name"] + ".json")
         assert {file.name for file in store.glob("*.json")} == names
@@ -426,7 +433,7 @@ def test_one_member_of_3_4_with_a_password_and_sftp(
     cluster.inv("deploy").ok()
     cluster.inv("auth-enable", "--yes").ok()
     with ArchiverProcess(cluster, sftp_folder) as archiver:
-        archiver.says("writes passwords into its WAL")
+        archiver.says(phrase("writes passwords into"))
         assert stored_files(sftp_folder) == []
         cluster.config["backup"]["age"] = age(tmp_path).model_dump()
         cluster.write()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 
 import pytest
@@ -10,6 +11,7 @@ from tests.hosts import Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -64,8 +66,10 @@ def test_a_copy_gives_no_advice_about_the_applications_of_production(
     }
     staging.write()
     files = {path: path.read_bytes() for path in store.rglob("*") if path.is_file()}
-    staging.inv("restore", "latest", "--of-cluster=tset", "--yes").failed(2, "of test")
+    typo = staging.inv("restore", "latest", "--of-cluster=tset", "--yes").failed(2)
+    assert re.search(r"\btest\b", typo.stderr)
     for task in (restore, ["backup"], ["upkeep"], ["destroy", "--yes"]):
         staging.inv(*task).ok()
     assert {path: path.read_bytes() for path in files} == files
-    assert "revision 7" in production.inv("restore", "latest", "--dry-run").ok().stderr
+    plan = production.inv("restore", "latest", "--dry-run").ok()
+    assert phrase(f"revision {1 + len(APPLICATIONS)}") in plan.stderr

@@ -60,7 +60,7 @@ def test_deploy_backup_remove_and_upgrade(
         release=archives(hosts, VERSION, NEW),
     )
     project.inv("deploy").ok()
-    assert project.inv("deploy").ok().lines[-1].startswith("nothing to do")
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
 
     project.inv("snapshot.schedule").ok()
     hosts.each(f"rm -f {BACKUPS}/*", (PLAIN, HARDENED))  # the first backup
@@ -122,7 +122,7 @@ def test_sudo_with_a_password_on_a_hardened_host(
     project = Project(hosts, tmp_path, members=two[1:], ssh={"user": "opspw"})
     project.env["ETCDOPS_SUDO_PASSWORD"] = SUDO_PASSWORD
     project.inv("deploy").ok()
-    assert project.inv("deploy").ok().lines[-1].startswith("nothing to do")
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
@@ -135,7 +135,7 @@ def test_busybox(project: NewProject, hosts: Hosts) -> None:
         shutil.copy("/bin/busybox", root / "usr/local/sbin")
     hosts.each(LINKS, names)
     new.inv("deploy").ok()
-    assert new.inv("deploy").ok().lines[-1].startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
     new.inv("snapshot.schedule").ok()
     assert set(hosts.each(RUN_BACKUP, names).values()) == {"Result=success"}
     new.inv("backup").ok()

@@ -9,11 +9,12 @@ import pytest
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.held_commands import reached
 from tests.lab.restores import held_at
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
 ADVICE = re.compile(r"inv (restore|recover)")
-IN_PROGRESS = "is in progress; wait until it has finished"
+IN_PROGRESS = phrase("is in progress")
 
 
 def output_of(process):
@@ -34,12 +35,12 @@ def test_no_restore_is_advised_during_or_after_a_restore(project):
             tasks = ("status", "doctor", "backup", "upkeep --dry-run")
             for process in [cluster.start(*task.split()) for task in tasks]:
                 output = output_of(process)
-                assert "is in progress" in output, output
+                assert IN_PROGRESS in output, output
                 assert not ADVICE.search(output), output
         restore.end().ok()
         for task in ("status", "doctor", "upkeep"):
             output = output_of(cluster.start(task))
-            assert "is in progress" not in output, output
+            assert IN_PROGRESS not in output, output
             assert not ADVICE.search(output), output
         archiver.catches_up()
         assert not ADVICE.search(archiver.process.complaints)
@@ -52,10 +53,11 @@ def test_deploy_asks_before_it_replaces_a_lost_cluster(project, hosts):
     cluster.inv("backup").ok()
     hosts.each("systemctl stop etcd")
     plan = cluster.inv("restore", "latest", "--dry-run").ok()
-    assert "may be newer than this backup" in plan.stderr
+    assert phrase("may be newer than this backup") in plan.stderr
     hosts.bare()
     before = hosts.listing()
-    assert cluster.terminal("deploy", answers={"[yes/no]": "no"}).code == 3
+    prompt = phrase("[yes/no]")
+    assert cluster.terminal("deploy", answers={prompt: "no"}).code == 3
     assert hosts.listing() == before
-    cluster.terminal("deploy", answers={"[yes/no]": "yes"}).ok()
+    cluster.terminal("deploy", answers={prompt: "yes"}).ok()
     cluster.inv("health").ok()

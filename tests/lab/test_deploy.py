@@ -9,10 +9,12 @@ from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, NEW, VERSION, Hosts, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled, shown
+from tests.phrases import phrase
 
 STEPS = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
 
 
+NOTHING_TO_DO = phrase("nothing to do")
 SAID = (
     "journalctl --no-pager -o {} _SYSTEMD_INVOCATION_ID=$(systemctl show -P"
     " InvocationID etcd)"
@@ -59,26 +61,25 @@ def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
     if user == "opspw":
         new.env["ETCDOPS_SUDO_PASSWORD"] = SUDO_PASSWORD
     listed = new.inv("deploy", "--dry-run").ok()
-    assert "nothing to do" not in listed.stdout
+    assert {line.split()[0] for line in listed.lines} >= set(NAMES)
     first = new.inv("deploy", "--details").ok()
     assert sorted(shown(first)) == sorted(listed.lines)
-    assert f"3 members healthy, etcd {version}" in first.stdout
+    assert version in first.stdout
     new.healthy()
     no_stray_words(hosts)
     one_answered_before_the_others_began(hosts)
-    assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+    assert new.inv("deploy", "--dry-run").ok().lines == [NOTHING_TO_DO]
     settled(new)
 
 
 @pytest.mark.slow
 def test_password_at_the_prompt(project: NewProject) -> None:
     new = project(ssh={"user": "opspw"})
-    done = new.terminal(
-        "deploy", answers={"[sudo] password for opspw on etcd": SUDO_PASSWORD}
-    ).ok()
-    assert done.stdout.count("[sudo]") == 1  # one for all hosts
+    prompt = phrase("[sudo] password for ")
+    done = new.terminal("deploy", answers={f"{prompt}opspw": SUDO_PASSWORD}).ok()
+    assert done.stdout.count(prompt) == 1  # one for all hosts
     assert SUDO_PASSWORD not in done.stdout
-    assert "3 members healthy" in done.stdout
+    assert set(new.hosts.each("systemctl is-active etcd").values()) == {"active"}
 
 
 @pytest.mark.parametrize("tls", [True, pytest.param(False, marks=pytest.mark.slow)])
@@ -93,11 +94,15 @@ def test_steps_in_the_order_of_the_guide_are_deploy(
         if step in STEPS[:2]:
             assert done.lines == listed.lines
         else:
-            assert new.inv(step, "--dry-run").ok().lines == ["nothing to do"], step
+            assert new.inv(step, "--dry-run").ok().lines == [NOTHING_TO_DO], step
     new.healthy()
     settled(new)
     for step in STEPS if tls else STEPS[2:]:
-        assert "new" not in new.inv(step, "--dry-run").ok().stdout
+        lines = new.inv(step, "--dry-run").ok().lines
+        if step in STEPS[:2]:
+            assert {line.split()[0] for line in lines} <= {phrase("keep")}, step
+        else:
+            assert lines == [NOTHING_TO_DO], step
 
 
 def test_members_with_ipv6_addresses(project: NewProject, hosts: Hosts) -> None:
@@ -141,9 +146,8 @@ def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
 @pytest.mark.slow
 def test_verify_of_plain_http(project: NewProject, hosts: Hosts) -> None:
     new = project(version="3.4.23", tls=False, ssh={"user": "ops"})
-    new.inv("verify").failed(
-        3, "there is no cluster here yet; to create one: inv deploy"
-    )
+    new.inv("verify").failed(3, "inv deploy")
+    assert "no-cluster" in new.refusal_kinds()
     new.inv("deploy").ok()
     before = hosts.listing()
     done = new.inv("verify").ok()

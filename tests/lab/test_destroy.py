@@ -17,6 +17,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.held_commands import let_go
 from tests.lab.members import address
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -50,13 +51,13 @@ def test_the_cluster_comes_back_after_it_was_destroyed(
 
     asked = new.refuses(3, task=["destroy"], kind="no-terminal").stderr
     # The leader comes last, whichever member that is.
-    assert re.search("etcd03.*  remove /etc/systemd/system/etcdops-backup.timer", asked)
-    assert "connected now from other hosts" in asked
+    assert re.search("etcd03.* /etc/systemd/system/etcdops-backup.timer", asked)
+    assert phrase("connected now from") in asked
     done = new.as_planned(*DESTROY)
     assert traces(hosts) == before | {"/var/lib/etcd", "/var/backups/etcd", "etcd"}
     hosts.each("test -d /var/lib/etcd/aside-*/default.etcd/member/wal")
     assert stored < set(new.folder.glob("backups/**/*.json"))
-    assert new.inv(*DESTROY).ok().stdout.startswith("nothing to do")
+    assert new.inv(*DESTROY).ok().stdout.startswith(phrase("nothing to do"))
 
     new.inv(*hinted(done.stderr, "destroy"), "--yes").ok()
     assert traces(hosts) == before
@@ -93,7 +94,7 @@ def test_stopped_members_are_backed_up_first(project: NewProject, hosts: Hosts) 
             "systemctl disable etcd; systemctl kill -s KILL etcd; systemctl stop etcd"
         )
     with new.changed("backup", dir="config.yaml/no-folder"):
-        new.inv(*DESTROY, "--delete-data").failed(1, "nothing was removed")
+        new.inv(*DESTROY, "--delete-data").failed(1, phrase("nothing was removed"))
     hosts.each("test -d /var/lib/etcd/default.etcd/member/wal")
 
     # userdel keeps a group that has another member
@@ -132,7 +133,8 @@ def test_files_of_a_store_or_another_cluster_stay(
         mv /root/other.json {namesake}.json; touch {namesake}.db
         sed 's/"test"/"other"/' /etc/etcd/identity.json >{other}/identity.json""",
     )
-    assert "aside-other stays" in new.inv(*DESTROY, "--delete-data").ok().stderr
+    done = new.inv(*DESTROY, "--delete-data").ok()
+    assert "aside-other" + phrase(" stays, with data") in done.stderr
     left = hosts.sh(FIRST, f"ls -d {backups}/* /var/lib/etcd*/*").split()
     assert left == [f"{namesake}.db", f"{namesake}.json", "/var/lib/etcd/aside-other"]
 
@@ -157,7 +159,7 @@ def test_what_forbids_it_and_a_run_that_is_killed(
         new.refuses(3, task=DESTROY, kind="other-cluster")
     new.config["backup"] = {}
     with new.changed("backup", dir="config.yaml/no-folder"):
-        new.refuses(1, "inv stop; then inv destroy", task=DESTROY)
+        new.refuses(1, "inv stop", "inv destroy", task=DESTROY)
 
     held = hosts.hold(FIRST, "rm", '[ "$3" = /etc/systemd/system/etcd.service ]')
     run = new.start(*DESTROY)
@@ -165,7 +167,8 @@ def test_what_forbids_it_and_a_run_that_is_killed(
     run.signal(signal.SIGKILL)
     run.end()
     let_go(hosts, "rm")
-    assert "/etc/etcd stays" in new.inv(*DESTROY).ok().stderr
+    done = new.inv(*DESTROY).ok()
+    assert "/etc/etcd" + phrase(" stays, with the files") in done.stderr
     assert hosts.sh(FIRST, "ls /etc/etcd /opt").split() == [
         "/etc/etcd:",
         "notes",

@@ -10,28 +10,30 @@ from etcdops import paths
 from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
 from tests.lab.disks import BOTH, DISKS
+from tests.lab.findings import findings
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 
 def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -> None:
     ours = project()
     ours.config["cluster"] |= {"data_dir": "/disks/data", "wal_dir": "/disks/log"}
     ours.write()
-    ours.refuses(
-        3, "etcd03: a disk is mounted at /var/lib/etcd, where /disks/data belongs"
-    )
+    ours.refuses(3, "/disks/data")
+    assert "etcd03" in ours.refusal_kinds()["disk-in-the-way"]
     ours.config["members"][2]["data_dir"] = "/var/lib/etcd"
     ours.write()
     ours.inv("deploy").ok()
     assert hosts.each(DISKS) == dict.fromkeys(NAMES, BOTH)
-    findings = ours.inv("doctor", "--json").json()["findings"]
-    assert [finding for finding in findings if finding["level"] == "error"] == []
+    rows = ours.inv("doctor", "--json").json()["findings"]
+    assert [row for row in rows if row["level"] == "error"] == []
     hosts.sh(
         "etcd01",
         "fallocate -l $(($(stat -f -c '%a * %S' /disks/log) - (100 << 20)))"
         " /disks/log/other",
     )
-    assert "MiB free for its write-ahead log in /disks/log" in ours.inv("doctor").stdout
+    warnings = findings(ours.inv("doctor", "--json"), "room", "warning")
+    assert any(name == "etcd01" and "/disks/log" in text for name, text in warnings)
     hosts.sh("etcd01", "rm /disks/log/other")
     ours.inv("backup").ok()
     ours.inv("restore", "latest", "--yes").ok()
@@ -43,11 +45,8 @@ def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -
     ours.inv("snapshot.drop", old, "--yes").ok()
     assert set(hosts.each("ls /disks/log | grep -c ^etcd-").values()) == {"1"}
     hosts.sh("etcd01", "systemctl stop etcd var-lib-etcd.mount; umount /disks/data")
-    ours.inv("start").failed(
-        3,
-        "etcd01: has been a member, but /var/lib/etcd/default.etcd is empty or not"
-        " mounted",
-    )
+    ours.inv("start").failed(3, paths.DATA_DIR)
+    assert ours.refusal_kinds()["data-gone"] == ["etcd01"]
     assert hosts.sh(
         "etcd01", "systemctl start etcd 2>&1; systemctl is-active etcd; true"
     ).endswith("\ninactive")
@@ -74,20 +73,21 @@ def test_systemd_follows_no_link_to_the_log(
     )
     hosts.put("etcd01", paths.UNIT, earlier, 0o644)
     hosts.sh("etcd01", "rm /etc/etcd/written.sha256")  # earlier releases had none
-    assert "will be removed" not in ours.inv("deploy", "--dry-run").ok().stderr
+    plan = ours.inv("deploy", "--dry-run").ok()
+    assert phrase("so it will be removed") not in plan.stderr
     assert ours.inv("deploy", "--json").ok().json()["restarted"] == []
     assert hosts.sh("etcd01", f"cat {paths.UNIT}") == unit
     ours.inv("verify", "--", "-k", "data_is_gone").ok()
 
     hosts.sh("etcd01", f"systemctl stop etcd; mv {paths.WAL_DIR}/*.wal /disks")
     hosts.sh("etcd01", f"! systemctl start etcd && ! ls {paths.WAL_DIR}/*.wal")
-    ours.inv("status").failed(5, "etcd01: the files of its write-ahead log are gone")
+    ours.inv("status").failed(5, "etcd01: ", phrase("log are gone"))
     ours.inv("replace-member", "etcd01", "--yes").ok()
 
     needs = "AssertPathExists=/disks/other"
     hosts.put("etcd02", f"{paths.DROP_INS}/test.conf", f"[Unit]\n{needs}", 0o644)
     hosts.sh("etcd02", "systemctl daemon-reload && ! systemctl restart etcd")
-    ours.inv("status").failed(5, f"its unit failed at its last start ({needs})")
+    ours.inv("status").failed(5, "etcd02: ", needs)
 
 
 @pytest.mark.slow
@@ -101,16 +101,11 @@ def test_moved_while_a_client_writes(
     ours.config["members"][2]["data_dir"] = "/var/lib/etcd"
     ours.write()
     with Writer(ours) as writer:
-        ours.refuses(
-            3,
-            "etcd01: its data is in /var/lib/etcd, but belongs in /disks/data by"
-            " config.yaml",
-            "etcd03: its write-ahead log is in the data directory, but belongs in"
-            " /disks/log by config.yaml",
-        )
+        ours.refuses(3, "/disks/data", "/disks/log")
+        assert {"etcd01", "etcd03"} <= {*ours.refusal_kinds()["data-in-other-folder"]}
         for name in NAMES:
             ours.inv("replace-member", name, "--yes").ok()
             writer.goes_on()
     assert not writer.lost()
     assert hosts.each(DISKS) == dict.fromkeys(NAMES, BOTH)
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []

@@ -17,6 +17,7 @@ from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
 from tests.lab.findings import MEASURED, OFF_CLOCK, calm, findings, states
+from tests.phrases import phrase
 
 SSL = "/etc/etcd/ssl"
 # bytes: room for a database that is worth a defragmentation, and soon full
@@ -82,7 +83,7 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
         assert row["leader_changes"] >= 1
     brief = patient.inv("doctor").lines
     assert not any(line.startswith("ok") for line in brief)
-    assert brief[-1].endswith("doctor --all")
+    assert "inv doctor --all" in brief[-1]
     table = patient.inv("doctor", "--all")
     assert (table.stderr == "") == (table.code == 0)
     assert [rule for rule in DOCTOR if rule not in table.stdout.split()] == []
@@ -258,55 +259,49 @@ CALM = """
 rm -r /run/systemd/system/etcd.service.d && systemctl daemon-reload && systemctl restart etcd
 """
 
-FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
+FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
     "member stopped": (
         on("etcd02", "systemctl stop etcd", "systemctl start etcd"),
         "service",
         "error",
         "etcd02",
-        "etcd does not run; inv start",
+        ["inv start"],
     ),
     "unit disabled": (
         on("etcd02", "systemctl disable etcd", "systemctl enable etcd"),
         "boot",
         "warning",
         "etcd02",
-        "etcd does not start at boot: its unit is disabled; inv start",
+        ["disabled", "inv start"],
     ),
     "crashes": (
         on("etcd02", CRASHES, CALM),
         "service",
         "warning",
         "etcd02",
-        "etcd has stopped unexpectedly, and systemd has restarted it 3 times; ",
+        [phrase(f"restarted it {3} times"), "journalctl -u etcd"],
     ),
-    "clock": (clock_off, "clock", "error", "etcd02", "its clock differs by at least "),
+    "clock": (clock_off, "clock", "error", "etcd02", ["chrony"]),
     "firewall": (
         firewalled,
         "reach",
         "warning",
         "etcd03",
-        (
-            "cannot reach etcd02 on port 2379: no answer within 2 s; open port 2379 of"
-            " etcd02 to the other members"
-        ),
+        ["etcd02", "2379", phrase("no answer within"), phrase("in every firewall")],
     ),
     "small MTU": (
         small_packets_only,
         "reach",
         "error",
         "",
-        "large packets get lost between etcd01 and etcd03, etcd02 and etcd03",
+        ["MTU", *(phrase(f"{name} and {NAMES[2]}") for name in NAMES[:2])],
     ),
     "foreign member": (
         foreign_member,
         "membership",
         "error",
         "",
-        (
-            "member without a name (https://198.18.40.199:2380) is in the running"
-            " cluster, but not in config.yaml; "
-        ),
+        ["https://198.18.40.199:2380", "inv remove-member"],
     ),
     "another configuration": (
         on(
@@ -318,10 +313,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "config",
         "warning",
         "etcd02",
-        (
-            "differs from config.yaml: /etc/etcd/etcd.conf  (removes max-txn-ops 99);"
-            " inv deploy; to see all changes first: inv deploy --dry-run"
-        ),
+        ["/etc/etcd/etcd.conf", "max-txn-ops 99", "inv deploy --dry-run"],
     ),
     "another release installed": (
         on(
@@ -332,7 +324,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "version",
         "warning",
         "etcd02",
-        f"runs etcd {VERSION}, but 3.6.99 is installed; inv restart",
+        [VERSION, "3.6.99", "inv restart"],
     ),
     "restore cut short": (
         on(
@@ -343,46 +335,49 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "data",
         "error",
         "etcd02",
-        "restore 20260101T000000Z-1 was interrupted here; run the same restore again",
+        ["20260101T000000Z-1", "inv restore-undo"],
     ),
     "certificate ends soon": (
         lambda project: pair(project, "etcd02", "peer", timedelta(days=10)),
         "certificates",
         "warning",
         "etcd02",
-        f"{SSL}/peer.pem expires on ",
+        [f"{SSL}/peer.pem"],
     ),
     "certificate has ended": (
         lambda project: pair(project, "etcd02", "server", timedelta(days=-1)),
         "certificates",
         "error",
         "etcd02",
-        f"{SSL}/server.pem expired on ",
+        [f"{SSL}/server.pem", phrase("expired on")],
     ),
     "another certificate served": (
         old_pair_served,
         "served",
         "warning",
         "etcd02",
-        f"port 2379 shows another certificate than the one in {SSL}/server.pem: ",
+        ["2379", f"{SSL}/server.pem"],
     ),
-    "stale backup": (stale_backup, "backup", "warning", "", "the newest backup in "),
+    "stale backup": (
+        stale_backup,
+        "backup",
+        "warning",
+        "",
+        [phrase("the newest backup in")],
+    ),
     "no backup": (
         lambda project: away(project.folder / "backups"),
         "backup",
         "error",
         "",
-        "the last backup, of ",
+        [phrase("is no longer in")],
     ),
     "pki lost": (
         lambda project: away(project.folder / "pki"),
         "trust",
         "error",
         "etcd02",
-        (
-            f"{SSL}/ca.pem does not contain the CA in pki.dir on the control machine; use the"
-            " newest copy"
-        ),
+        [f"{SSL}/ca.pem", "pki.dir", phrase("use the newest copy")],
     ),
 }
 
@@ -404,24 +399,31 @@ AGAIN = {
 
 
 @pytest.mark.parametrize(
-    ("fault", "check", "level", "member", "words"),
+    ("fault", "check", "level", "member", "fragments"),
     [
         pytest.param(*values, id=name, marks=[pytest.mark.slow] * (name in AGAIN))
         for name, values in FAULTS.items()
     ],
 )
 def test_fault(
-    patient: Project, fault: Fault, check: str, level: str, member: str, words: str
+    patient: Project,
+    fault: Fault,
+    check: str,
+    level: str,
+    member: str,
+    fragments: list[str],
 ) -> None:
     with fault(patient):
         done = patient.inv("doctor", "--json").failed(5, check)
         assert not done.json()["well"]
         said = findings(done, check, level)
         assert [
-            text for name, text in said if name == member and text.startswith(words)
+            text
+            for name, text in said
+            if name == member and all(part in text for part in fragments)
         ], said
         assert [text for _, text in said if text.endswith("; ")] == [], (
-            "each says what to do"
+            "a finding has no advice"
         )
     assert patient.as_deployed()
 
@@ -445,16 +447,11 @@ def test_sshd_that_forwards_nothing(patient: Project, hosts: Hosts) -> None:
     finally:
         hosts.sh("etcd02", f"rm {config} && systemctl reload ssh")
     calm(done)
-    unread = {
-        "disk": "its metrics could not be read: ",
-        "served": "the certificates on its ports could not be read: ",
-    }
-    for check, words in unread.items():
-        assert [
-            text
+    for check in ("disk", "served"):
+        assert any(
+            name == "etcd02" and "AllowTcpForwarding" in text
             for name, text in findings(done, check, "note")
-            if name == "etcd02" and text.startswith(words)
-        ]
+        )
     assert done.json()["members"][1]["served_days_left_2379"] is None
 
 
@@ -497,9 +494,7 @@ def test_database_that_is_mostly_empty_then_full(
     shown = patient.inv("doctor").failed(5).lines
     lines = [line for line in shown if line.split()[1:2] == ["database"]]
     assert lines
-    assert all(
-        "MiB of it unused; to reclaim it: inv defrag" in line for line in lines
-    ), lines
+    assert all("inv defrag" in line for line in lines), lines
     patient.inv("defrag").ok()
     patient.inv("backup").ok()
     calm(patient.inv("doctor", "--json"))
@@ -507,10 +502,9 @@ def test_database_that_is_mostly_empty_then_full(
     hosts.sh("etcd01", FILL.format(count=200, key="/full/$n"))
     done = patient.inv("doctor", "--json").failed(5)
     _, alarm = findings(done, "alarms")[0]
-    assert alarm.startswith("alarm NOSPACE, raised by etcd0")
-    assert alarm.endswith("to free space and clear the alarm: inv space")
+    assert "NOSPACE" in alarm and "inv space" in alarm
     assert any(
-        "MiB of its quota of 192.0 MiB; " in text and text.endswith(": inv space")
+        "192.0 MiB" in text and "inv space" in text
         for _, text in findings(done, "database")
     )
     assert states(done)["service"] == "ok"  # the alarm is told once
@@ -546,9 +540,8 @@ def test_other_releases(project: NewProject, version: str, tls: bool) -> None:
 def test_no_cluster_yet(project: NewProject) -> None:
     new = project()
     done = new.inv("doctor", "--json").failed(5, "service")
-    assert findings(done, "service") == [
-        (name, "nothing is deployed here; inv deploy") for name in NAMES
-    ]
+    assert [name for name, _ in findings(done, "service")] == [*NAMES]
+    assert all("inv deploy" in text for _, text in findings(done, "service"))
     assert [
         name for name, state in states(done).items() if state in {"error", "warning"}
     ] == ["service"]

@@ -28,10 +28,13 @@ from tests.lab.outages import lose_a_disk
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
 from tests.lab.restores import killed
+from tests.phrases import phrase
 
 MOVED = "198.18.40.112"
 MEMBERS = (*NAMES, "etcd05")
-STARTS_OR_STOPS = r"systemctl ((re)?start|stop|\w+ --now) etcd\b|reboot|start it"
+STARTS_OR_STOPS = r"systemctl ((re)?start|stop|\w+ --now) etcd\b|reboot|" + phrase(
+    ", and start it"
+)
 TEXTFILES = "/var/lib/prometheus"
 
 
@@ -159,9 +162,12 @@ LIFE = [
 PRINT_CHANGES = {
     "gen-ca": ("", ""),
     "gen-server-cert": ("", ""),
-    "config": (" is now ", " would be "),
-    "snapshot.prune": ("  deleted", "  would be deleted"),
-    "del": (r"(\d+) deleted", rf"delete \1 keys with the prefix {kept.PREFIX}"),
+    "config": (f" {phrase('is now')} ", f" {phrase('would be')} "),
+    "snapshot.prune": (f"  {phrase('deleted')}", f"  {phrase('would be deleted')}"),
+    "del": (
+        r"(\d+)" + phrase(" deleted"),
+        phrase("delete ") + r"\1 keys" + phrase(f" with the prefix {kept.PREFIX}"),
+    ),
 }
 # Their dry runs also show what they have found.
 EXPLAIN = {"adopt", "space"}
@@ -253,7 +259,7 @@ def differences(project: Project, words: list[str]) -> list[str]:
         for place, now in after.items()
         if not all(map(is_record_of_folder, changed_lines(before[place], now)))
     ]
-    text = re.sub("snapshot|save", "backup", " ".join(planned))
+    text = re.sub(f"{phrase('snapshot')}|{phrase('save')}", "backup", " ".join(planned))
     unnamed = [place for place in changed if place not in text]
     if unnamed and task not in PRINT_CHANGES:
         wrong.append(f"the dry run does not name {unnamed}: {planned}")
@@ -280,7 +286,8 @@ def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[s
     if has_other_process != any(re.search(STARTS_OR_STOPS, line) for line in lines):
         yield f"etcd is another process on {name}: {has_other_process}, with {lines}"
     for line in lines:
-        path = re.match(rf"{name}  (?:remove )?(/(?:etc|opt|usr)/[\w./-]*\w)", line)
+        verb = phrase("remove ")
+        path = re.match(rf"{name}  (?:{verb})?(/(?:etc|opt|usr)/[\w./-]*\w)", line)
         if path and path[1] not in changed:
             yield f"the run has not changed this: {line}"
 
@@ -319,7 +326,8 @@ def test_no_member_of_two_would_restart(project: NewProject) -> None:
 
     def is_refused(task: str) -> None:
         for flag in ("--dry-run", "--yes"):
-            two.inv(task, flag).failed(3, "a cluster of two members must be stopped")
+            two.inv(task, flag).failed(3, "inv stop")
+            assert "would-lose-quorum" in two.refusal_kinds()
 
     is_refused("restart")
     is_refused("reboot")

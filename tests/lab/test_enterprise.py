@@ -13,6 +13,7 @@ from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.hosts import START_FIREWALLD, Hosts, Project
 from tests.lab.addresses import CHANGE
+from tests.phrases import phrase
 from tests.process import Done
 
 ADDRESS = {f"etcd{number:02d}": network.address(number) for number in (4, 5, 6)}
@@ -64,6 +65,11 @@ def peers(hosts: Hosts, name: str) -> set[str]:
     return running
 
 
+def closed(port: int, firewall: str = "firewalld") -> str:
+    """Return the fragment that identifies a closed port and its firewall."""
+    return phrase(f"{firewall} keeps port {port} closed")
+
+
 def refused(project: Project, task: Sequence[str], *words: str) -> Done:
     """A run that names a closed port, and changes nothing."""
     before = project.hosts.listing(ALL)
@@ -75,7 +81,7 @@ def refused(project: Project, task: Sequence[str], *words: str) -> Done:
 
 
 def type_advice(hosts: Hosts, done: Done) -> None:
-    pattern = r"(?m)^\w+: ([\w, ]+): .*; on that host: ([^;\n]+)"
+    pattern = rf"(?m)^\w+: ([\w, ]+): .*; {phrase('on that host: ')}([^;\n]+)"
     advice = re.findall(pattern, done.stderr)
     assert advice, done
     for names, command in advice:
@@ -94,7 +100,8 @@ def firewall_of_init(project: Project) -> object:
 
 
 def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
-    new.inv("deploy").failed(3, "missing programs: tar", f"ssh all '{INSTALL_TAR}'")
+    new.inv("deploy").failed(3, f"ssh all '{INSTALL_TAR}'")
+    assert "missing-programs" in new.refusal_kinds()
     new.inv("ssh", "all", INSTALL_TAR).ok()
 
     configure(new, firewall=firewall_of_init(new))
@@ -117,25 +124,25 @@ def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
     new.inv("status").ok()
     # It is slow to start, so a deploy with nothing to do must not need it.
     hosts.each("ln -sf false /usr/bin/firewall-cmd", ALL)
-    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
 def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
-    refused(new, ["deploy"], "firewalld keeps port 2380 closed")
+    refused(new, ["deploy"], closed(2380))
     hosts.each("firewall-cmd --add-port=2379-2380/tcp", ALL)
     new.inv("deploy").ok()
-    at_boot = "firewalld will close port 2379 at the next boot"
+    at_boot = "firewalld" + phrase(f" will close port {2379}")
     assert at_boot in new.inv("doctor", "--json").failed(5).stdout
     type_advice(hosts, refused(new, ["reboot", SECOND], at_boot))
     new.inv("reboot", SECOND).ok()
 
-    closed = f"{SECOND}: firewalld keeps port 2379 closed"
+    reason = f"{SECOND}: {closed(2379)}"
     closing = "--before=firewall-cmd --permanent --remove-port=2379/tcp"
-    print(new.inv("reboot", SECOND, closing).failed(4, closed).stderr)
-    status = new.inv("status").failed(5, closed)
-    assert "2 of 3 members" in status.stdout
+    print(new.inv("reboot", SECOND, closing).failed(4, reason).stderr)
+    status = new.inv("status").failed(5, reason)
+    assert phrase(f"{2} of {3} members") in status.stdout
     type_advice(hosts, status)
     new.inv("status").ok()
 
@@ -150,9 +157,8 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
     hosts.each(INSTALL_TAR, ALL)
     new.config["ssh"] |= NEW_HOST_KEYS
     configure(new, members=members(FIRST))
-    closed = "firewalld keeps port 2379 closed"
-    assert closed in new.inv("check", "--json").failed(5).stdout
-    refused(new, ["deploy"], closed, "config firewall.clients '[]'")
+    assert closed(2379) in new.inv("check", "--json").failed(5).stdout
+    refused(new, ["deploy"], closed(2379), "config firewall.clients '[]'")
     new.inv("config", "firewall.clients", "[]").ok()
     new.inv("deploy", "--dry-run").ok()
     new.write()  # without that key again
@@ -162,23 +168,23 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
     new.inv("backup").ok()
 
     add = ["add-member", SECOND, ADDRESS[SECOND]]
-    type_advice(hosts, refused(new, add, "firewalld keeps port 2380 closed"))
+    type_advice(hosts, refused(new, add, closed(2380)))
     new.inv(*add).ok()
     replace = ["replace-member", SECOND, ADDRESS[THIRD], "--yes"]
-    refused(new, replace, f"at {ADDRESS[THIRD]}, {closed}")
+    refused(new, replace, ADDRESS[THIRD], closed(2379))
     assert len(new.inv("members", "--json").ok().json()) == 2
 
     hosts.sh(SECOND, CHANGE.format(new=MOVED[SECOND], old=ADDRESS[SECOND]))
     hosts.sh(SECOND, "firewall-cmd --remove-port=2379/tcp")
     move = ["move-member", SECOND, f"--address={MOVED[SECOND]}", "--yes"]
-    refused(new, move, f"at {MOVED[SECOND]}, {closed}")
+    refused(new, move, MOVED[SECOND], closed(2379))
 
     hosts.each("systemctl stop etcd", [FIRST, SECOND])
     configure(new, members=members(FIRST, THIRD))
-    refused(new, ["recover", "--yes"], f"{THIRD}: firewalld keeps port 2380 closed")
+    refused(new, ["recover", "--yes"], f"{THIRD}: {closed(2380)}")
     configure(new, members=members(THIRD))
     restore = ["restore", "latest", "--yes"]
-    refused(new, restore, closed)
+    refused(new, restore, closed(2379))
     configure(new, firewall={"clients": [NETWORK]})
     new.as_planned(*restore)
     assert open_ports(hosts, CLIENT, THIRD) == [2379]
@@ -211,7 +217,7 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     assert new.inv("deploy", "--json").ok().json()["restarted"] == []
     assert open_ports(hosts, CLIENT, FIRST) == []
     hosts.sh(FIRST, "rm /usr/bin/busctl")  # firewall-cmd must list the same rules
-    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
     # All hosts get new addresses, so no rule fits any more.
     new.inv("stop", "--yes").ok()
@@ -242,9 +248,10 @@ def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> 
     new.inv("status").ok()
 
     with new.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
-        new.inv("add-member", THIRD, third).failed(4, "Open ports", "is as before")
+        done = new.inv("add-member", THIRD, third)
+        done.failed(4, phrase("Open ports"), phrase("cluster is as before"))
     assert hosts.sh(THIRD, "firewall-cmd --list-rich-rules") == ""
-    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
@@ -253,12 +260,12 @@ def test_ufw(new: Project, hosts: Hosts) -> None:
     hosts.each(f"{INSTALL_TAR} && {to_ufw}", ALL)
     own_rule = f"allow from {ADDRESS[THIRD]} to any port 2380 proto tcp comment 'mine'"
     hosts.sh(SECOND, f"ufw {own_rule}")
-    refused(new, ["deploy"], "ufw keeps port 2379 closed", "ufw allow 2379/tcp")
+    refused(new, ["deploy"], closed(2379, "ufw"), "ufw allow 2379/tcp")
 
     configure(new, firewall=firewall_of_init(new))
     new.as_planned("deploy")
     assert open_ports(hosts, CLIENT, FIRST) == [2379]
-    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
     new.inv("reboot", FIRST).ok()
     new.as_planned("remove-member", THIRD, "--yes")
     assert open_ports(hosts, THIRD, FIRST) == [2379]
@@ -268,6 +275,6 @@ def test_ufw(new: Project, hosts: Hosts) -> None:
     configure(new, members=members(THIRD), pki={"dir": "other"})
     del new.config["firewall"]
     new.write()
-    type_advice(hosts, refused(new, ["deploy"], "ufw keeps port 2379 closed"))
+    type_advice(hosts, refused(new, ["deploy"], closed(2379, "ufw")))
     new.inv("deploy").ok()
     assert open_ports(hosts, CLIENT, THIRD) == [2379]

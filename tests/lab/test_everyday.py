@@ -4,6 +4,7 @@ values, reboots."""
 from __future__ import annotations
 
 import os
+import re
 import signal
 from datetime import datetime, timedelta
 from typing import Any
@@ -14,6 +15,7 @@ from etcdops import host_scripts
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.deployment import settled
 from tests.lab.restarts import PROCESS, leader, one_at_a_time
+from tests.phrases import phrase
 
 RUNNING = "systemctl is-active etcd; true"
 LASTING = "pgrep -l 'etcdctl|journalctl'; true"
@@ -77,7 +79,8 @@ def test_table_has_a_line_for_each_member(cluster: Project, task: str) -> None:
 
 def test_one_member_stopped(cluster: Project, hosts: Hosts) -> None:
     hosts.sh("etcd02", "systemctl stop etcd")
-    health = cluster.inv("health", "--json").failed(5, "etcd02: etcd does not run")
+    health = cluster.inv("health", "--json").failed(5, "etcd02: ")
+    assert "inv start" in health.json()[1]["error"]
     assert [row["healthy"] for row in health.json()] == [True, False, True]
     status = cluster.inv("status", "--json").failed(5, "etcd02: ").json()
     assert not status["healthy"]
@@ -87,8 +90,8 @@ def test_one_member_stopped(cluster: Project, hosts: Hosts) -> None:
     (line,) = [
         line for line in cluster.inv("health").failed(5).lines if "etcd02" in line
     ]
-    assert line.split()[2] == "no"
-    cluster.refuses(3, "nothing was restarted: etcd02: ", task=["restart"])
+    assert line.split()[2] == phrase("no")
+    cluster.refuses(3, "etcd02: ", task=["restart"], kind="unhealthy")
     assert cluster.inv("start", "--dry-run").ok().lines == [
         "etcd02  systemctl start etcd"
     ]
@@ -101,35 +104,30 @@ def test_one_member_stopped(cluster: Project, hosts: Hosts) -> None:
 
 def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
     cluster.inv("put", "/kept", "over a stop").ok()
-    cluster.refuses(
-        3,
-        "this must be confirmed, but there is no terminal: This stops etcd on etcd01, ",
-        task=["stop"],
-    )
+    cluster.refuses(3, *NAMES, task=["stop"], kind="no-terminal")
     assert cluster.inv("stop", "--dry-run").ok().lines == [
         f"{name}  systemctl stop etcd" for name in NAMES
     ]
-    no = cluster.terminal("stop", answers={"Go on? [yes/no] ": "n"})
-    assert no.code == 3
-    assert "refused: not confirmed; nothing was changed" in no.stdout
+    prompt = phrase("[yes/no]")
+    declined = cluster.terminal("stop", answers={prompt: "n"}).failed(3)
+    assert phrase("not confirmed") in declined.stdout
     assert stopped(hosts) == []
 
     cluster.inv("stop", "etcd02").ok()
     assert stopped(hosts) == ["etcd02"]
     cluster.inv("put", "/more", "by two of three").ok()
-    cluster.inv("stop", "etcd03").failed(3, "nothing was stopped: etcd02: ")
-    assert cluster.terminal("stop", answers={"Go on? [yes/no] ": "yes"}).code == 0
+    cluster.inv("stop", "etcd03").failed(3, "etcd02: ")
+    assert "unhealthy" in cluster.refusal_kinds()
+    assert cluster.terminal("stop", answers={prompt: "yes"}).code == 0
     assert stopped(hosts) == list(NAMES)
     cluster.inv("stop", "--yes").ok()
     rows = cluster.inv("health", "--json").failed(5).json()
-    assert [row["error"] for row in rows] == ["etcd does not run; inv start"] * 3
+    assert ["inv start" in row["error"] for row in rows] == [True] * 3
+    all_down = f"{', '.join(NAMES)}: ", "inv start"
     for task in ("members", "alarms"):
-        cluster.inv(task).failed(
-            5, "etcd01, etcd02, etcd03: etcd does not run; inv start"
-        )
-    why = "no member can commit: etcd01, etcd02, etcd03: etcd does not run; inv start"
+        cluster.inv(task).failed(5, *all_down)
     for task in (("put", "/kept", "now"), ("get", "/kept")):
-        cluster.inv(*task).failed(1, why)
+        cluster.inv(*task).failed(1, *all_down)
 
     # one of three waits for a quorum
     hosts.sh("etcd03", "systemctl start --no-block etcd")
@@ -168,7 +166,8 @@ def test_start_while_a_host_is_away(cluster: Project, hosts: Hosts) -> None:
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "systemctl stop etcd")
     done = cluster.inv("start").failed(4, "error: etcd03: ")
-    assert done.lines == ["etcd runs on etcd02"]
+    (result,) = done.lines
+    assert [name for name in NAMES if name in result] == ["etcd02"]
     cluster.inv("put", "/served", "by two").ok()
     hosts.lab.on("etcd03")
     hosts.eventually(lambda: cluster.inv("health").code == 0)
@@ -282,7 +281,7 @@ def test_keys_of_any_bytes(cluster: Project, key: bytes) -> None:
         cluster.inv("put", "--hex", key.hex(), "-", stdin=value)
         .ok()
         .lines[0]
-        .startswith(f"{key.hex()} set at ")
+        .startswith(f"{key.hex()} ")
     )
     assert (
         cluster.inv("get", key.hex(), "--hex")
@@ -297,13 +296,13 @@ def test_keys_of_any_bytes(cluster: Project, key: bytes) -> None:
     assert cluster.inv("keys", "--hex", f"--prefix={key.hex()}").ok().lines == [
         key.hex()
     ]
-    assert cluster.inv("del", key.hex(), "--hex").ok().lines == ["1 deleted"]
+    assert cluster.inv("del", key.hex(), "--hex", "--json").ok().json()["deleted"] == 1
 
 
 @pytest.mark.slow
 def test_a_key_that_is_no_text(cluster: Project) -> None:
     key = os.fsdecode(b"/\xff")  # as a shell passes it on
-    assert cluster.inv("put", key, "x").ok().stdout.startswith("/\\xff set at revision")
+    assert cluster.inv("put", key, "x").ok().stdout.startswith("/\\xff ")
     assert cluster.inv("get", key).ok().stdout == "x"
     assert (
         cluster.inv("etcdctl", "--", "get", key, "--print-value-only").ok().stdout
@@ -311,10 +310,8 @@ def test_a_key_that_is_no_text(cluster: Project) -> None:
     )
     assert cluster.inv("keys", f"--prefix={key}").ok().lines == ["/\\xff"]
     cluster.inv("del", key).ok()
-    cluster.inv("get", key).failed(1, "error: there is no key /\\xff; inv keys")
-    cluster.inv("get", "--hex", "/a").failed(
-        2, "'/a' is no hexadecimal number of whole bytes; as in 2f61 for /a"
-    )
+    cluster.inv("get", key).failed(1, "/\\xff", "inv keys")
+    cluster.inv("get", "--hex", "/a").failed(2, "2f61")
 
 
 def test_a_value_that_is_too_large(cluster: Project) -> None:
@@ -343,8 +340,8 @@ def test_a_key_that_ends(cluster: Project, hosts: Hosts) -> None:
     cluster.inv("put", "/own/banner", "on", "--ttl=2s").ok()
     assert cluster.inv("get", "/own/banner").ok().stdout == "on"
     hosts.eventually(lambda: cluster.inv("get", "/own/banner").code == 1)
-    cluster.refuses(2, "--ttl is a time", task=("put", "/own/banner", "on", "--ttl=x"))
-    cluster.refuses(2, "unknown word '5'", task=("put", "/own/banner", "on", "5"))
+    cluster.refuses(2, "--ttl", "'x'", task=("put", "/own/banner", "on", "--ttl=x"))
+    cluster.refuses(2, "'5'", task=("put", "/own/banner", "on", "5"))
 
 
 def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
@@ -361,10 +358,9 @@ def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
         listed += page.lines
         if not page.stderr:
             break
-        assert page.stderr.startswith(
-            f"warning: {len(many) - len(listed)} more; --limit=0 shows all, --after="
-        )
-        flags = [page.stderr.partition("all, ")[2].partition(" the next")[0]]
+        assert str(len(many) - len(listed)) in page.stderr.split()
+        flags = re.findall(r"--after=/many/\d+", page.stderr)
+        assert len(flags) == 1
     assert listed == many
     assert cluster.inv(
         "keys", "--prefix=/many/", "--after=/many/2497", "--json"
@@ -376,8 +372,10 @@ def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
 
 
 def test_keys_that_are_not_there(cluster: Project) -> None:
-    cluster.inv("get", "/none").failed(1, "error: there is no key /none; inv keys")
-    assert cluster.inv("del", "/none").ok().stdout == "0 deleted\n"
+    cluster.inv("get", "/none").failed(
+        1, phrase("there is no key"), "/none", "inv keys"
+    )
+    assert cluster.inv("del", "/none", "--json").ok().json()["deleted"] == 0
     assert cluster.inv("keys", "--prefix=/none").ok().stdout == ""
 
 
@@ -387,10 +385,8 @@ def test_listing_keys(cluster: Project) -> None:
         cluster.inv("put", f"/list/{number}", "x").ok()
     some = cluster.inv("keys", "--prefix=/list/", "--limit=2").ok()
     assert some.lines == ["/list/0", "/list/1"]
-    assert (
-        some.stderr
-        == "warning: 1 more; --limit=0 shows all, --after=/list/1 shows the next ones\n"
-    )
+    assert "1" in some.stderr.split()
+    assert "--limit=0" in some.stderr and "--after=/list/1" in some.stderr
     assert cluster.inv("keys", "--prefix=/list/", "--limit=0").ok().lines == [
         "/list/0",
         "/list/1",
@@ -401,14 +397,14 @@ def test_listing_keys(cluster: Project) -> None:
 def test_deleting_all_keys_with_a_prefix(cluster: Project) -> None:
     for key in ("/many/1", "/many/2", "/more"):
         cluster.inv("put", key, "x").ok()
-    cluster.inv("del", "--prefix", "/many/").failed(
-        3, "This deletes 2 keys with the prefix /many/"
-    )
-    assert cluster.inv("del", "--prefix", "/many/", "--dry-run").ok().lines == [
-        "delete 2 keys with the prefix /many/"
-    ]
+    delete = "del", "--prefix", "/many/"
+    question = cluster.inv(*delete).failed(3, "/many/").stderr
+    assert "no-terminal" in cluster.refusal_kinds()
+    (planned,) = cluster.inv(*delete, "--dry-run").ok().lines
+    assert "2" in question.split()
+    assert {"2", "/many/"} <= set(planned.split())
     assert cluster.inv("keys", "/m").ok().lines == ["/many/1", "/many/2", "/more"]
-    assert cluster.inv("del", "--prefix", "/many/", "--yes").ok().lines == ["2 deleted"]
+    assert cluster.inv(*delete, "--yes", "--json").ok().json()["deleted"] == 2
     assert cluster.inv("keys", "/m").ok().lines == ["/more"]
 
 
@@ -492,7 +488,7 @@ def test_etcdctl_passes_words_output_and_exit_code_through(cluster: Project) -> 
         "unknown command" in cluster.inv("etcdctl", "--", "nonsense").failed(1).stderr
     )
     assert cluster.inv("etcdctl", "--", "get").code == 128  # etcdctl's own
-    cluster.inv("etcdctl").failed(2, "no command for etcdctl")
+    cluster.inv("etcdctl").failed(2, "inv etcdctl member list")
 
 
 # Hosts that restart
