@@ -105,6 +105,8 @@ mkdir -p {DROP_IN.rpartition("/")[0]}
 printf '[Service]\\nExecStart=\\nExecStart=/usr/local/bin/etcd --name etcd02\\n' >{DROP_IN}
 systemctl daemon-reload; systemctl restart etcd
 """
+# The sleep lets etcd contact the leader and fail. A start may also succeed briefly,
+# so there is no state to poll.
 OLDER_DATA = f"""
 systemctl stop etcd; cp -a {DATA} /root/older; systemctl start etcd
 cd /etc/etcd/ssl
@@ -133,6 +135,7 @@ MORE_HOST_FAULTS = {
         ["start"],
     ),
     "port taken": HostFault(
+        # The first sleep is the listener's command; the second lets it bind the port.
         "systemctl stop etcd; systemd-run --unit=test-port systemd-socket-activate -l"
         " 2380 sleep 600; sleep 0.5; timeout 5 systemctl start etcd",
         ["etcd02: systemctl stop test-port.service", "start"],
@@ -167,11 +170,13 @@ MORE_HOST_FAULTS = {
 def test_advice_for_a_fault_of_the_host(
     cluster: Project, hosts: Hosts, fault: HostFault
 ) -> None:
+    # Many of the scripts end with a start of etcd that is meant to fail.
     hosts.sh("etcd02", fault.happen, check=False)
     assert follow(cluster) == fault.typed
     cluster.adopt()
 
 
+# The sleep stands in for an etcd that never reports readiness.
 FAILS_SLOWLY = f"""
 mkdir -p {DROP_IN.rpartition("/")[0]}
 printf '[Service]\\nRestartSec=0\\nExecStart=\\nExecStart=/bin/sleep 20\\n' >{DROP_IN}
@@ -273,6 +278,7 @@ def test_advice_after_two_faults(
 ) -> None:
     cluster.inv("put", "/before", "it").ok()
     for fault, name in faults:
+        # The script may fail to start etcd, or find files already deleted.
         hosts.sh(name, FAULTS[fault], check=False)
     where = {name for _, name in faults}
     hosts.eventually(lambda: set(hosts.each(ENDED, tuple(where)).values()) == {"yes"})

@@ -30,6 +30,7 @@ case "$*" in *'user get root'*) echo 'Error: etcdserver: permission denied' >&2;
 exec /usr/local/bin/etcdctl "$@"
 """
 # Turns it on, and does not come back.
+# The sleep keeps the command running until the test has killed the task.
 HANGS = """#!/bin/sh
 case "$*" in *'auth enable'*) /usr/local/bin/etcdctl "$@"; : >/run/test-on; exec sleep 20 ;; esac
 exec /usr/local/bin/etcdctl "$@"
@@ -187,6 +188,96 @@ def test_run_that_is_killed_before_its_proof_locks_nobody_out(
     assert open_.inv("etcdctl", "--", "user", "list").ok().lines == ["root"]
 
 
+# Root, by password
+
+
+@pytest.mark.slow
+def test_without_tls_nobody_is_root_by_itself(
+    project: object, hosts: Hosts, tmp_path: Path
+) -> None:
+    new = Project(hosts, tmp_path, tls=False, auth={})
+    new.inv("deploy").ok()
+    enable = ["auth-enable", "--yes"]
+    new.refuses(3, "auth.user", WORD, task=enable, kind="password-needed")
+    new.inv("snapshot.schedule").ok()
+    with new.changed("auth", user="root"):
+        new.inv(*enable).failed(2, WORD)
+        new.env = {WORD: "two words"}
+        new.refuses(3, task=enable, kind="space-in-password")
+        assert sorted(new.refusal_kinds()["schedule-needs-password"]) == [*NAMES]
+        new.inv("snapshot.unschedule").ok()
+        new.env = {}
+        repeat = phrase("[etcd] repeat the password")
+        prompts = {prompt("root"): "typed", repeat: "mistyped"}
+        mistyped = new.terminal(*enable, answers=prompts).failed(2)
+        assert phrase("the two passwords") in mistyped.stdout
+        prompts[repeat] = "typed"
+        assert new.terminal(*enable, answers=prompts).code == 0
+    new.inv("status").failed(1, NO_USER, "auth.user")
+    assert NO_USER in new.inv("doctor").failed(5).stdout
+
+
+@pytest.mark.slow
+def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
+    hosts.each(
+        f"cat >/usr/local/sbin/etcdctl <<'END'\n{SPY}END\nchmod 755"
+        " /usr/local/sbin/etcdctl; rm -f /run/test-argv"
+    )
+    every_task(plain)
+    argv = hosts.each("tr '\\0' ' ' </run/test-argv")
+    hosts.each("rm -f /usr/local/sbin/etcdctl")
+    for name in NAMES:
+        assert "endpoint status" in argv[name]
+        assert SECRET not in argv[name]
+    files = (
+        "grep -rlF 'r00t:' /run /tmp /var /etc /root --exclude-dir=default.etcd"
+        " 2>/dev/null"
+    )
+    assert set(
+        hosts.each(f"{files}; journalctl | grep -cF 'r00t:'; true").values()
+    ) == {"0"}
+    plain.inv("snapshot.schedule").failed(3)
+    assert "schedule-needs-password" in plain.refusal_kinds()
+
+
+@pytest.mark.slow
+def test_restore_by_password(plain: Project) -> None:
+    plain.inv("backup").ok()
+    plain.inv("put", "/kept/later", "x").ok()
+    plain.inv("restore", "latest", "--yes").ok()
+    assert plain.inv("keys", "--prefix=/kept/").ok().lines == ["/kept/first"]
+    with plain.changed("auth", user=""):
+        plain.inv("health").failed(1, NO_USER)
+    plain.adopt()
+
+
+@pytest.mark.slow
+def test_off_again_by_password(plain: Project) -> None:
+    assert plain.inv("auth-disable", "--yes").ok()
+    with plain.changed("auth", user=""):
+        plain.inv("health").ok()
+    assert (
+        plain.inv("auth-enable", "--dry-run").ok().lines[0]
+        == "etcd01  etcdctl user passwd root"
+    )
+    plain.inv("auth-enable", "--yes").ok()
+
+
+# Root, by either method
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tls", [False, True], ids=["password", "certificate"])
+def test_member_joins_and_leaves(
+    hosts: Hosts, places: dict[bool, Path], tls: bool
+) -> None:
+    """A learner cannot verify a password, so it does not report its own status.
+
+    The order of the cases lets each reuse the cluster of the adjacent tests.
+    """
+    joins_and_leaves(shared(hosts, places[tls], tls), hosts)
+
+
 # Root, by certificate
 
 
@@ -216,13 +307,6 @@ def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> N
     assert secure.inv("status", "--json").ok().json()["healthy"]
     assert secure.inv("deploy", "--dry-run").ok().lines == [NOTHING_TO_DO]
     secure.adopt()
-
-
-@pytest.mark.slow
-def test_a_member_joins_and_leaves_by_certificate(
-    secure: Project, hosts: Hosts
-) -> None:
-    joins_and_leaves(secure, hosts)
 
 
 @pytest.mark.slow
@@ -301,84 +385,3 @@ def test_recover_with_authentication(secure: Project, hosts: Hosts) -> None:
     pair = "--cert=/etc/etcd/ssl/server.pem --key=/etc/etcd/ssl/server-key.pem"
     assert kept.keys(secure, "etcd02") == before
     assert "denied" in secure.etcdctl("etcd02", f"{pair} get /any 2>&1 | tail -n 1")
-
-
-# Root, by password
-
-
-@pytest.mark.slow
-def test_without_tls_nobody_is_root_by_itself(
-    project: object, hosts: Hosts, tmp_path: Path
-) -> None:
-    new = Project(hosts, tmp_path, tls=False, auth={})
-    new.inv("deploy").ok()
-    enable = ["auth-enable", "--yes"]
-    new.refuses(3, "auth.user", WORD, task=enable, kind="password-needed")
-    new.inv("snapshot.schedule").ok()
-    with new.changed("auth", user="root"):
-        new.inv(*enable).failed(2, WORD)
-        new.env = {WORD: "two words"}
-        new.refuses(3, task=enable, kind="space-in-password")
-        assert sorted(new.refusal_kinds()["schedule-needs-password"]) == [*NAMES]
-        new.inv("snapshot.unschedule").ok()
-        new.env = {}
-        repeat = phrase("[etcd] repeat the password")
-        prompts = {prompt("root"): "typed", repeat: "mistyped"}
-        mistyped = new.terminal(*enable, answers=prompts).failed(2)
-        assert phrase("the two passwords") in mistyped.stdout
-        prompts[repeat] = "typed"
-        assert new.terminal(*enable, answers=prompts).code == 0
-    new.inv("status").failed(1, NO_USER, "auth.user")
-    assert NO_USER in new.inv("doctor").failed(5).stdout
-
-
-@pytest.mark.slow
-def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
-    hosts.each(
-        f"cat >/usr/local/sbin/etcdctl <<'END'\n{SPY}END\nchmod 755"
-        " /usr/local/sbin/etcdctl; rm -f /run/test-argv"
-    )
-    every_task(plain)
-    argv = hosts.each("tr '\\0' ' ' </run/test-argv")
-    hosts.each("rm -f /usr/local/sbin/etcdctl")
-    for name in NAMES:
-        assert "endpoint status" in argv[name]
-        assert SECRET not in argv[name]
-    files = (
-        "grep -rlF 'r00t:' /run /tmp /var /etc /root --exclude-dir=default.etcd"
-        " 2>/dev/null"
-    )
-    assert set(
-        hosts.each(f"{files}; journalctl | grep -cF 'r00t:'; true").values()
-    ) == {"0"}
-    plain.inv("snapshot.schedule").failed(3)
-    assert "schedule-needs-password" in plain.refusal_kinds()
-
-
-@pytest.mark.slow
-def test_restore_by_password(plain: Project) -> None:
-    plain.inv("backup").ok()
-    plain.inv("put", "/kept/later", "x").ok()
-    plain.inv("restore", "latest", "--yes").ok()
-    assert plain.inv("keys", "--prefix=/kept/").ok().lines == ["/kept/first"]
-    with plain.changed("auth", user=""):
-        plain.inv("health").failed(1, NO_USER)
-    plain.adopt()
-
-
-@pytest.mark.slow
-def test_a_member_joins_and_leaves_by_password(plain: Project, hosts: Hosts) -> None:
-    """As a learner it checks no password, and tells nothing of itself."""
-    joins_and_leaves(plain, hosts)
-
-
-@pytest.mark.slow
-def test_off_again_by_password(plain: Project) -> None:
-    assert plain.inv("auth-disable", "--yes").ok()
-    with plain.changed("auth", user=""):
-        plain.inv("health").ok()
-    assert (
-        plain.inv("auth-enable", "--dry-run").ok().lines[0]
-        == "etcd01  etcdctl user passwd root"
-    )
-    plain.inv("auth-enable", "--yes").ok()

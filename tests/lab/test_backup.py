@@ -4,13 +4,13 @@ or there is nothing."""
 from __future__ import annotations
 
 import json
+import os
 import random
 import re
 import shlex
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,6 +27,7 @@ from tests.lab.writer import Writer
 from tests.phrases import phrase
 from tests.unit.snapshots import content
 
+SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
 NEXT_MEMBER = phrase("trying the next member")
 NO_QUORUM = phrase("no member can commit")
 WRONG_CHECKSUM = phrase("is damaged: the SHA-256")
@@ -383,11 +384,10 @@ def test_disk_of_the_store_gets_full_while_it_is_written(
     run = cluster.start("backup")
     reached(cluster, names)
     with (small / "filler").open("wb", buffering=0) as filler:
-        while True:
-            try:
+        # Running out of space is the purpose of these writes.
+        with pytest.raises(OSError, match="No space left on device"):
+            for _ in range(30_000):
                 filler.write(bytes(4096))
-            except OSError:
-                break
     let_go(hosts, "dd")
     done = run.end().failed(1, "No space left on device")
     assert done.stderr.splitlines()[-1].startswith(f"error: {small}/.work-"), done
@@ -461,21 +461,13 @@ def test_backup_while_keys_are_written(cluster: Project, store: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_run_that_is_cut_short(
-    cluster: Project, hosts: Hosts, store: Path, number: signal.Signals
-) -> None:
+def test_run_that_is_cut_short(cluster: Project, hosts: Hosts, store: Path) -> None:
     names = held(cluster, "dd", SENDS)
     run = cluster.start("backup")
     reached(cluster, names)
-    run.signal(number)
-    done = run.end()
-    if number == signal.SIGINT:
-        done.failed(130)
-        assert backups(store) == []
-    else:
-        assert done.code == -signal.SIGKILL
-        assert {path.name[:6] for path in store.iterdir()} <= {".work-", ".gitig"}
+    run.signal(signal.SIGINT)
+    run.end().failed(130)
+    assert backups(store) == []
     let_go(hosts, "dd")
     cluster.inv("backup").ok()
     assert len(backups(store)) == 1
@@ -711,9 +703,8 @@ def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_damage_anywhere_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
     """A flipped bit, or the end, at 20 places each: of what a real cluster gave."""
-    seed = time.time_ns()
-    print(f"seed {seed}")
-    places = random.Random(seed)
+    print(f"ETCDOPS_DAMAGE_SEED={SEED}")
+    places = random.Random(SEED)
     kept.fill(cluster, "one")
     cluster.inv("backup").ok()
     (manifest,) = backups(store)

@@ -22,6 +22,7 @@ ADDRESS = network.address(4)
 ONE = [{"name": NAME, "address": ADDRESS}]
 NETWORK = f"{network.IPV4}.0/24"
 CONNECT = f"timeout 3 bash -c 'exec 3<>/dev/tcp/{ADDRESS}/2379' && echo open"
+# Delays sshd at boot, so that the task must retry often enough to hit ufw's limit.
 LATE_SSHD = "[Service]\nExecStartPre=/bin/sleep 12"
 
 

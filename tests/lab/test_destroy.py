@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import signal
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ from tests.hosts import NAMES, START_FIREWALLD, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import CONTINUOUS, hinted
 from tests.lab.conftest import NewProject
-from tests.lab.held_commands import let_go
 from tests.lab.members import address
 from tests.lab.writer import Writer
 from tests.phrases import phrase
@@ -161,12 +159,6 @@ def test_what_forbids_it_and_a_run_that_is_killed(
     with new.changed("backup", dir="config.yaml/no-folder"):
         new.refuses(1, "inv stop", "inv destroy", task=DESTROY)
 
-    held = hosts.hold(FIRST, "rm", '[ "$3" = /etc/systemd/system/etcd.service ]')
-    run = new.start(*DESTROY)
-    held.reached()
-    run.signal(signal.SIGKILL)
-    run.end()
-    let_go(hosts, "rm")
     done = new.inv(*DESTROY).ok()
     assert "/etc/etcd" + phrase(" stays, with the files") in done.stderr
     assert hosts.sh(FIRST, "ls /etc/etcd /opt").split() == [

@@ -90,7 +90,7 @@ def read(member: Member, seconds: float, headers: Mapping[str, str] = {}) -> str
         try:
             connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}', headers)
             return connection.getresponse().read().decode()
-        except OSError:
+        except OSError:  # callers provoke timeouts and TLS errors, then read etcd's log
             return ""
 
 

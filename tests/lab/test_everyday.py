@@ -145,6 +145,7 @@ def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
 def test_start_outlives_a_try_with_old_files(cluster: Project, hosts: Hosts) -> None:
     """systemd tries again by itself, and may have begun before the files changed."""
     name, drop_in = NAMES[2], "/run/systemd/system/etcd.service.d/try.conf"
+    # The failing start takes 2 s. The marker is removed after 1 s, while it still runs.
     first_fails = "[ ! -e /run/old ] || { sleep 2; exit 1; }; exec etcd"
     unit = f"[Service]\nExecStart=\nExecStart=/bin/sh -c '{first_fails}'\n"
     hosts.put(name, drop_in, unit, 0o644)
@@ -353,7 +354,7 @@ def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
     assert cluster.inv("keys", "--prefix=/many/", "--limit=0").ok().lines == many
     listed: list[str] = []
     flags: list[str] = []
-    while True:
+    for _ in range(3):
         page = cluster.inv("keys", "--prefix=/many/", "--limit=1000", *flags).ok()
         listed += page.lines
         if not page.stderr:
