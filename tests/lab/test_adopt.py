@@ -1,5 +1,4 @@
-"""adopt: what somebody built by hand becomes ours, and the first deploy takes it over
-without a lost write."""
+"""Adoption of manually built clusters, and the first deploy that takes them over."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ RUNS = (
     "systemctl show -P MainPID etcd member; stat -c %i"
     " /var/lib/etcd/default.etcd/member /data/etcd/member; true"
 )
-# The script that is about to take a member over ends before it has touched it.
+# Kills the host script before it changes the member that it is about to take over.
 CUT_SHORT = r"""
 held=$(pgrep -f /usr/local/sbin/cp | head -n 1)
 kill -KILL $(ps -o ppid= -p $held) $held
@@ -46,8 +45,7 @@ NOT_TO_START = (
 
 @pytest.fixture
 def by_hand(hosts: Hosts) -> Iterator[Hosts]:
-    """Hosts with nothing of the guide's, before and after; cfssl, Debian's, on this
-    machine."""
+    """Remove the guide's files from the hosts before and after, and install cfssl."""
     install(["golang-cfssl"])
     for _ in ("before", "after"):
         hosts.bare()
@@ -57,8 +55,10 @@ def by_hand(hosts: Hosts) -> Iterator[Hosts]:
 
 
 def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
-    """Of the cluster, as ``command`` (etcdctl with its flags) on the first host tells:
-    id, members' ids, the leader."""
+    """Return the cluster ID, the member IDs and the name of the leader.
+
+    ``command`` is etcdctl with its flags. It runs on the first host.
+    """
     document = json.loads(
         hosts.sh(
             NAMES[0],
@@ -82,7 +82,7 @@ def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
 
 
 @pytest.mark.slow
-def test_every_task_that_the_table_allows_before_the_first_deploy(
+def test_supported_tasks_work_before_the_first_deploy(
     project: NewProject, by_hand: Hosts
 ) -> None:
     guide.build(by_hand, VERSION)
@@ -92,11 +92,12 @@ def test_every_task_that_the_table_allows_before_the_first_deploy(
     ours.inv("put", "/a", "1").ok()
     ours.inv("backup").ok()
     assert findings(ours.inv("doctor", "--json"), "boot", "warning") == []
-    # It asks for no client certificates, and upkeep may not replace its own.
+    # The cluster does not require client certificates, and upkeep is not allowed to
+    # replace its certificates.
     assert failed_tasks(ours, AdoptedUnit) == {"auth-enable": 3, "upkeep": 5}
 
 
-def test_the_guide_s_cluster(
+def test_guide_cluster_is_taken_over_without_lost_writes(
     project: NewProject, by_hand: Hosts, tmp_path: Path
 ) -> None:
     hosts = by_hand
@@ -166,7 +167,7 @@ def test_the_guide_s_cluster(
 
 
 @pytest.mark.slow
-def test_another_way_and_no_key_of_the_ca(
+def test_custom_layout_is_taken_over_without_the_ca_key(
     project: NewProject, by_hand: Hosts, tmp_path: Path
 ) -> None:
     hosts = by_hand
@@ -237,7 +238,7 @@ def test_another_way_and_no_key_of_the_ca(
 
 
 @pytest.mark.slow
-def test_plain_http_and_a_power_cut_in_the_middle(
+def test_plain_http_takeover_resumes_after_a_power_cut(
     project: NewProject, by_hand: Hosts, tmp_path: Path
 ) -> None:
     hosts = by_hand
@@ -291,14 +292,12 @@ def test_plain_http_and_a_power_cut_in_the_middle(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
-def test_cluster_with_authentication_on(
+def test_adopt_with_authentication_needs_the_root_password(
     project: NewProject, by_hand: Hosts, tls: bool
 ) -> None:
-    """As root, by the password that somebody has set; it is refused before anything is
-    changed without one."""
+    """Without the correct password for root, adopt fails and changes nothing."""
     hosts = by_hand
-    # Each command checks the password anew, at a price that two processors of a test
-    # need not pay.
+    # Every command verifies the password, so use the lowest bcrypt cost.
     guide.build(hosts, VERSION, tls=tls, extra='ETCD_BCRYPT_COST="4"\n')
     ssl = "/etc/etcd/ssl"
     command = f"etcdctl --endpoints={'https' if tls else 'http'}://{guide.ALL[0]}:2379"
@@ -390,7 +389,7 @@ def test_adopt_keeps_data_and_log_on_their_disks(
         VERSION,
         extra='ETCD_DATA_DIR="/disks/data/etcd"\nETCD_WAL_DIR="/disks/log/etcd"\n',
     )
-    # another disk, which would be in the way
+    # This host has a disk at the default location, which deploy would refuse.
     by_hand.sh("etcd03", "umount /var/lib/etcd")
     before = by_hand.each("stat -c %i /disks/data/etcd/member/snap/db")
     ours = project(version=VERSION, release=archives(by_hand, VERSION, NEWEST["3.6"]))

@@ -1,5 +1,4 @@
-"""Each message names a command that helps: whoever follows them has a healthy cluster
-after a few commands."""
+"""Following the commands that messages recommend leads to a healthy cluster."""
 
 from __future__ import annotations
 
@@ -20,8 +19,8 @@ from tests.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 DAMAGE = f"dd if=/dev/zero of={DATA}/member/snap/db bs=4096 count=4 conv=notrunc"
-# Whether the first start has failed; an assertion of the unit that fails leaves it
-# dead.
+# Prints whether the first start has failed. A failed assertion in the unit leaves it in
+# the state "dead".
 ENDED = (
     "systemctl show etcd -P SubState | grep -q -e auto-restart -e dead && echo yes ||"
     " echo no"
@@ -29,8 +28,11 @@ ENDED = (
 
 
 class Situation(NamedTuple):
-    """``happen`` is done while etcd is stopped on the hosts ``where``; ``typed``: what
-    the messages lead to."""
+    """A fault in the data of stopped members, and the advice that repairs it.
+
+    The script ``happen`` runs on the hosts ``where`` while etcd is stopped. ``typed``
+    lists the commands that the messages are expected to recommend.
+    """
 
     where: tuple[str, ...]
     happen: str
@@ -93,7 +95,7 @@ def test_advice_leads_to_a_healthy_cluster(
 
 
 class HostFault(NamedTuple):
-    """Something that etcd needs from its host is missing or wrong."""
+    """A missing or broken prerequisite on a host, and the advice that repairs it."""
 
     happen: str
     typed: list[str]
@@ -105,8 +107,7 @@ mkdir -p {DROP_IN.rpartition("/")[0]}
 printf '[Service]\\nExecStart=\\nExecStart=/usr/local/bin/etcd --name etcd02\\n' >{DROP_IN}
 systemctl daemon-reload; systemctl restart etcd
 """
-# The sleep lets etcd contact the leader and fail. A start may also succeed briefly,
-# so there is no state to poll.
+# The sleep gives etcd time to contact the leader with its stale data.
 OLDER_DATA = f"""
 systemctl stop etcd; cp -a {DATA} /root/older; systemctl start etcd
 cd /etc/etcd/ssl
@@ -124,7 +125,7 @@ HOST_FAULTS = {
         [f"etcd02: mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload", "start"],
     ),
     "no account": HostFault(
-        # by force, because a timer may run something as etcd
+        # --force, because a timer may be running a process as this user.
         "systemctl stop etcd; userdel --force etcd; systemctl start etcd",
         ["deploy"],
     ),
@@ -167,7 +168,7 @@ MORE_HOST_FAULTS = {
     ],
     ids=[*HOST_FAULTS, *MORE_HOST_FAULTS],
 )
-def test_advice_for_a_fault_of_the_host(
+def test_advice_repairs_a_host_fault(
     cluster: Project, hosts: Hosts, fault: HostFault
 ) -> None:
     # Many of the scripts end with a start of etcd that is meant to fail.
@@ -185,8 +186,8 @@ systemctl daemon-reload; systemctl stop etcd; systemctl start --no-block etcd
 
 
 @pytest.mark.slow
-def test_a_start_that_is_going_to_fail_is_no_success(cluster, hosts):
-    """Its unit has a process, which never becomes ready."""
+def test_start_fails_if_etcd_never_becomes_ready(cluster, hosts):
+    """The unit has a process, but it never becomes ready."""
     hosts.sh("etcd02", FAILS_SLOWLY)
     done = cluster.inv("start", "etcd02")
     hosts.sh("etcd02", f"rm {DROP_IN}; systemctl daemon-reload; systemctl stop etcd")
@@ -196,8 +197,10 @@ def test_a_start_that_is_going_to_fail_is_no_success(cluster, hosts):
 
 
 @pytest.mark.slow
-def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
-    """They are restarted one after the other, and the others serve all the time."""
+def test_start_restarts_two_hung_members_of_five(
+    project: NewProject, five: Hosts
+) -> None:
+    """The members are restarted one at a time, and the cluster keeps serving."""
     five.each(BARE, FIVE[3:])
     new = project(members=[{"name": name, "address": address(name)} for name in FIVE])
     new.inv("deploy").ok()
@@ -209,7 +212,7 @@ def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
+def test_hung_majority_needs_stop_then_start(cluster: Project, hosts: Hosts) -> None:
     hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
     done = cluster.inv("start").failed(5)
     assert re.search("inv stop.*inv start", done.stderr)
@@ -220,8 +223,10 @@ def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
-    """There is no quorum, and the task that stops all members needs all hosts."""
+def test_hung_member_is_stopped_by_hand_if_a_host_is_off(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """There is no quorum, and `inv stop` cannot help because it needs all hosts."""
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "kill -STOP $(pgrep -x etcd)")
     assert re.search("systemctl stop etcd.*inv start", cluster.inv("status").stdout)
@@ -232,7 +237,7 @@ def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
     hosts.eventually(lambda: cluster.inv("health").code == 0)
 
 
-# What befalls one member, each so that its etcd does not run afterwards.
+# Each of these faults leaves etcd down on one member.
 FAULTS = {
     **{
         name: f"{MORE_HOST_FAULTS[name].happen}; true"
@@ -261,8 +266,7 @@ FAULTS = {
 
 
 def pair(seed: int) -> list[tuple[str, str]]:
-    """Two faults in their order, and the members that they befall, which may be the
-    same."""
+    """Return two faults in order, each with its member, which may be the same one."""
     chance = random.Random(seed)
     return [(fault, chance.choice(NAMES)) for fault in chance.sample(sorted(FAULTS), 2)]
 
@@ -273,7 +277,7 @@ def pair(seed: int) -> list[tuple[str, str]]:
     [pair(seed) for seed in range(20)],
     ids=lambda faults: ", ".join(map(" ".join, faults)),
 )
-def test_advice_after_two_faults(
+def test_advice_repairs_two_faults(
     cluster: Project, hosts: Hosts, faults: list[tuple[str, str]]
 ) -> None:
     cluster.inv("put", "/before", "it").ok()
@@ -295,11 +299,10 @@ for n in $(seq 150); do /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:237
 
 
 @pytest.mark.slow
-def test_two_databases_are_older_than_their_logs(
+def test_advice_recovers_two_databases_older_than_their_wal(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """A power cut may leave that: etcd then misses the snapshot with which its log
-    begins."""
+    """After a power cut, etcd may be missing the snapshot at which its WAL starts."""
     new = project(cluster={"settings": {"snapshot-count": 100}})
     new.inv("deploy").ok()
     database, where = f"{DATA}/member/snap/db", ("etcd01", "etcd02")
@@ -318,7 +321,7 @@ def test_two_databases_are_older_than_their_logs(
 
 
 @pytest.mark.slow
-def test_all_certificates_have_expired(project: NewProject) -> None:
+def test_advice_renews_expired_certificates(project: NewProject) -> None:
     new = project()
     old_authorities(new.folder / "pki")
     new.inv("deploy").ok()
@@ -328,7 +331,7 @@ def test_all_certificates_have_expired(project: NewProject) -> None:
 
 
 @pytest.mark.slow
-def test_from_one_member_to_three(project: NewProject) -> None:
+def test_advice_grows_one_member_to_three(project: NewProject) -> None:
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
     new.config["members"] = members()
@@ -338,12 +341,12 @@ def test_from_one_member_to_three(project: NewProject) -> None:
 
 
 @pytest.mark.slow
-def test_restart_while_the_data_of_a_member_is_gone(
+def test_restart_is_refused_if_a_member_lost_its_data(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """It serves until it stops, so nothing is restarted, and the message says what to
-    do."""
-    # etcd purges old files every 30 s from its start, and exits if the folder is gone.
+    """The member serves for as long as it runs, so it must not be restarted."""
+    # etcd purges old files every 30 s after it starts, and exits if the directory is
+    # gone. The restart resets that interval.
     hosts.sh("etcd03", "systemctl restart etcd")
     cluster.healthy()
     hosts.sh("etcd03", f"mv {DATA} {DATA}.moved")

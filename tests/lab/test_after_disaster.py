@@ -1,4 +1,4 @@
-"""What an operator meets on a bad day: a full disk, a lost folder, lost hosts."""
+"""Behavior after a full disk, a lost project directory or lost hosts."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ pytestmark = pytest.mark.slow
 DATA = "/var/lib/etcd"
 OLD_WAL = f"{DATA}/default.etcd/member/old-wal"
 TIMES = "systemctl start etcdops-times.service"
-# A file of the log that etcd has deleted takes all that is free. etcd needs 64 MB more
-# than it has while it is stopped.
+# Fills the disk with a retained WAL file. To start, etcd needs 64 MB more than it
+# occupies while it is stopped.
 FILL = f"""
 systemctl stop etcdops-times.timer etcd
 dd if=/dev/zero of={OLD_WAL}/00000000000000ff-0.wal bs=1M count=400 2>/dev/null
@@ -27,7 +27,7 @@ chown -R etcd: {OLD_WAL}
 NO_REBOOT = '#!/bin/sh\n[ "$2" = reboot ] || exec /usr/bin/systemctl "$@"'
 
 
-def test_old_files_of_the_log_keep_no_member_down(
+def test_old_wal_files_are_deleted_when_the_disk_is_full(
     cluster: Project, hosts: Hosts
 ) -> None:
     name = "etcd02"
@@ -56,7 +56,7 @@ def test_old_files_of_the_log_keep_no_member_down(
     assert hosts.each(PROCESS) == processes
 
 
-def test_a_lost_config_comes_back_from_the_hosts(
+def test_adopt_recreates_a_lost_config(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = Project(hosts, tmp_path)
@@ -68,7 +68,9 @@ def test_a_lost_config_comes_back_from_the_hosts(
     assert new.inv("deploy", "--dry-run").ok().lines == [phrase("nothing to do")]
 
 
-def test_nothing_waits_for_hosts_that_stay_off(cluster: Project, hosts: Hosts) -> None:
+def test_tasks_do_not_hang_on_hosts_that_stay_off(
+    cluster: Project, hosts: Hosts
+) -> None:
     others = ("etcd02", "etcd03")
     try:
         with cluster.changed("ssh", connect_timeout=60):

@@ -1,4 +1,4 @@
-"""The key of age is changed under a continuous backup, and the old one is lost."""
+"""Replacing the age key during continuous backup, when the old key is lost."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ MISFIT = phrase("the secret key of none")
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_a_new_key(project: NewProject, hosts: Hosts, tmp_path: Path) -> None:
+def test_backups_resume_after_the_age_key_is_replaced(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
     cluster = project(members=members("etcd01"))
     keys = age(tmp_path)
     (tmp_path / "config.yaml").write_text(
@@ -32,7 +34,7 @@ def test_a_new_key(project: NewProject, hosts: Hosts, tmp_path: Path) -> None:
     )
 
     def upkeep(code: int) -> set[str]:
-        """The jobs that it has done."""
+        """Run upkeep, and return the jobs that it completed."""
         jobs = cluster.inv("upkeep", "--json").failed(code).json()["jobs"]
         return {job["job"] for job in jobs if job["result"] == "done"}
 

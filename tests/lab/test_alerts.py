@@ -1,5 +1,4 @@
-"""The alerts of `inv monitoring` on a real cluster: the right one for each fault, and
-none while it is maintained."""
+"""The alerts of `inv monitoring` fire for faults, and not during maintenance."""
 
 from __future__ import annotations
 
@@ -23,8 +22,7 @@ pytestmark = pytest.mark.third_party
 
 
 def monitored(new: Project, hosts: Hosts, folder: Path) -> Path:
-    """Deploy the cluster with everything that its alerts need; returns the folder for
-    Prometheus."""
+    """Deploy a cluster with all its metrics, and return the Prometheus directory."""
     new.inv("deploy").ok()
     start_exporter(hosts)
     new.inv("export-metrics").ok()
@@ -35,7 +33,7 @@ def monitored(new: Project, hosts: Hosts, folder: Path) -> Path:
 
 
 def nearly_expired(new: Project, hosts: Hosts, name: str) -> None:
-    """Give etcdctl on a host a certificate that has 20 s left of its 5 minutes."""
+    """Give etcdctl on a host a 5-minute certificate that expires in 20 s."""
     ca = PkiFolder(new.folder / "pki").cas()[0].ca
     assert ca
     hosts.sh(name, "cp -p /etc/etcd/ssl/client.pem /etc/etcd/ssl/client.old")
@@ -54,10 +52,10 @@ def test_each_fault_causes_its_alert_and_no_other(
     new = project(cluster={"settings": {"quota-backend-bytes": QUOTA}})
     folder = monitored(new, hosts, tmp_path)
     rules = folder / "rules.yml"
-    # Nobody waits for 5 minutes. Longer times stay, because those alerts look back over
-    # minutes themselves.
+    # Shorten the waits of 1 and 5 minutes. Longer ones stay, because those alerts
+    # evaluate ranges of several minutes.
     text = re.sub(r"for: ([15])m$", r"for: \1s", rules.read_text(), flags=re.MULTILINE)
-    # This one only reads a present value.
+    # This alert reads only the current value.
     rules.write_text(re.sub(r"(?s)(EtcdWatchersMany.*?for:) 15m", r"\1 5s", text))
     first, second, third = NAMES
     with Prometheus(folder, tmp_path / "data", interval="1s") as prometheus:
@@ -94,7 +92,7 @@ def test_each_fault_causes_its_alert_and_no_other(
         )
         expect()
 
-        # long ago, with a job that failed
+        # Record an upkeep run that is long past and had a failed job.
         hosts.each("echo 1000 1 2000 >/var/lib/etcdops/upkeep")
         expect(("EtcdUpkeepStopped", ""), ("EtcdUpkeepFailed", ""))
         new.inv("upkeep").ok()
@@ -138,10 +136,10 @@ def test_no_alert_while_a_healthy_cluster_is_maintained(
     [(0.1, []), (1, ["EtcdDiskSlow", "EtcdNetworkSlow"])],
     ids=["fast", "slow"],
 )
-def test_alerts_about_speed(
+def test_latency_alerts_fire_only_for_slow_samples(
     cluster: Project, tmp_path: Path, seconds: float, alerts: list[str]
 ) -> None:
-    """The samples are made up, because real ones depend on the test machine."""
+    """The samples are synthetic, because real ones depend on the test machine."""
     labels = 'job="etcd", cluster="test", member="etcd01"'
     series = [
         f'etcd_{metric}_seconds_bucket{{{labels}, le="{limit}"}}'

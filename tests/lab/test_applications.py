@@ -1,5 +1,7 @@
-"""What applications need of a restore, of new CAs and of doctor. test_patroni.py has
-PostgreSQL on top."""
+"""Effects of restores, CA rotation and doctor on applications.
+
+test_patroni.py covers PostgreSQL.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,11 @@ KUBERNETES_PKI = "/etc/kubernetes/pki"
 def test_a_client_logs_in_again_after_a_restore(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """Its token is from an index of the log that the restored cluster would not reach
-    for long. The tasks that read the log still work with the higher index."""
+    """The restored cluster rejects an old token instead of waiting for its index.
+
+    The token contains a Raft index that the cluster would not reach for a long time.
+    Tasks that read the WAL must still work after the index has been raised.
+    """
     ours = project()
     for task in ("deploy", "client.add apisix", "auth-enable --yes", "backup"):
         ours.inv(*task.split()).ok()
@@ -87,7 +92,7 @@ def test_a_running_cluster_moves_to_a_companys_ca(project: NewProject) -> None:
     assert "CN=Team" in ours.inv("rotate-ca", "--dry-run").ok().stderr
 
 
-def test_a_copy_for_staging_does_not_open_production(
+def test_staging_copy_has_no_access_to_production(
     project: NewProject, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     production = project()
@@ -134,7 +139,7 @@ def test_doctor_names_the_client_that_leaks_watchers(
 
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
-def test_kubernetes_works_when_a_task_has_ended(
+def test_kubernetes_is_ready_after_restore_and_ca_rotation(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project()

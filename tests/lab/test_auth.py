@@ -1,5 +1,4 @@
-"""Every task on clusters with authentication on: root by certificate, a user by
-password, those who are not let in."""
+"""Tasks on clusters with authentication, by certificate and by password."""
 
 from __future__ import annotations
 
@@ -19,18 +18,17 @@ BY_CERTIFICATE = phrase(" with a certificate")
 NOTHING_TO_DO = phrase("nothing to do")
 NO_USER = phrase("no user is set")
 ROLLED_BACK = phrase("is off, as before")
-# Stands before the real etcdctl: notes the arguments of all processes of the host.
+# Wraps etcdctl, and records the arguments of every process on the host.
 SPY = """#!/bin/sh
 cat /proc/[0-9]*/cmdline >>/run/test-argv 2>/dev/null
 exec /usr/local/bin/etcdctl "$@"
 """
-# Says no to one command, which it has been told.
+# Wraps etcdctl, and denies the command with which auth-enable verifies access.
 BROKEN = """#!/bin/sh
 case "$*" in *'user get root'*) echo 'Error: etcdserver: permission denied' >&2; exit 1 ;; esac
 exec /usr/local/bin/etcdctl "$@"
 """
-# Turns it on, and does not come back.
-# The sleep keeps the command running until the test has killed the task.
+# Wraps etcdctl, and hangs after `auth enable` until the test has killed the task.
 HANGS = """#!/bin/sh
 case "$*" in *'auth enable'*) /usr/local/bin/etcdctl "$@"; : >/run/test-on; exec sleep 20 ;; esac
 exec /usr/local/bin/etcdctl "$@"
@@ -39,7 +37,7 @@ exec /usr/local/bin/etcdctl "$@"
 
 @pytest.fixture(scope="module")
 def places(tmp_path_factory: pytest.TempPathFactory) -> dict[bool, Path]:
-    """A folder for the cluster with TLS (True), and one for that without."""
+    """Return a project directory for each value of ``tls``."""
     return {tls: tmp_path_factory.mktemp(f"auth-{tls}") for tls in (True, False)}
 
 
@@ -47,10 +45,9 @@ SHARED: dict[str, Project] = {}
 
 
 def shared(hosts: Hosts, folder: Path, tls: bool) -> Project:
-    """The cluster of this module with authentication on, as it was left; deployed anew
-    where it is gone."""
+    """Return this module's authenticated cluster, deploying it if necessary."""
     known = SHARED.get(str(folder))
-    hosts.cluster = None  # what others share has everybody let in
+    hosts.cluster = None  # the usual shared cluster has no authentication
     if known is None or not known.as_deployed():
         known = Project(
             hosts,
@@ -70,7 +67,7 @@ def shared(hosts: Hosts, folder: Path, tls: bool) -> Project:
 
 @pytest.fixture
 def open_(cluster: Project) -> Iterator[Project]:
-    """A cluster without authentication, and without users before and after."""
+    """Yield the shared cluster, then disable authentication and delete root."""
     yield cluster
     cluster.inv("auth-disable", "--yes").ok()
     cluster.inv("etcdctl", "--", "user", "delete", "root")
@@ -78,13 +75,13 @@ def open_(cluster: Project) -> Iterator[Project]:
 
 @pytest.fixture
 def secure(hosts: Hosts, places: dict[bool, Path]) -> Project:
-    """Who shows a certificate is the user of its CN."""
+    """Return a cluster with TLS, where the CN of a certificate selects the user."""
     return shared(hosts, places[True], tls=True)
 
 
 @pytest.fixture
 def plain(hosts: Hosts, places: dict[bool, Path]) -> Project:
-    """Without TLS: root, by password."""
+    """Return a cluster without TLS, where root logs in with a password."""
     return shared(hosts, places[False], tls=False)
 
 
@@ -93,15 +90,15 @@ def prompt(user: str) -> str:
 
 
 def is_on(project: Project) -> bool:
-    """Whether a member's own certificate, which names no user, is turned away."""
+    """Return whether etcd denies a server certificate, whose CN is not a user."""
     pair = "--cert=/etc/etcd/ssl/server.pem --key=/etc/etcd/ssl/server-key.pem"
     return "denied" in project.etcdctl("etcd01", f"{pair} get /any 2>&1 | tail -n 1")
 
 
-# Turning it on and off
+# Enabling and disabling authentication
 
 
-def test_on_and_off(open_: Project) -> None:
+def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     rescue = "etcdops-rescue"
     words = [
         "user add root",
@@ -137,10 +134,10 @@ def test_on_and_off(open_: Project) -> None:
     open_.inv("auth-disable", "--yes").ok()
     assert not is_on(open_)
     lines = open_.inv("auth-enable", "--dry-run").ok().lines
-    assert lines == before[1:]  # root is there, and keeps its password
+    assert lines == before[1:]  # root already exists
 
 
-def test_what_would_lock_us_out_is_refused(cluster: Project, hosts: Hosts) -> None:
+def test_auth_enable_refuses_to_risk_a_lockout(cluster: Project, hosts: Hosts) -> None:
     hosts.sh("etcd02", "cp -a /etc/etcd/ssl/server.pem /etc/etcd/ssl/client.pem")
     enable = ["auth-enable", "--yes"]
     cluster.refuses(3, "inv deploy", task=enable)
@@ -151,7 +148,9 @@ def test_what_would_lock_us_out_is_refused(cluster: Project, hosts: Hosts) -> No
     cluster.inv("start").ok()
 
 
-def test_what_cannot_be_proven_is_taken_back(open_: Project, hosts: Hosts) -> None:
+def test_auth_enable_rolls_back_if_verification_fails(
+    open_: Project, hosts: Hosts
+) -> None:
     hosts.put("etcd03", "/usr/local/sbin/etcdctl", BROKEN)
     done = open_.inv("auth-enable", "--yes").failed(1, phrase("was not turned on"))
     assert ROLLED_BACK in done.stderr.splitlines()[-1]
@@ -161,11 +160,8 @@ def test_what_cannot_be_proven_is_taken_back(open_: Project, hosts: Hosts) -> No
 
 
 @pytest.mark.slow
-def test_run_that_is_killed_before_its_proof_locks_nobody_out(
-    open_: Project, hosts: Hosts
-) -> None:
-    """Where etcd does not take the tasks' certificate: the next run has the way in that
-    the killed one has left."""
+def test_killed_auth_enable_causes_no_lockout(open_: Project, hosts: Hosts) -> None:
+    """If etcd denies the tasks' certificate, the next run uses the rescue user."""
     hosts.put("etcd01", "/usr/local/sbin/etcdctl", HANGS)
     run = open_.start("auth-enable", "--yes")
     hosts.eventually(lambda: hosts.sh("etcd01", "ls /run/test-on 2>/dev/null; true"))
@@ -188,11 +184,11 @@ def test_run_that_is_killed_before_its_proof_locks_nobody_out(
     assert open_.inv("etcdctl", "--", "user", "list").ok().lines == ["root"]
 
 
-# Root, by password
+# Login with a password
 
 
 @pytest.mark.slow
-def test_without_tls_nobody_is_root_by_itself(
+def test_auth_enable_without_tls_needs_a_user_and_password(
     project: object, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = Project(hosts, tmp_path, tls=False, auth={})
@@ -252,7 +248,7 @@ def test_restore_by_password(plain: Project) -> None:
 
 
 @pytest.mark.slow
-def test_off_again_by_password(plain: Project) -> None:
+def test_auth_is_disabled_and_reenabled_by_password(plain: Project) -> None:
     assert plain.inv("auth-disable", "--yes").ok()
     with plain.changed("auth", user=""):
         plain.inv("health").ok()
@@ -263,7 +259,7 @@ def test_off_again_by_password(plain: Project) -> None:
     plain.inv("auth-enable", "--yes").ok()
 
 
-# Root, by either method
+# Login with either method
 
 
 @pytest.mark.slow
@@ -278,7 +274,7 @@ def test_member_joins_and_leaves(
     joins_and_leaves(shared(hosts, places[tls], tls), hosts)
 
 
-# Root, by certificate
+# Login with a certificate
 
 
 @pytest.mark.slow
@@ -310,8 +306,8 @@ def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> N
 
 
 @pytest.mark.slow
-def test_a_backup_from_before_the_password_was_changed(secure: Project) -> None:
-    """The running cluster wants the new password, and the restored one has the old."""
+def test_restore_reverts_a_password_change(secure: Project) -> None:
+    """The running cluster requires the new password, and the restored one the old."""
     user = ("etcdctl", "--", "user")
     secure.inv(*user, "add", "admin", "--interactive=false", stdin=b"old\n").ok()
     secure.inv(*user, "grant-role", "admin", "root").ok()
@@ -328,7 +324,7 @@ def test_a_backup_from_before_the_password_was_changed(secure: Project) -> None:
 
 
 @pytest.mark.slow
-def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
+def test_tls_cluster_accepts_a_password_login(secure: Project, hosts: Hosts) -> None:
     for words, stdin in (
         (["user", "add", "ops", "--interactive=false"], b"0ps\n"),
         (["user", "grant-role"], b""),
@@ -375,7 +371,7 @@ def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_recover_with_authentication(secure: Project, hosts: Hosts) -> None:
-    """The last of this cluster: its quorum is lost for good."""
+    """This test comes last, because it leaves the cluster with one member."""
     before = kept.keys(secure)
     for name in ("etcd01", "etcd03"):
         hosts.lab.off(name)

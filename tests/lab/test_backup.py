@@ -1,5 +1,7 @@
-"""backup and snapshot.verify --drill on real members: what is in the store is proven,
-or there is nothing."""
+"""backup and snapshot.verify --drill on real members.
+
+The store must contain only verified backups, whatever fails during a run.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,7 @@ LEFTOVERS = (
 
 @pytest.fixture
 def store(cluster: Project, tmp_path: Path) -> Iterator[Path]:
-    """A store of the test's own, for the shared cluster."""
+    """Give the shared cluster a separate store for this test."""
     cluster.config["backup"] = {"dir": str(tmp_path / "store")}
     cluster.write()
     yield tmp_path / "store"
@@ -50,8 +52,11 @@ def store(cluster: Project, tmp_path: Path) -> Iterator[Path]:
 
 
 def backups(store: Path) -> list[Manifest]:
-    """Every backup there, whole and private; and nothing else is there, but the records
-    of timelines and of the folder, and the file that keeps them out of git."""
+    """Return the manifests in the store, after verifying files and permissions.
+
+    Apart from backups, the store may contain only .gitignore and the records of
+    timelines and of the project directory.
+    """
     if not store.exists():
         return []
     files = [
@@ -76,7 +81,7 @@ def backups(store: Path) -> list[Manifest]:
 
 
 def nothing_left(hosts: Hosts) -> None:
-    """Neither a file nor a process of a backup or a drill on any host."""
+    """Wait until no host has a file or process from a backup or a test restore."""
     leftovers: dict[str, str] = {}
     try:
         hosts.eventually(
@@ -89,7 +94,7 @@ def nothing_left(hosts: Hosts) -> None:
         raise AssertionError(leftovers) from None
 
 
-def test_backup_is_what_etcd_says_it_is(
+def test_manifest_matches_the_cluster(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
     kept.fill(cluster, "one")
@@ -122,7 +127,7 @@ def test_backup_is_what_etcd_says_it_is(
     status = kept.status(cluster, newest.member)
     assert newest.cluster_id == f"{status['header']['cluster_id']:x}"
     assert newest.member_id == f"{status['header']['member_id']:x}"
-    # a follower has the disk to itself
+    # The source is a follower, which keeps the load off the leader's disk.
     assert status["leader"] != status["header"]["member_id"]
     assert {member.name for member in newest.members} == set(NAMES)
     assert (
@@ -139,8 +144,10 @@ def test_backup_is_what_etcd_says_it_is(
     nothing_left(hosts)
 
 
-def test_a_copy_of_ones_own(cluster: Project, store: Path, tmp_path: Path) -> None:
-    """In a folder, or a new file. It is encrypted if the backup is."""
+def test_backup_writes_a_copy_to_a_given_path(
+    cluster: Project, store: Path, tmp_path: Path
+) -> None:
+    """The destination is a directory or a new file, encrypted if the backup is."""
     cluster.inv("backup", str(tmp_path)).ok()
     (copy,) = tmp_path.glob("test-*.db")
     (manifest,) = backups(store)
@@ -153,7 +160,7 @@ def test_a_copy_of_ones_own(cluster: Project, store: Path, tmp_path: Path) -> No
     assert not (tmp_path / "own.db").exists()
 
 
-def test_retention_is_part_of_the_run(cluster: Project, store: Path) -> None:
+def test_backup_applies_retention(cluster: Project, store: Path) -> None:
     cluster.config["backup"]["keep"] = {"last": 2}
     cluster.write()
     made = []
@@ -166,16 +173,16 @@ def test_retention_is_part_of_the_run(cluster: Project, store: Path) -> None:
     }
 
 
-# A source that fails
+# Failures of the source member
 
 
 def followers(cluster: Project) -> list[str]:
-    """In the order in which they are asked, as far as that can be told beforehand."""
+    """Return the followers, which backup tries before the leader."""
     return [name for name in NAMES if name != leader(cluster)]
 
 
 def held(cluster: Project, program: str, when: str) -> list[str]:
-    """Hold ``program`` on every follower; one of them is asked first."""
+    """Hold ``program`` on every follower, because any of them may be tried first."""
     names = followers(cluster)
     for name in names:
         cluster.hosts.hold(name, program, when=when)
@@ -187,13 +194,14 @@ SAVES = 'case $* in *"snapshot save"*) true ;; *) false ;; esac'
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["killed", "leader killed"])
-def test_etcd_that_dies_in_the_middle(
+def test_backup_succeeds_if_a_member_is_killed(
     cluster: Project, hosts: Hosts, store: Path, fault: str
 ) -> None:
     kept.wipe(cluster)
     kept.fill(cluster, "one")
     led = leader(cluster)
-    # /usr/local/bin/etcdctl is a link of ours: the wrapper stands before it in PATH.
+    # The wrapper shadows /usr/local/bin/etcdctl, and looks for the real binary in
+    # /usr/bin.
     names = followers(cluster)
     for name in names:
         hosts.sh(name, "ln -sf /usr/local/bin/etcdctl /usr/bin/etcdctl")
@@ -223,7 +231,7 @@ def test_etcd_that_dies_in_the_middle(
 
 
 @pytest.mark.slow
-def test_source_that_is_cut_off_in_the_middle(
+def test_backup_switches_member_if_the_source_is_cut_off(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
     names = held(cluster, "dd", SENDS)
@@ -250,7 +258,7 @@ READS = 'case $* in *"--consistency=l"*) true ;; *) false ;; esac'
 def test_member_without_quorum_is_not_the_source(
     cluster: Project, hosts: Hosts, store: Path, when: str
 ) -> None:
-    """It would give a snapshot like any other, of a state that may be old."""
+    """Its snapshot would look valid, but could be stale."""
     names = followers(cluster)
     lonely = ""
     try:
@@ -292,12 +300,12 @@ def test_member_without_quorum_is_not_the_source(
 
 
 def alone(hosts: Hosts, name: str) -> None:
-    """Cut ``name`` off from its peers; SSH and its clients still reach it."""
+    """Isolate ``name`` from its peers, but not from SSH or clients."""
     hosts.firewall(name, "tcp dport 2380 drop; tcp sport 2380 drop")
 
 
 @pytest.mark.slow
-def test_cluster_without_quorum_has_no_backup(
+def test_backup_fails_without_a_quorum(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
     cluster.inv("backup").ok()
@@ -313,7 +321,9 @@ def test_cluster_without_quorum_has_no_backup(
     cluster.healthy()
 
 
-def test_nobody_can_be_reached(cluster: Project, hosts: Hosts, store: Path) -> None:
+def test_backup_fails_if_no_host_is_reachable(
+    cluster: Project, hosts: Hosts, store: Path
+) -> None:
     for name in NAMES:
         hosts.lab.cut(name)
     try:
@@ -327,7 +337,7 @@ def test_nobody_can_be_reached(cluster: Project, hosts: Hosts, store: Path) -> N
 
 
 @pytest.mark.slow
-def test_one_host_off_is_told_and_stops_no_backup(
+def test_backup_only_warns_about_one_unreachable_host(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
     hosts.lab.cut("etcd02")
@@ -347,12 +357,12 @@ def test_one_host_off_is_told_and_stops_no_backup(
     hosts.eventually(lambda: cluster.inv("health").code == 0)
 
 
-# Disks
+# Full disks
 
 
 @pytest.fixture
 def small(store: Path) -> Iterator[Path]:
-    """The store on a small disk of its own."""
+    """Put the store on a small file system."""
     store.mkdir(mode=0o700)
     subprocess.run(
         ["mount", "-t", "tmpfs", "-o", "size=100M,mode=700", "tmpfs", store], check=True
@@ -361,7 +371,9 @@ def small(store: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", store], check=True)
 
 
-def test_disk_of_the_store_is_full(cluster: Project, hosts: Hosts, small: Path) -> None:
+def test_full_store_keeps_earlier_backups(
+    cluster: Project, hosts: Hosts, small: Path
+) -> None:
     cluster.inv("backup").ok()
     earlier = backups(small)
     with (small / "filler").open("wb") as filler:
@@ -375,7 +387,7 @@ def test_disk_of_the_store_is_full(cluster: Project, hosts: Hosts, small: Path) 
 
 
 @pytest.mark.slow
-def test_disk_of_the_store_gets_full_while_it_is_written(
+def test_store_filling_up_leaves_no_partial_backup(
     cluster: Project, hosts: Hosts, small: Path
 ) -> None:
     cluster.inv("backup").ok()
@@ -383,11 +395,12 @@ def test_disk_of_the_store_gets_full_while_it_is_written(
     names = held(cluster, "dd", SENDS)
     run = cluster.start("backup")
     reached(cluster, names)
-    with (small / "filler").open("wb", buffering=0) as filler:
-        # Running out of space is the purpose of these writes.
-        with pytest.raises(OSError, match="No space left on device"):
-            for _ in range(30_000):
-                filler.write(bytes(4096))
+    with (
+        (small / "filler").open("wb", buffering=0) as filler,
+        pytest.raises(OSError, match="No space left on device"),
+    ):
+        for _ in range(30_000):
+            filler.write(bytes(4096))
     let_go(hosts, "dd")
     done = run.end().failed(1, "No space left on device")
     assert done.stderr.splitlines()[-1].startswith(f"error: {small}/.work-"), done
@@ -398,7 +411,7 @@ def test_disk_of_the_store_gets_full_while_it_is_written(
 
 
 @pytest.mark.slow
-def test_no_room_on_the_hosts(
+def test_backup_skips_hosts_without_free_space(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
@@ -426,11 +439,13 @@ def test_no_room_on_the_hosts(
         hosts.each("systemctl stop etcd; umount -l /var/tmp /dev/shm /var/lib/etcd")
 
 
-# Runs beside and after others
+# Concurrent and interrupted runs
 
 
 @pytest.mark.slow
-def test_two_backups_at_once(cluster: Project, hosts: Hosts, store: Path) -> None:
+def test_concurrent_backups_both_succeed(
+    cluster: Project, hosts: Hosts, store: Path
+) -> None:
     names = held(cluster, "dd", SENDS)
     first = cluster.start("backup", "--json")
     reached(cluster, names)
@@ -461,7 +476,9 @@ def test_backup_while_keys_are_written(cluster: Project, store: Path) -> None:
 
 
 @pytest.mark.slow
-def test_run_that_is_cut_short(cluster: Project, hosts: Hosts, store: Path) -> None:
+def test_interrupted_backup_leaves_nothing_behind(
+    cluster: Project, hosts: Hosts, store: Path
+) -> None:
     names = held(cluster, "dd", SENDS)
     run = cluster.start("backup")
     reached(cluster, names)
@@ -474,11 +491,10 @@ def test_run_that_is_cut_short(cluster: Project, hosts: Hosts, store: Path) -> N
     nothing_left(hosts)
 
 
-def test_leftover_of_a_run_that_was_killed(
+def test_backup_deletes_stale_work_directories(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
-    """A run's folder there may outlive it; the next backup from that host takes it
-    away, once no run can be so old."""
+    """The next backup from a host deletes work directories too old to be in use."""
     hosts.each("mkdir -m 700 /var/tmp/.etcdops-snapshot.new")
     for place in ("/dev/shm", "/var/tmp"):
         hosts.each(
@@ -495,8 +511,8 @@ def test_leftover_of_a_run_that_was_killed(
         hosts.each("rm -rf /var/tmp/.etcdops-snapshot.* /dev/shm/.etcdops-snapshot.*")
 
 
-def test_deleted_keys_come_back(cluster: Project, store: Path) -> None:
-    """From a backup, and from the history that the cluster still has."""
+def test_restore_keys_restores_deleted_keys(cluster: Project, store: Path) -> None:
+    """The source is first a backup, then the cluster's own history."""
     lost = {"/lost/a": b"\0\xff\n", '/lost/it\'s "$(id)"\n\\': b"old"}
     for key, value in lost.items():
         cluster.inv("put", f"--key={key}", "--value=-", stdin=value).ok()
@@ -519,7 +535,7 @@ def test_deleted_keys_come_back(cluster: Project, store: Path) -> None:
             )
 
 
-def test_the_command_shown_brings_back_what_was_deleted(
+def test_command_from_snapshot_changes_restores_the_keys(
     cluster: Project, store: Path
 ) -> None:
     kept.wipe(cluster)
@@ -543,11 +559,11 @@ def test_the_command_shown_brings_back_what_was_deleted(
     assert before.items() <= kept.keys(cluster).items()
 
 
-# What a database can be like
+# Unusual states of the database and the cluster
 
 
 @pytest.mark.slow
-def test_newest_revisions_are_deletions_that_were_compacted(
+def test_backup_keeps_the_revision_of_compacted_deletions(
     cluster: Project, store: Path
 ) -> None:
     kept.fill(cluster, "one")
@@ -569,7 +585,9 @@ def test_newest_revisions_are_deletions_that_were_compacted(
 
 
 @pytest.mark.slow
-def test_full_database(project: NewProject, hosts: Hosts, tmp_path: Path) -> None:
+def test_backup_succeeds_during_a_nospace_alarm(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
     new.config["cluster"]["settings"] = {"quota-backend-bytes": 200_000}
     new.write()
@@ -589,7 +607,7 @@ def test_learner_is_never_the_source(
     new = project(backup={"dir": str(tmp_path / "store")})
     new.inv("deploy").ok()
     id_ = new.etcdctl("etcd01", "member list | sed -n 's/, started, etcd03,.*//p'")
-    # not before all have been connected for five seconds
+    # etcd rejects this until all members have been connected for five seconds.
     gone = f"member remove {id_} 2>&1 || true"
     hosts.eventually(
         lambda: (
@@ -615,8 +633,7 @@ def test_learner_is_never_the_source(
 
 
 def learns(project: Project) -> bool:
-    """Add etcd03 as a learner, until it is one; the others must have seen it go
-    before."""
+    """Add etcd03 as a learner if necessary, and return whether it has started."""
     listed = project.etcdctl("etcd01", "member list")
     if "198.18.40.103" not in listed:
         project.etcdctl(
@@ -628,13 +645,15 @@ def learns(project: Project) -> bool:
     return "started, etcd03" in listed
 
 
-# Drills
+# Test restores and damaged files
 
 
 @pytest.mark.parametrize(
     "where", [pytest.param("here", marks=pytest.mark.slow), "there"]
 )
-def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
+def test_drill_matches_the_manifest(
+    cluster: Project, hosts: Hosts, store: Path, where: str
+) -> None:
     kept.fill(cluster, "one")
     cluster.inv("backup").ok()
     kept.fill(cluster, "two")
@@ -664,14 +683,16 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
         manifest.hash,
     )
     assert drill["hash_as_in_manifest"] is True
-    assert drill["hash_as_in_cluster"] is False  # it is compacted there by now
+    assert drill["hash_as_in_cluster"] is False  # that revision is compacted
     nothing_left(hosts)
     own_etcd = f"[e]tcd --data-dir {store}"
     assert subprocess.run(["pgrep", "-f", own_etcd], check=False).returncode == 1
 
 
 @pytest.mark.slow
-def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
+def test_verify_reports_each_kind_of_damage(
+    cluster: Project, store: Path, tmp_path: Path
+) -> None:
     kept.fill(cluster, "one")
     cluster.inv("backup").ok()
     (manifest,) = backups(store)
@@ -701,8 +722,10 @@ def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_damage_anywhere_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
-    """A flipped bit, or the end, at 20 places each: of what a real cluster gave."""
+def test_verify_detects_damage_at_random_offsets(
+    cluster: Project, store: Path, tmp_path: Path
+) -> None:
+    """Flip a bit at 20 offsets of a real backup, and truncate it at 20 others."""
     print(f"ETCDOPS_DAMAGE_SEED={SEED}")
     places = random.Random(SEED)
     kept.fill(cluster, "one")
@@ -727,7 +750,7 @@ def test_damage_anywhere_is_told(cluster: Project, store: Path, tmp_path: Path) 
         ), (length, done)
 
 
-def test_disk_of_the_backups_is_not_mounted(cluster: Project, store: Path) -> None:
+def test_backup_refuses_an_unmounted_store(cluster: Project, store: Path) -> None:
     store.mkdir()
     mount = ["mount", "-t", "tmpfs", "none", str(store)]
     subprocess.run(mount, check=True, timeout=60)

@@ -1,4 +1,4 @@
-"""etcdops undoes no ban of a firewall, earns none, and knows that of a newer sshd."""
+"""Firewall blocklists, connection rate limits, and the penalties of newer sshd."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LATE_SSHD = "[Service]\nExecStartPre=/bin/sleep 12"
 
 @pytest.fixture
 def with_firewall(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """A project for one host with firewalld."""
+    """Yield a project for one host with firewalld."""
     with hosts.more(4, kinds=[ENTERPRISE]):
         hosts.sh(NAME, f"dnf -y install tar; {START_FIREWALLD}")
         ssh = {"command_timeout": 120, "connect_timeout": 10}
@@ -36,7 +36,7 @@ def with_firewall(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
         yield Project(hosts, tmp_path, members=ONE, ssh=ssh, firewall=firewall)
 
 
-def test_an_address_in_a_blocklist_stays_out(
+def test_deploy_keeps_a_blocklisted_address_blocked(
     with_firewall: Project, hosts: Hosts
 ) -> None:
     zone = "firewall-cmd --permanent --zone=banned"
@@ -49,14 +49,16 @@ def test_an_address_in_a_blocklist_stays_out(
     assert hosts.sh("etcd01", CONNECT, check=False) == ""
     assert hosts.sh("etcd02", CONNECT) == "open"
 
-    shutil.rmtree(with_firewall.folder / "pki")  # as in a clone
+    shutil.rmtree(with_firewall.folder / "pki")  # as in a fresh clone
     dry_run = "deploy", "--dry-run", "--json"
     assert with_firewall.inv(*dry_run).ok().json()["plan"] == []
     with_firewall.inv("config", "firewall.clients", "[10.9.0.0/16]").ok()
     assert "10.9.0.0/16" in str(with_firewall.inv(*dry_run).ok().json()["plan"])
 
 
-def test_a_reboot_under_ufw_limit(with_firewall: Project, hosts: Hosts) -> None:
+def test_reboot_succeeds_under_ufw_rate_limit(
+    with_firewall: Project, hosts: Hosts
+) -> None:
     hosts.sh(
         NAME,
         "systemctl disable --now firewalld && sed -i s/^IPV6=.*/IPV6=no/"
@@ -72,7 +74,9 @@ def test_a_reboot_under_ufw_limit(with_firewall: Project, hosts: Hosts) -> None:
     assert done.json()["rebooted"] == [NAME]
 
 
-def test_the_sshd_of_debian_13(hosts: Hosts, tmp_path: Path) -> None:
+def test_busy_sshd_is_retried_and_a_penalty_is_reported(
+    hosts: Hosts, tmp_path: Path
+) -> None:
     with hosts.more(4, ["trixie"], ["plain"]):
         ours = Project(hosts, tmp_path, members=ONE, ssh={"connect_timeout": 30})
         log = "journalctl --unit=ssh.service --output=cat"

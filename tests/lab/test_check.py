@@ -1,5 +1,4 @@
-"""check on bare hosts: each fault is really made, found in the words that name it, and
-mended."""
+"""check on bare hosts: each test causes a real fault, finds it, and repairs it."""
 
 from __future__ import annotations
 
@@ -27,8 +26,8 @@ SLOW = (
     " kB/s' >&2"
 )
 NO_TCP = "#!/bin/sh\necho 'bash: /dev/tcp/a/1: No such file or directory' >&2\nexit 1"
-# the slowest write may be slow, one host has a data folder of root, and the release has
-# later fixes
+# These checks may have findings without a fault: the test machine's disk may be slow,
+# root owns the data directory on one host, and a newer patch release may exist.
 DEPENDS = {"disk", "account", "release"}
 READ_ONLY = "mount --bind /usr/local /usr/local && mount -o remount,ro,bind /usr/local"
 FOREIGN = (
@@ -40,12 +39,12 @@ SMALL = "mkdir -p /var/lib/etcd && mount -t tmpfs -o size=64M tmpfs /var/lib/etc
 
 @pytest.fixture(scope="module")
 def fresh(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
-    """Bare hosts, which the tests here share."""
+    """Return a project on bare hosts, shared by the tests of this module."""
     hosts.bare(releases=False)
     return Project(hosts, tmp_path_factory.mktemp("check"))
 
 
-def test_all_well(fresh: Project, hosts: Hosts) -> None:
+def test_check_passes_on_bare_hosts(fresh: Project, hosts: Hosts) -> None:
     done = fresh.inv("check", "--json")
     calm(done)
     assert done.json()["cluster"] == "test"
@@ -64,7 +63,7 @@ def test_all_well(fresh: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_a_deployed_cluster_is_as_fit(fresh: Project, hosts: Hosts) -> None:
+def test_check_passes_on_a_deployed_cluster(fresh: Project, hosts: Hosts) -> None:
     fresh.inv("deploy").ok()
     done = fresh.inv("check", "--json")
     calm(done)
@@ -77,7 +76,7 @@ def test_a_deployed_cluster_is_as_fit(fresh: Project, hosts: Hosts) -> None:
 
 
 def on(name: str, make: str, mend: str) -> Fault:
-    """A fault that a script on one host makes, and another one mends."""
+    """Return a fault that the script ``make`` causes and ``mend`` repairs."""
 
     @contextmanager
     def fault(project: Project) -> Iterator[None]:
@@ -91,7 +90,7 @@ def on(name: str, make: str, mend: str) -> Fault:
 
 
 def instead(name: str, program: str, text: str) -> Fault:
-    """Another program of that name comes first on one host."""
+    """Return a fault that shadows ``program`` on one host with the script ``text``."""
 
     @contextmanager
     def fault(project: Project) -> Iterator[None]:
@@ -105,7 +104,7 @@ def instead(name: str, program: str, text: str) -> Fault:
 
 
 def firewall(rule: str) -> Fault:
-    """On etcd02."""
+    """Return a fault that applies an nftables rule on etcd02."""
 
     @contextmanager
     def fault(project: Project) -> Iterator[None]:
@@ -209,7 +208,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "etcd02",
         ["/usr/local/bin/etcd", phrase("is read-only, and")],
     ),
-    "etcd of the distribution": (  # any program of that name, which does not answer
+    "etcd of the distribution": (  # an unresponsive binary named etcd
         on("etcd02", FOREIGN, "systemctl stop etcd; rm /usr/bin/etcd"),
         "machine",
         "error",
@@ -266,7 +265,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
 }
 
 
-# Which tests/lab/test_guards.py makes as well, or which are of the same kind.
+# Marked slow, because tests/lab/test_guards.py or a similar case also covers them.
 AGAIN = {
     "packets rejected",
     "read-only folder",
@@ -290,7 +289,7 @@ AGAIN = {
         for name, values in FAULTS.items()
     ],
 )
-def test_fault(
+def test_check_reports_fault(
     fresh: Project,
     fault: Fault,
     check: str,
@@ -315,7 +314,7 @@ def test_fault(
         )
 
 
-def test_every_fault_was_mended(fresh: Project) -> None:
+def test_check_passes_after_the_faults_are_repaired(fresh: Project) -> None:
     assert {
         check
         for check, state in states(fresh.inv("check", "--json")).items()
@@ -323,7 +322,7 @@ def test_every_fault_was_mended(fresh: Project) -> None:
     } <= DEPENDS
 
 
-def test_host_off_hides_nothing(fresh: Project, hosts: Hosts) -> None:
+def test_check_continues_past_an_unreachable_host(fresh: Project, hosts: Hosts) -> None:
     hosts.lab.off("etcd03")
     try:
         done = fresh.inv("check", "--json").failed(
@@ -336,7 +335,7 @@ def test_host_off_hides_nothing(fresh: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_one_host_twice(project: NewProject) -> None:
+def test_check_detects_two_members_on_one_host(project: NewProject) -> None:
     one, two, three = members()
     new = project(members=[one, {**two, "ssh": one["address"]}, three])
     done = new.inv("check", "--json").failed(5)
@@ -344,8 +343,8 @@ def test_one_host_twice(project: NewProject) -> None:
 
 
 @pytest.mark.slow
-def test_terminal_of_eighty_columns(fresh: Project, hosts: Hosts) -> None:
-    """Names of checks stay whole, and what is found is folded."""
+def test_check_output_fits_80_columns(fresh: Project, hosts: Hosts) -> None:
+    """Findings are wrapped, but the names of checks are never split."""
     hosts.firewall("etcd02", "tcp dport 2380 drop")
     try:
         fresh.env = {"COLUMNS": "80", "TERM": "xterm"}

@@ -1,5 +1,4 @@
-"""Access for applications on a real cluster: who can do what with the files that
-client.add writes."""
+"""The access that applications get from the files that client.add writes."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ PROCESS = "systemctl show etcd --property=MainPID"
 
 @pytest.fixture
 def open_(cluster: Project) -> Iterator[Project]:
-    """A cluster without authentication, and without users before and after."""
+    """Yield the shared cluster, then disable authentication and delete its users."""
     yield cluster
     cluster.inv("auth-disable", "--yes").ok()
     cluster.inv("etcdctl", "--", "del", "--prefix", "/service/").ok()
@@ -28,8 +27,8 @@ def open_(cluster: Project) -> Iterator[Project]:
         cluster.inv("etcdctl", "--", "role", "delete", name)
 
 
-def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:
-    """Also through the JSON gateway, and what etcd has refused."""
+def test_writes_are_attributed_to_their_clients(open_: Project, hosts: Hosts) -> None:
+    """This includes writes through the JSON gateway, and writes that etcd denied."""
     open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
     open_.inv("client.add", "patroni").ok()
     hosts.each("systemctl start etcdops-times.service")
@@ -61,7 +60,7 @@ def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:
         "/shop/a": [("application", "shop")],
         "/service/b": [("operator", "root")],
         "/service/c": [("application", "patroni")],
-        # both have sent the same
+        # Both clients sent the same request.
         "/service/d": [("unknown", "")],
         "/service/e": [("unknown", "")],
         "/service/f": [("application", "patroni")],
@@ -73,14 +72,13 @@ def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:
         for client in clients
         if client["kind"] != "address"
     }
-    # what root has deleted before this test may count
+    # A deletion by root before this test may be counted.
     assert writes.pop("root") in (1, 2)
     assert writes == {"patroni": 4, "shop": 3, gateway[1]: 1}
 
 
 def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) -> None:
-    """One that is known by its certificate, and one that speaks JSON and has a
-    password."""
+    """One application uses a certificate, the other the JSON gateway and a password."""
     done = open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
     assert phrase("can do everything, as every client") in done.lines[-1]
     open_.inv("client.add", "patroni").ok()
@@ -95,7 +93,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
         folder / "patroni/patroni.yaml"
     ).read_text()
     patroni = Gateway(folder / "patroni")
-    assert patroni.put("/service/a") != ""  # without its password
+    assert patroni.put("/service/a") != ""  # not logged in yet
     patroni.log_in()
     assert (patroni.put("/service/demo/leader"), DENIED in patroni.put("/shop/a")) == (
         "",
@@ -121,8 +119,11 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
 def test_a_revoked_application_is_refused_by_every_member(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """This restarts nobody; a lost list is found and put back, and an older copy of
-    pki/ is refused."""
+    """Revocation needs no restart, and cannot be undone by accident.
+
+    A stale copy of pki/ is refused, and a missing revocation list is reported and
+    replaced.
+    """
     new = project()
     new.inv("deploy").ok()
     folder = new.folder / "pki/clients"

@@ -1,8 +1,7 @@
-"""A cluster that an earlier release has built, on real hosts: this one runs it as it
-finds it.
+"""Operating a cluster that an earlier release deployed.
 
-tests/compatibility/README.md says what is put there. A failure here is a cluster of a
-user's that would be restarted, or not be understood, after an update.
+tests/compatibility/README.md describes the stored files. A failure here means that an
+update would restart a user's cluster, or fail to recognize it.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from tests.lab.deployment import settled
 from tests.lab.members import keep_certificates, let_in
 from tests.phrases import phrase
 
-# they may find something about the machine that the tests run on
+# These tasks may report findings about the test machine itself.
 LOOKS = {"doctor", "check"}
 RELEASES = sorted(HERE.glob("stored-*"))
 without_revocation_list = pytest.mark.parametrize(
@@ -31,7 +30,7 @@ without_revocation_list = pytest.mark.parametrize(
     scope="module", params=RELEASES, ids=lambda folder: folder.name.partition("-")[2]
 )
 def release(request: pytest.FixtureRequest) -> Path:
-    """The folder of what a release has stored."""
+    """Return the directory with the files that a release stored."""
     folder: Path = request.param
     return folder
 
@@ -40,8 +39,7 @@ def release(request: pytest.FixtureRequest) -> Path:
 def old_cluster(
     release: Path, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> Project:
-    """The folder that the cluster was run from; its members are on the hosts again, and
-    started."""
+    """Put the stored cluster on the hosts, start it, and return its project."""
     hosts.bare()
     project = Project(hosts, tmp_path_factory.mktemp("found"))
     put_project(release, project.folder)
@@ -50,11 +48,11 @@ def old_cluster(
     timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
     hosts.each(f"systemctl daemon-reload && systemctl start {timers}")  # as at boot
     project.inv("start").ok()
-    return project  # whoever uses the hosts next makes them bare
+    return project  # the next user of the hosts cleans them
 
 
-def test_deploy_restarts_nobody(old_cluster: Project) -> None:
-    """It only adds what that release did not have, such as the record of times."""
+def test_deploy_restarts_no_member(old_cluster: Project) -> None:
+    """Deploy only adds what the release did not have, such as etcdops-times.timer."""
     pids = old_cluster.hosts.each("pidof etcd")
     old_cluster.inv("deploy").ok()
     assert old_cluster.hosts.each("pidof etcd") == pids
@@ -64,14 +62,15 @@ def test_deploy_restarts_nobody(old_cluster: Project) -> None:
     settled(old_cluster)
 
 
-def test_documents_have_the_fields_that_they_had(
-    old_cluster: Project, release: Path
-) -> None:
-    """The unit that the earlier release has put on the hosts makes a backup first, with
-    the program that `deploy` has replaced: ``status`` is to know of it."""
+def test_json_output_keeps_its_fields(old_cluster: Project, release: Path) -> None:
+    """Every --json field of the earlier release still exists.
+
+    The earlier release's backup unit runs first, with the script that deploy may have
+    replaced. ``status`` must find that backup.
+    """
 
     def is_backed_up() -> bool:
-        """It makes none where its etcd gives no answer at once."""
+        """Run the backup unit, which skips the backup if etcd is slow to respond."""
         old_cluster.hosts.each("systemctl start etcdops-backup.service")
         return old_cluster.inv("status").code == 0
 
@@ -101,10 +100,9 @@ def test_certificates_are_replaced_without_a_restart(old_cluster: Project) -> No
     old_cluster.inv("health").ok()
 
 
-def test_its_backup_is_restored(old_cluster: Project) -> None:
-    """Since that backup one key was changed and one deleted; a restore that nobody has
-    confirmed is refused."""
-    # a name begins with its time
+def test_backup_of_an_earlier_release_is_restored(old_cluster: Project) -> None:
+    """One key was changed and one deleted after that backup was taken."""
+    # Names sort by time.
     backup = min(path.stem for path in old_cluster.folder.glob("backups/*.json"))
     assert old_cluster.inv("get", "/school/class/name").ok().lines == ["selene"]
     old_cluster.inv("restore", backup).failed(3)
@@ -117,10 +115,10 @@ def test_its_backup_is_restored(old_cluster: Project) -> None:
 
 @pytest.mark.slow
 @without_revocation_list
-def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> None:
-    """They have none, so this restarts them."""
+def test_first_revocation_restarts_the_members(old_cluster: Project) -> None:
+    """The members started without a revocation list, so they have to restart."""
     process = "systemctl show -P MainPID etcd"
-    old_cluster.inv("deploy").ok()  # if no test before has brought the new timers
+    old_cluster.inv("deploy").ok()  # installs the timers if necessary
     old_cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
     before = old_cluster.hosts.each(process)
     settled(old_cluster)
@@ -133,11 +131,8 @@ def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> 
 
 @pytest.mark.slow
 @without_revocation_list
-def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> None:
-    """The others were started without a list.
-
-    The run names them, and deploy restarts them.
-    """
+def test_removed_member_loses_access_after_a_restart(old_cluster: Project) -> None:
+    """Without a revocation list, the others allow it until deploy restarts them."""
     hosts, others, process = (
         old_cluster.hosts,
         ["etcd01", "etcd02"],
@@ -149,7 +144,7 @@ def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> N
     assert hosts.each(process, others) == before
     assert phrase(f"still give access to {', '.join(others)}") in done.stderr
     assert "inv deploy" in done.stderr
-    # with two members, none could restart
+    # In a cluster of two, no member could restart.
     old_cluster.inv("add-member", "etcd03", "--address=198.18.40.103").ok()
     old_cluster.inv("deploy").ok()
     assert not before.items() & hosts.each(process, others).items()

@@ -1,4 +1,4 @@
-"""The lab on Podman without root, and on Docker, as an ordinary user has it."""
+"""The lab on rootless Podman and on Docker, run by an ordinary user."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ with socket.create_server(("127.0.0.1", 22103)):
 
 @dataclass
 class Demo:
-    """A laptop on which the user has typed ./inv lab.demo."""
+    """A laptop on which the user has run ./inv lab.demo."""
 
     laptop: Laptop
     engine: str
@@ -43,7 +43,7 @@ class Demo:
         return [host["power"] for host in self.type("./inv lab.status --json").json()]
 
     def eventually(self, command: str) -> None:
-        """Type the command until it ends with 0."""
+        """Repeat the command until it succeeds, for at most two minutes."""
         until = time.monotonic() + 120
         while (done := self.type(command)).code:
             assert time.monotonic() < until, done
@@ -51,13 +51,13 @@ class Demo:
 
 @pytest.fixture(scope="module", params=["podman", "docker"])
 def demo(request: pytest.FixtureRequest) -> Iterator[Demo]:
-    """Each test leaves a healthy cluster of three, with the key of the demo."""
+    """Yield the demo. Each test must leave three healthy members and the demo's key."""
     with laptop_with(request.param) as laptop:
         yield Demo(laptop, request.param, laptop.type("./inv lab.demo").ok())
 
 
 def printed(done: Done, pattern: str) -> str:
-    """The command in the output that ``pattern`` has in brackets."""
+    """Return the command that ``pattern`` captures from the standard output."""
     [command] = re.findall(pattern, done.stdout)
     return command
 
@@ -68,16 +68,16 @@ def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> No
     demo.type(*re.findall(r"(\S*inv .*history latest)", demo.done.stderr)).ok()
     assert demo.type(f"{CLUSTER} get /demo/hello").ok().lines == ["world"]
     demo.type(f"{CLUSTER} snapshot.verify latest").ok()
-    # etcd's ports are known as its own, so nothing is refused
+    # The preflight checks must recognize that etcd itself holds its ports.
     demo.type(f"{CLUSTER} deploy").ok()
     assert demo.on_host("etcd01", "systemctl is-system-running") == "running"
-    # the sandbox of the unit applies
+    # The unit's sandbox is in effect.
     mounts = "findmnt -N $(pgrep -x etcd) -no VFS-OPTIONS /"
     assert demo.on_host("etcd01", mounts).startswith("ro,")
     assert len({demo.on_host(name, "cat /etc/machine-id") for name in NAMES}) == 3
 
 
-def test_only_this_machine_gets_in_and_only_with_the_key(demo: Demo) -> None:
+def test_ssh_is_local_only_and_requires_the_key(demo: Demo) -> None:
     login = printed(demo.type("./inv lab.up").ok(), r"\b(ssh -i .*)")
     assert demo.type(f"{login} hostname").ok().lines == ["etcd01"]
     sudo = {"ops": "sudo -n id -u", "opspw": "echo lab-sudo | sudo -S id -u"}
@@ -92,7 +92,7 @@ def test_only_this_machine_gets_in_and_only_with_the_key(demo: Demo) -> None:
     }
 
 
-def test_power_and_cables(demo: Demo) -> None:
+def test_cluster_survives_power_cuts_and_network_cuts(demo: Demo) -> None:
     stop = 'ExecStop="/usr/bin/touch /root/stopped-in-order"'
     demo.on_host("etcd03", f"touch /root/kept; systemd-run -p {stop} sleep infinity")
     demo.type("./inv lab.off etcd03 && ./inv lab.cut etcd02").ok()
@@ -102,7 +102,7 @@ def test_power_and_cables(demo: Demo) -> None:
     demo.type(f".venv/bin/python -c '{WHILE_PORT_IS_TAKEN}'").failed(3, ":22103")
     demo.type("./inv lab.heal etcd02").ok()
     demo.eventually(f"{CLUSTER} put /while/off 1")
-    # a host that lost its power while it was cut comes back with a network
+    # A host that was disconnected when it lost power boots with a network.
     demo.type("./inv lab.cut etcd02 && ./inv lab.off etcd02").ok()
     demo.type("./inv lab.on etcd02 && ./inv lab.on etcd03").ok()
     demo.eventually(f"{CLUSTER} health")

@@ -1,5 +1,4 @@
-"""Continuous backups: the WAL goes to the store all the time, and the cluster comes
-back from there alone."""
+"""Continuous backup: archiving the WAL, and restoring from the store alone."""
 
 from __future__ import annotations
 
@@ -48,8 +47,8 @@ LOGIN = {
     "AWS_SECRET_ACCESS_KEY": SECRET,
     "AWS_EC2_METADATA_DISABLED": "true",
 }
-# 70 MB, so that the WAL begins another file; each record is larger than one read
-# Zeros fill the WAL as well as other values, and take little time to pack and send.
+# 56 of these puts write 70 MB, which starts a new WAL segment. Each record is larger
+# than one read. Zeros are used because they are fast to compress and send.
 FILL_A_FILE = """put --command-timeout=50s /large <<END >/dev/null
 $(head -c 900000 /dev/zero | base64 -w0)
 END"""
@@ -64,7 +63,7 @@ def reads_from(name: str) -> str:
 
 
 @pytest.mark.timeout(400)
-def test_all_hosts_burn_and_this_machine_too(
+def test_cluster_is_restored_from_the_bucket_alone(
     project: NewProject,
     hosts: Hosts,
     s3: S3Server,  # noqa: F811
@@ -122,7 +121,7 @@ def test_all_hosts_burn_and_this_machine_too(
 
 @pytest.mark.fault
 @pytest.mark.timeout(600)
-def test_members_the_store_and_the_follower_fail(
+def test_archive_survives_member_store_and_archiver_failures(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     notifications = tmp_path / "notifications"
@@ -170,12 +169,12 @@ def test_members_the_store_and_the_follower_fail(
 
 @pytest.mark.fault
 @pytest.mark.timeout(600)
-def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
+def test_archive_handles_uncommitted_writes_and_raft_snapshots(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """An archiver that starts asks etcd01 first, so each fault is in that WAL."""
+    """A new archiver tries etcd01 first, so every fault is placed in its WAL."""
     settings = {
-        "election-timeout": 4000,  # so long a leader that is cut off takes writes
+        "election-timeout": 4000,  # an isolated leader accepts writes this long
         "snapshot-count": 10,
         "snapshot-catchup-entries": 30,
     }
@@ -223,10 +222,10 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
 
 @pytest.mark.fault
 @pytest.mark.timeout(600)
-def test_a_long_pause_a_gap_and_a_damaged_piece(
+def test_archive_gaps_and_damaged_files_are_reported(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """upkeep alone stores the WAL here."""
+    """There is no archiver process: only upkeep archives the WAL."""
     cluster = deployed(project, cluster={"settings": {"snapshot-count": 10}})
     cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
     cluster.write()
@@ -250,14 +249,14 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
     assert len(stored_files(store)) > 2
     cluster.inv("snapshot.schedule").ok()
     kept.fill(cluster, "a")
-    upkeep()  # which also collects the backup of a host
+    upkeep()  # also collects a scheduled backup
     second = cluster.inv("snapshot.list", "--json").ok().json()["backups"][0]["name"]
     drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok().json()
     assert drill["drill"]["log"]["same_keys_as"] == second
     assert drill["drill"]["log"]["revision"] == kept.revision(cluster)
 
     fill_a_file()
-    # as etcd does it, on hosts that keep no old files
+    # Purge segments as etcd does on hosts that do not retain old WAL files.
     hosts.each(f"cd {DATA}/member; rm -rf old-wal; rm -f wal/000000000000000[01]-*")
     assert phrase("has a gap from") in upkeep()
     assert spans() == 2
@@ -280,7 +279,7 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
 
 @pytest.mark.fault
 @pytest.mark.timeout(600)
-def test_old_disks_come_back_and_the_cluster_gets_other_ids(
+def test_archiver_detects_rollbacks_and_new_cluster_ids(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     notifications = tmp_path / "notifications"
@@ -294,7 +293,8 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         lost_at = archiver.catches_up()
         before = everything(cluster)
 
-        # It must not see the cluster while that is behind, which is easy to tell.
+        # Pause the archiver until the cluster has overtaken the archive. A cluster that
+        # is still behind would be easy to detect.
         archiver.process.signal(signal.SIGSTOP)
         cluster.inv("stop", "--yes").ok()
         hosts.each(f"rm -rf {DATA} /var/lib/etcdops/times*; mv {COPY} {DATA}")
@@ -323,7 +323,7 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         archiver.catches_up()
         last = everything(cluster)
 
-        # somebody deploys on the new hosts, instead of a restore
+        # The operator deploys to the new hosts by mistake, instead of restoring.
         archiver.process.signal(signal.SIGSTOP)
         hosts.begun.remove(archiver.process)
         hosts.bare()
@@ -338,7 +338,9 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> None:
+def test_archiver_survives_an_upgrade_and_exits_when_disabled(
+    project: NewProject, hosts: Hosts
+) -> None:
     cluster = deployed(project, version=OLD, release=archives(hosts, OLD, PATCH))
 
     def newest_backup() -> str:
@@ -369,7 +371,7 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
 
 @pytest.fixture
 def sftp_folder(hosts: Hosts) -> Iterator[Path]:
-    """etcd03 serves SFTP. Gives the store's folder there, as this machine sees it."""
+    """Serve SFTP on etcd03, and yield the local path of the store's directory."""
     config = "/etc/ssh/sshd_config"
     internal = "-e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp'"
     hosts.sh("etcd03", f"sed -i.old {internal} {config}; systemctl restart ssh")
@@ -380,7 +382,7 @@ def sftp_folder(hosts: Hosts) -> Iterator[Path]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_config_changes_the_store_and_its_commands_copy_the_backups(
+def test_printed_commands_copy_backups_to_a_new_store(
     project: NewProject,
     s3: S3Server,  # noqa: F811
     sftp_folder: Path,
@@ -388,7 +390,7 @@ def test_config_changes_the_store_and_its_commands_copy_the_backups(
 ) -> None:
     cluster = project(members=members("etcd01"), backup={"continuous": CONTINUOUS})
     cluster.env |= LOGIN
-    path = f"{Path(sys.prefix, 'bin')}:{os.environ['PATH']}"  # it has rclone
+    path = f"{Path(sys.prefix, 'bin')}:{os.environ['PATH']}"  # for rclone
     shell = {**cluster.environment, **LOGIN, "PATH": path}
     cluster.inv("deploy").ok()
     with ArchiverProcess(cluster, cluster.folder / "backups") as archiver:
@@ -418,7 +420,7 @@ def test_config_changes_the_store_and_its_commands_copy_the_backups(
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_one_member_of_3_4_with_a_password_and_sftp(
+def test_wal_of_3_4_with_passwords_is_archived_only_encrypted(
     project: NewProject, hosts: Hosts, sftp_folder: Path, tmp_path: Path
 ) -> None:
     sftp = {"host": address("etcd03"), "path": SFTP_FOLDER}

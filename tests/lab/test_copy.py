@@ -1,4 +1,4 @@
-"""A copy of another cluster, from a folder that it cannot write to."""
+"""Restoring a copy of another cluster from a read-only store."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ APPLICATIONS = {
 }
 
 
-def test_a_copy_gives_no_advice_about_the_applications_of_production(
+def test_copy_leaves_production_and_its_applications_alone(
     project: NewProject, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     production = project(members=members("etcd01"), backup={"continuous": CONTINUOUS})

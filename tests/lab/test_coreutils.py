@@ -1,4 +1,4 @@
-"""Hosts that have other coreutils than those of GNU, and another sudo."""
+"""Hosts with uutils or BusyBox instead of GNU coreutils, and with sudo-rs."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ RUN_BACKUP = (
     " etcdops-backup.service"
 )
 ZONES = Path("/usr/share/zoneinfo")
-# Links to busybox for what coreutils has and busybox, too. Not for what starts other
-# programs: it would take those from busybox, and the shell as well.
+# Replaces each coreutils command that BusyBox has. Commands that start other programs
+# are skipped, because they would run BusyBox's applets, including its shell.
 LINKS = """
 cd /usr/local/sbin
 for program in $(dpkg -L coreutils | sed -n 's|.*/s*bin/||p'); do
@@ -39,13 +39,15 @@ done
 
 @pytest.fixture(scope="module")
 def two(hosts: Hosts) -> Iterator[list[dict[str, Any]]]:
-    """The members section for two hosts with the coreutils and the sudo that Ubuntu
-    has since 25.10."""
+    """Yield the members section for two hosts with uutils and sudo-rs.
+
+    Ubuntu has used both since 25.10.
+    """
     with hosts.more(5, (image.RUST_RELEASE,)) as members:
         yield members[3:]
 
 
-def test_deploy_backup_remove_and_upgrade(
+def test_main_tasks_work_with_uutils_and_sudo_rs(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
     for said in hosts.each(VERSIONS, (PLAIN, HARDENED)).values():
@@ -75,10 +77,10 @@ def test_deploy_backup_remove_and_upgrade(
 
 
 @pytest.mark.slow
-def test_packed_and_plain_blocks(
+def test_compressed_and_plain_blocks_survive_uutils_dd(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
-    """Each `dd` must read its block of a pipe, and not a byte of the next."""
+    """Each `dd` must read exactly its own block from the pipe."""
     hosts.sh(PLAIN, BARE)
     project = Project(hosts, tmp_path, members=two[:1], ssh={"user": "ops"})
     project.inv("deploy").ok()
@@ -93,11 +95,10 @@ def test_packed_and_plain_blocks(
 
 
 @pytest.mark.slow
-def test_upgrade_and_downgrade_in_time_zones_with_odd_names(
+def test_upgrade_and_downgrade_work_in_ambiguous_time_zones(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
-    """CST is the time of Shanghai, and also that of Chicago. The `date` of uutils does
-    not know HKT."""
+    """CST means both Shanghai and Chicago, and uutils' `date` does not know HKT."""
     lab.install(["tzdata"])
     hosts.sh(PLAIN, BARE)
     project = Project(
@@ -126,7 +127,7 @@ def test_sudo_with_a_password_on_a_hardened_host(
 
 
 @pytest.mark.slow
-def test_busybox(project: NewProject, hosts: Hosts) -> None:
+def test_main_tasks_work_with_busybox(project: NewProject, hosts: Hosts) -> None:
     lab.install(["busybox-static"])
     names = lab.NAMES[:2]
     new = project(members=lab.members(*names), backup={"schedule": {"dir": BACKUPS}})

@@ -1,5 +1,4 @@
-"""deploy from nothing, and each documented step alone: as any account, on any release,
-with TLS and without."""
+"""The first deploy and its individual steps, across accounts, releases and TLS."""
 
 from __future__ import annotations
 
@@ -22,7 +21,7 @@ SAID = (
 
 
 def no_stray_words(hosts: Hosts) -> None:
-    """etcd only warns of a setting that it does not know."""
+    """Check the journal, because etcd only warns about an unknown setting."""
     said = hosts.each(SAID.format("cat"))
     for name, text in said.items():
         assert "recognized and used environment variable" in text, name
@@ -30,8 +29,11 @@ def no_stray_words(hosts: Hosts) -> None:
 
 
 def one_answered_before_the_others_began(hosts: Hosts) -> None:
-    """Else each may wait 1 s for each other, whose port is open and who does not answer
-    yet."""
+    """Check that etcd01 served peer traffic before the other members started.
+
+    Otherwise each member may wait 1 s for every peer whose port is open but not yet
+    served.
+    """
     said = {
         name: text.splitlines()
         for name, text in hosts.each(SAID.format("short-unix")).items()
@@ -48,13 +50,13 @@ def one_answered_before_the_others_began(hosts: Hosts) -> None:
 @pytest.mark.parametrize(
     ("version", "tls", "user"),
     [
-        (NEW, True, "opspw"),  # most other tests have 3.6
+        (NEW, True, "opspw"),  # most other tests use 3.6
         pytest.param(VERSION, False, "root", marks=pytest.mark.slow),
         pytest.param("3.4.23", True, "root", marks=pytest.mark.slow),
         pytest.param("3.5.30", True, "ops", marks=pytest.mark.slow),
     ],
 )
-def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
+def test_deploy_creates_a_cluster_and_is_idempotent(
     project: NewProject, hosts: Hosts, version: str, tls: bool, user: str
 ) -> None:
     new = project(version=version, tls=tls, ssh={"user": user})
@@ -73,19 +75,17 @@ def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
 
 
 @pytest.mark.slow
-def test_password_at_the_prompt(project: NewProject) -> None:
+def test_sudo_password_is_asked_once_and_not_echoed(project: NewProject) -> None:
     new = project(ssh={"user": "opspw"})
     prompt = phrase("[sudo] password for ")
     done = new.terminal("deploy", answers={f"{prompt}opspw": SUDO_PASSWORD}).ok()
-    assert done.stdout.count(prompt) == 1  # one for all hosts
+    assert done.stdout.count(prompt) == 1  # one prompt for all hosts
     assert SUDO_PASSWORD not in done.stdout
     assert set(new.hosts.each("systemctl is-active etcd").values()) == {"active"}
 
 
 @pytest.mark.parametrize("tls", [True, pytest.param(False, marks=pytest.mark.slow)])
-def test_steps_in_the_order_of_the_guide_are_deploy(
-    project: NewProject, tls: bool
-) -> None:
+def test_guide_steps_are_equivalent_to_deploy(project: NewProject, tls: bool) -> None:
     new = project(tls=tls)
     for step in STEPS if tls else STEPS[2:]:
         listed = new.inv(step, "--dry-run").ok()
@@ -105,7 +105,7 @@ def test_steps_in_the_order_of_the_guide_are_deploy(
             assert lines == [NOTHING_TO_DO], step
 
 
-def test_members_with_ipv6_addresses(project: NewProject, hosts: Hosts) -> None:
+def test_deploy_supports_ipv6_addresses(project: NewProject, hosts: Hosts) -> None:
     new = project(members=members(ipv6=True))
     new.inv("deploy").ok()
     new.healthy()
@@ -128,8 +128,9 @@ def test_members_with_ipv6_addresses(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
-    """A cluster of one member is a cluster, too."""
+def test_single_member_cluster_deploys_and_restarts(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project(members=members("etcd02"))
     new.inv("deploy").ok()
     new.healthy()
@@ -144,7 +145,9 @@ def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_verify_of_plain_http(project: NewProject, hosts: Hosts) -> None:
+def test_verify_passes_on_a_plain_http_cluster(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project(version="3.4.23", tls=False, ssh={"user": "ops"})
     new.inv("verify").failed(3, "inv deploy")
     assert "no-cluster" in new.refusal_kinds()

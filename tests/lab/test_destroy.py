@@ -1,4 +1,4 @@
-"""destroy on real hosts: what it removes, what it keeps, and the way back."""
+"""destroy on real hosts: what it removes, what it keeps, and restoring afterward."""
 
 from __future__ import annotations
 
@@ -29,13 +29,11 @@ DESTROY = ("destroy", "--yes")
 
 
 def traces(hosts: Hosts) -> set[str]:
-    """Files, units and accounts of any host that are named after etcd."""
+    """Return the files, units and accounts on any host that are named after etcd."""
     return set(" ".join(hosts.each(OURS).values()).split())
 
 
-def test_the_cluster_comes_back_after_it_was_destroyed(
-    project: NewProject, hosts: Hosts
-) -> None:
+def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) -> None:
     hosts.each("rm -rf /opt/etcd*; mkdir -p /var/lib/prometheus")
     before = traces(hosts)
     new = project(
@@ -48,7 +46,7 @@ def test_the_cluster_comes_back_after_it_was_destroyed(
     keys = kept.keys(new)
 
     asked = new.refuses(3, task=["destroy"], kind="no-terminal").stderr
-    # The leader comes last, whichever member that is.
+    # The order of the hosts varies, because the leader comes last.
     assert re.search("etcd03.* /etc/systemd/system/etcdops-backup.timer", asked)
     assert phrase("connected now from") in asked
     done = new.as_planned(*DESTROY)
@@ -95,7 +93,7 @@ def test_stopped_members_are_backed_up_first(project: NewProject, hosts: Hosts) 
         new.inv(*DESTROY, "--delete-data").failed(1, phrase("nothing was removed"))
     hosts.each("test -d /var/lib/etcd/default.etcd/member/wal")
 
-    # userdel keeps a group that has another member
+    # userdel keeps a group that has another member.
     hosts.sh(FIRST, "usermod -aG etcd nobody")
     new.inv(*DESTROY, "--delete-data").ok()
     new.inv("restore", "latest", "--yes").ok()
@@ -136,7 +134,7 @@ def test_files_of_a_store_or_another_cluster_stay(
     left = hosts.sh(FIRST, f"ls -d {backups}/* /var/lib/etcd*/*").split()
     assert left == [f"{namesake}.db", f"{namesake}.json", "/var/lib/etcd/aside-other"]
 
-    # an SFTP store in the same directory has no marker but its manifests
+    # An SFTP store in the same directory is recognizable only by its manifests.
     on_host = Path(f"/proc/{hosts.pid(FIRST)}/root{backups}")
     for path in new.folder.glob("backups/test-*"):
         shutil.copy(path, on_host)
@@ -145,7 +143,7 @@ def test_files_of_a_store_or_another_cluster_stay(
     assert {*on_host.iterdir()} == stored
 
 
-def test_what_forbids_it_and_a_run_that_is_killed(
+def test_destroy_refuses_when_unsafe_and_keeps_foreign_files(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project(members=members(FIRST))

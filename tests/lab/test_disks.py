@@ -1,4 +1,4 @@
-"""The data and its write-ahead log, each on a disk of its own."""
+"""Separate disks for the data directory and the WAL."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from tests.lab.writer import Writer
 from tests.phrases import phrase
 
 
-def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -> None:
+def test_separate_disks_work_from_the_first_deploy(
+    project: NewProject, hosts: Hosts, disks: None
+) -> None:
     ours = project()
     ours.config["cluster"] |= {"data_dir": "/disks/data", "wal_dir": "/disks/log"}
     ours.write()
@@ -56,11 +58,13 @@ def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -
 
 
 @pytest.mark.slow
-def test_systemd_follows_no_link_to_the_log(
+def test_unit_guard_does_not_follow_the_wal_link(
     project: NewProject, hosts: Hosts, disks: None
 ) -> None:
-    """SELinux may forbid that. The guard works all the same, and its change restarts no
-    member."""
+    """SELinux may forbid systemd to follow the link.
+
+    The start guard must work regardless, and updating it must not restart a member.
+    """
     ours = project(cluster={"wal_dir": "/disks/log"})
     ours.inv("deploy").ok()
     unit = hosts.sh("etcd01", f"cat {paths.UNIT}")
@@ -91,13 +95,13 @@ def test_systemd_follows_no_link_to_the_log(
 
 
 @pytest.mark.slow
-def test_moved_while_a_client_writes(
+def test_data_moves_to_new_disks_without_lost_writes(
     project: NewProject, hosts: Hosts, disks: None
 ) -> None:
     ours = project()
     ours.inv("deploy").ok()
     ours.config["cluster"] |= {"data_dir": "/disks/data", "wal_dir": "/disks/log"}
-    # where this host has a disk already
+    # This host already has a disk there.
     ours.config["members"][2]["data_dir"] = "/var/lib/etcd"
     ours.write()
     with Writer(ours) as writer:

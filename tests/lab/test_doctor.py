@@ -1,5 +1,4 @@
-"""doctor on a real cluster: each fault is really made, found in the words that name it,
-and mended."""
+"""doctor on a real cluster: each test causes a fault, finds it, and repairs it."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ from tests.lab.findings import MEASURED, OFF_CLOCK, calm, findings, states
 from tests.phrases import phrase
 
 SSL = "/etc/etcd/ssl"
-# bytes: room for a database that is worth a defragmentation, and soon full
+# In bytes: large enough to make defragmentation worthwhile, but quick to fill.
 QUOTA = 192 << 20
 MIB = 1 << 20
 Fault = Callable[[Project], AbstractContextManager[None]]
@@ -28,14 +27,14 @@ Fault = Callable[[Project], AbstractContextManager[None]]
 
 @pytest.fixture(scope="module", autouse=True)
 def end(hosts: Hosts) -> Iterator[None]:
-    """No other test takes this cluster, with its small quota, for the usual one."""
+    """Keep other modules from reusing this cluster, which has a small quota."""
     yield
     hosts.cluster = None
 
 
 @pytest.fixture
 def patient(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
-    """A healthy cluster with a backup, which the tests here share."""
+    """Return a healthy cluster with a backup, shared by the tests of this module."""
     settings = {"quota-backend-bytes": QUOTA}
     known = hosts.cluster
     if (
@@ -52,7 +51,7 @@ def patient(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
     return known
 
 
-def test_all_well(patient: Project, hosts: Hosts) -> None:
+def test_doctor_passes_on_a_healthy_cluster(patient: Project, hosts: Hosts) -> None:
     before = hosts.listing()
     done = patient.inv("doctor", "--json")
     calm(done)
@@ -60,7 +59,7 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
     assert document["cluster"] == "test"
     assert list(states(done)) == list(DOCTOR)
     remarked = {check for check, state in states(done).items() if state != "ok"}
-    # notes that it has later fixes, and that backup.include_folder is not set
+    # Notes may report a newer patch release, and that backup.include_folder is not set.
     assert remarked <= {*MEASURED, "release", "folder"}
     rows = document["members"]
     assert [row["member"] for row in rows] == list(NAMES)
@@ -105,14 +104,13 @@ def script(project: Project, name: str, make: str, mend: str) -> Iterator[None]:
 
 
 def on(name: str, make: str, mend: str) -> Fault:
-    """A fault that a script on one host makes, and another one mends."""
+    """Return a fault that the script ``make`` causes and ``mend`` repairs."""
     return lambda project: script(project, name, make, mend)
 
 
 @contextmanager
 def clock_off(project: Project) -> Iterator[None]:
-    """The kernel's clock is all hosts' here, and this machine's: what the host says of
-    it is what is off."""
+    """Make `date` report a wrong time on etcd02, since all hosts share one clock."""
     project.hosts.put("etcd02", "/usr/local/sbin/date", OFF_CLOCK)
     try:
         yield
@@ -131,7 +129,7 @@ def firewalled(project: Project) -> Iterator[None]:
 
 @contextmanager
 def small_packets_only(project: Project) -> Iterator[None]:
-    """As in a tunnel with a smaller MTU; this machine is not behind it."""
+    """Drop large packets between members, like a tunnel with a smaller MTU."""
     rule = "ip saddr {198.18.40.101, 198.18.40.102} meta length > 1400 drop"
     project.hosts.firewall("etcd03", rule)
     try:
@@ -146,7 +144,7 @@ def foreign_member(project: Project) -> Iterator[None]:
         "member add ghost --learner --peer-urls=https://198.18.40.199:2380 >/dev/null"
         " 2>&1 && echo added; true"
     )
-    # not within 5 s of a start
+    # etcd rejects this within 5 s of a member's start.
     project.hosts.eventually(lambda: project.etcdctl("etcd01", words))
     try:
         yield
@@ -160,8 +158,7 @@ def foreign_member(project: Project) -> Iterator[None]:
 
 @contextmanager
 def pair(project: Project, name: str, role: str, ends: timedelta) -> Iterator[None]:
-    """Another certificate on one host's disk, of the right CA, that ends that long from
-    now."""
+    """Install a certificate from the cluster's CA that expires ``ends`` from now."""
     pki = project.folder / "pki"
     stem = "ca" if role == "server" else "peer-ca"
     now = datetime.now(UTC)
@@ -192,7 +189,7 @@ def pair(project: Project, name: str, role: str, ends: timedelta) -> Iterator[No
 
 @contextmanager
 def old_pair_served(project: Project) -> Iterator[None]:
-    """In etcd's own view of the file system lies another pair than on the host."""
+    """Make etcd serve a different certificate from the one on the host's disk."""
     enter = "nsenter -m -t $(systemctl show -P MainPID etcd)"
     with pair(project, "etcd02", "server", timedelta(days=200)):
         project.hosts.sh(
@@ -227,7 +224,7 @@ def stale_backup(project: Project) -> Iterator[None]:
     for old, new in moved.items():
         old.rename(new)
     try:
-        # this machine knows of no newer one
+        # Hide the local record of the newer backup.
         with away(project.folder / ".etcdops/backup-test.json"):
             yield
     finally:
@@ -382,7 +379,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
 }
 
 
-# Which another test makes as well, here or for `check`, or which are of the same kind.
+# Marked slow, because a similar case here or for `check` also covers them.
 AGAIN = {
     "unit disabled",
     "crashes",
@@ -405,7 +402,7 @@ AGAIN = {
         for name, values in FAULTS.items()
     ],
 )
-def test_fault(
+def test_doctor_reports_fault(
     patient: Project,
     fault: Fault,
     check: str,
@@ -428,7 +425,7 @@ def test_fault(
     assert patient.as_deployed()
 
 
-def test_days_left_tell_both_certificates(patient: Project) -> None:
+def test_days_left_cover_served_and_installed_certificates(patient: Project) -> None:
     with old_pair_served(patient):
         row = patient.inv("doctor", "--json").failed(5).json()["members"][1]
         assert (row["served_days_left_2379"], row["served_days_left_2380"]) == (
@@ -438,8 +435,10 @@ def test_days_left_tell_both_certificates(patient: Project) -> None:
         assert row["days_left_2379"] >= 363
 
 
-def test_sshd_that_forwards_nothing(patient: Project, hosts: Hosts) -> None:
-    """Then some of it cannot be seen, and that is said."""
+def test_doctor_notes_when_ssh_forwarding_is_disabled(
+    patient: Project, hosts: Hosts
+) -> None:
+    """Without forwarding, doctor reports which checks it could not perform."""
     config = "/etc/ssh/sshd_config.d/test.conf"
     hosts.sh("etcd02", f"echo AllowTcpForwarding no >{config} && systemctl reload ssh")
     try:
@@ -456,7 +455,9 @@ def test_sshd_that_forwards_nothing(patient: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_host_off_hides_nothing(patient: Project, hosts: Hosts) -> None:
+def test_doctor_continues_past_an_unreachable_host(
+    patient: Project, hosts: Hosts
+) -> None:
     hosts.lab.off("etcd03")
     try:
         hosts.sh("etcd02", "systemctl disable etcd")
@@ -475,15 +476,16 @@ def test_host_off_hides_nothing(patient: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_database_that_is_mostly_empty_then_full(
+def test_doctor_reports_a_fragmented_or_full_database(
     patient: Project, hosts: Hosts
 ) -> None:
-    """The last one: what fills it stays on the hosts."""
+    """The data stays on the hosts, so the cluster cannot be reused afterward."""
     hosts.sh("etcd01", FILL.format(count=100, key="/big/$n"))
     patient.etcdctl("etcd01", "del --prefix /big/ >/dev/null")
     revision = patient.inv("put", "/after", "1", "--json").ok().json()["revision"]
     patient.etcdctl("etcd01", f"compact {revision} --physical")
-    # Each drops what is compacted at its own pace, and counts it when it next writes.
+    # Each member frees compacted revisions at its own pace, and updates its size on the
+    # next write.
     write = "put /next 1 >/dev/null"
     hosts.eventually(
         lambda: [
@@ -507,7 +509,7 @@ def test_database_that_is_mostly_empty_then_full(
         "192.0 MiB" in text and "inv space" in text
         for _, text in findings(done, "database")
     )
-    assert states(done)["service"] == "ok"  # the alarm is told once
+    assert states(done)["service"] == "ok"  # the alarm is reported only once
     hosts.cluster = None
 
 
@@ -523,7 +525,9 @@ rm /run/big
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("version", "tls"), [("3.4.23", False), ("3.5.30", True)])
-def test_other_releases(project: NewProject, version: str, tls: bool) -> None:
+def test_doctor_supports_older_releases(
+    project: NewProject, version: str, tls: bool
+) -> None:
     new = project(version=version, tls=tls)
     new.inv("deploy").ok()
     done = new.inv("doctor", "--json").failed(5, "backup")
@@ -537,7 +541,7 @@ def test_other_releases(project: NewProject, version: str, tls: bool) -> None:
     assert ill - MEASURED <= {"backup", "release"}
 
 
-def test_no_cluster_yet(project: NewProject) -> None:
+def test_doctor_advises_deploy_on_bare_hosts(project: NewProject) -> None:
     new = project()
     done = new.inv("doctor", "--json").failed(5, "service")
     assert [name for name, _ in findings(done, "service")] == [*NAMES]

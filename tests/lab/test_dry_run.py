@@ -1,6 +1,8 @@
-"""The life of one cluster, with every task that has --dry-run: the dry run changes
-nothing, the run records the plan that the dry run has printed, and the hosts show that
-it has done that."""
+"""Every task with --dry-run, run in sequence over the life of one cluster.
+
+The dry run must change nothing, the real run must record the same plan, and the hosts
+must show the planned changes.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,7 @@ TEXTFILES = "/var/lib/prometheus"
 
 @dataclass(frozen=True)
 class Case:
-    """``before`` gives the task something to do, and may return further words."""
+    """A command and its setup, ``before``, which may return one more argument."""
 
     command: str
     before: Callable[[Project], object] = lambda project: None
@@ -70,13 +72,13 @@ def old_data(project: Project) -> str:
 
 
 def follower(project: Project) -> str:
-    """Which one has applied most may change between two runs."""
+    """Name the new leader, because the default can change between two runs."""
     return min(set(NAMES) - {leader(project)})
 
 
 def lose_data(project: Project) -> None:
     lose_a_disk(project)
-    # or systemd tries to start it again, while the dry run is watched
+    # Otherwise systemd keeps restarting etcd, which looks like a change by the dry run.
     project.hosts.sh("etcd02", "systemctl stop etcd")
 
 
@@ -158,7 +160,8 @@ LIFE = [
     Case(f"adopt {guide.ALL[0]}", hand_to_kubeadm),
     Case("deploy --from-kubeadm"),
 ]
-# They record no plan, and print what they change: how that reads in a dry run.
+# These tasks print their changes instead of recording a plan. Each pair is a pattern
+# and a replacement that turn the real output into that of the dry run.
 PRINT_CHANGES = {
     "gen-ca": ("", ""),
     "gen-server-cert": ("", ""),
@@ -169,15 +172,15 @@ PRINT_CHANGES = {
         phrase("delete ") + r"\1 keys" + phrase(f" with the prefix {kept.PREFIX}"),
     ),
 }
-# Their dry runs also show what they have found.
+# The dry runs of these tasks also print their findings.
 EXPLAIN = {"adopt", "space"}
-# Their dry runs begin with the lines of --plan.
+# The dry runs of these tasks start with the output of --plan.
 HAVE_NOTES = {"upgrade", "downgrade"}
-# They need systemd on the operator's machine, so a host is that machine.
+# These tasks need systemd on the control machine, so they run on a lab host.
 ON_OPERATORS_HOST = {"upkeep.schedule", "upkeep.unschedule"}
 
 
-def test_no_task_is_left_out() -> None:
+def test_every_task_with_a_dry_run_has_a_case() -> None:
     with_dry_run = {
         name
         for name in ns.task_names
@@ -187,9 +190,9 @@ def test_no_task_is_left_out() -> None:
 
 
 def state(project: Project) -> dict[str, object]:
-    """What is on each host that is on, in config.yaml, and in each folder here.
+    """Return the state of the running hosts and of the project directory.
 
-    "here": the timers of the operator's machine.
+    The entry "here" lists the timers on the control machine.
     """
     hosts = project.hosts
     found: dict[str, object] = {**hosts.listing([n for n in MEMBERS if hosts.pid(n)])}
@@ -203,22 +206,21 @@ def state(project: Project) -> dict[str, object]:
 
 
 def changed_lines(before: object, now: object) -> set[object]:
-    """Those in the listing of a host; of a folder here, the files."""
+    """Return the changed lines of a host listing, or the changed local files."""
     if isinstance(now, str):
         return {*before.splitlines()} ^ {*now.splitlines()}
     return {file for file, _ in before.items() ^ now.items()}
 
 
 def inv(project: Project, *words: str) -> list[str]:
-    """The lines that a task prints."""
+    """Run a task, and return the lines that it prints."""
     if words[0] in ON_OPERATORS_HOST:
         return project.hosts.sh(OPERATOR, f"{INV} {shlex.join(words)}").splitlines()
     return project.inv(*words).ok().lines
 
 
 def first_decision(project: Project, task: str) -> list[str]:
-    """The plan in the record of the last run. A task may call others, which add
-    theirs."""
+    """Return the first plan in the last run record; nested tasks add later ones."""
     if task in ON_OPERATORS_HOST:
         newest = f"cd '{HOME}/.etcdops/runs' && cat $(ls -t | head -n 1)"
         record = project.hosts.sh(OPERATOR, newest)
@@ -231,7 +233,7 @@ def first_decision(project: Project, task: str) -> list[str]:
 
 
 def differences(project: Project, words: list[str]) -> list[str]:
-    """Run a task after its dry run: in what they differ."""
+    """Run a task after its dry run, and return the discrepancies."""
     before = state(project)
     planned = inv(project, *words, "--dry-run")
     wrong = [
@@ -269,17 +271,20 @@ def differences(project: Project, words: list[str]) -> list[str]:
 
 
 def is_record_of_folder(changed: object) -> bool:
-    """The store gets one after any task that has changed pki/. No plan lists it."""
+    """Return whether this is the store's record of the project directory.
+
+    Any task that changes pki/ writes one, and no plan lists it.
+    """
     return "/backup/folder/" in str(changed)
 
 
 def without_times(lines: list[str]) -> list[str]:
-    """The run may begin in the minute after its dry run."""
+    """Mask timestamps, because the run may start a minute after its dry run."""
     return [re.sub(r"[\d-]{10} \d\d:\d\d UTC", "NOW", line) for line in lines]
 
 
 def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[str]:
-    """Compare the lines for one host with its listings before and after the run."""
+    """Yield the discrepancies between a host's plan lines and its actual changes."""
     lines = [line for line in planned if line.startswith(f"{name}  ")]
     changed = {line.split("\t")[0] for line in changed_lines(before, after)}
     has_other_process = any(line.startswith("MainPID=") for line in changed)
@@ -294,7 +299,7 @@ def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[s
 
 @pytest.fixture
 def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """Without a cluster yet. It may learn the key of a host at a new address."""
+    """Yield an undeployed project that accepts host keys at new addresses."""
     five.each(BARE, ["etcd05"])
     known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
     ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
@@ -320,7 +325,7 @@ def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_no_member_of_two_would_restart(project: NewProject) -> None:
+def test_restart_in_a_two_member_cluster_is_refused(project: NewProject) -> None:
     two = project(members=members()[:2])
     two.inv("deploy").ok()
 

@@ -1,4 +1,4 @@
-"""An undo in a Kubernetes that stores objects in newer encodings."""
+"""Restoring Kubernetes objects that are stored in newer encodings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WITH_CBOR = "--feature-gates=CBORServingAndStorage=true"
 PARTS = "widget/db secret/db-password configmap/settings"
 
 
-def test_a_custom_resource_in_cbor_comes_back_with_what_it_owns(
+def test_cbor_custom_resource_is_restored_with_its_dependents(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project(tls=False, members=members()[:1])

@@ -1,4 +1,4 @@
-"""Hosts with the defaults of RHEL, above all firewalld; and the same hosts with ufw."""
+"""Hosts with RHEL's defaults, especially firewalld, and the same hosts with ufw."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SET_UP = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "st
 
 @pytest.fixture
 def new(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """A project for three fresh hosts, on which only SSH is open."""
+    """Yield a project for three new hosts on which only SSH is open."""
     hosts.bare()
     with hosts.more(6, kinds=[ENTERPRISE]):
         hosts.each(START_FIREWALLD, ALL)
@@ -46,14 +46,14 @@ def configure(project: Project, **sections: object) -> None:
 
 
 def open_ports(hosts: Hosts, source: str, name: str) -> list[int]:
-    """The ports of etcd on the host ``name`` that the host ``source`` connects to."""
+    """Return the etcd ports on ``name`` that the host ``source`` can connect to."""
     connect = f"timeout 3 bash -c 'exec 3<>/dev/tcp/{ADDRESS[name]}/$0' $port"
     script = f"for port in 2379 2380; do ! {connect} || echo $port; done"
     return [*map(int, hosts.sh(source, script).split())]
 
 
 def peers(hosts: Hosts, name: str) -> set[str]:
-    """The addresses for which firewalld has a rule for the peer port."""
+    """Return the addresses that firewalld allows on the peer port."""
     running, permanent = (
         set(re.findall(r'"([\d.]+)/32" port port="2380"', hosts.sh(name, command)))
         for command in (
@@ -71,7 +71,7 @@ def closed(port: int, firewall: str = "firewalld") -> str:
 
 
 def refused(project: Project, task: Sequence[str], *words: str) -> Done:
-    """A run that names a closed port, and changes nothing."""
+    """Run a task that must refuse because of a closed port, and change nothing."""
     before = project.hosts.listing(ALL)
     done = project.inv(*task).failed(3, *words)
     print(done.stderr)
@@ -89,7 +89,7 @@ def type_advice(hosts: Hosts, done: Done) -> None:
 
 
 def firewall_of_init(project: Project) -> object:
-    """The section that init writes, for somebody whose ssh reaches the hosts."""
+    """Run init with working SSH access, and return the firewall section it writes."""
     home = project.folder / "home"
     (home / ".ssh").mkdir(parents=True)
     (home / ".ssh/config").write_text(f"IdentityFile {project.config['ssh']['key']}\n")
@@ -99,7 +99,7 @@ def firewall_of_init(project: Project) -> object:
     return load_config(home / "config.yaml").model_dump()["firewall"]
 
 
-def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
+def test_guide_steps_work_with_firewalld(new: Project, hosts: Hosts) -> None:
     new.inv("deploy").failed(3, f"ssh all '{INSTALL_TAR}'")
     assert "missing-programs" in new.refusal_kinds()
     new.inv("ssh", "all", INSTALL_TAR).ok()
@@ -122,13 +122,13 @@ def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
     new.inv("restore", "latest", "--yes").ok()
     assert new.inv("get", "/kept").ok().lines == ["before"]
     new.inv("status").ok()
-    # It is slow to start, so a deploy with nothing to do must not need it.
+    # firewall-cmd is slow to start, so a deploy without changes must not run it.
     hosts.each("ln -sf false /usr/bin/firewall-cmd", ALL)
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
-def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
+def test_reboot_is_refused_without_permanent_rules(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
     refused(new, ["deploy"], closed(2380))
     hosts.each("firewall-cmd --add-port=2379-2380/tcp", ALL)
@@ -146,14 +146,14 @@ def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
     type_advice(hosts, status)
     new.inv("status").ok()
 
-    hosts.sh(THIRD, "systemctl stop firewalld")  # and it stays enabled
+    hosts.sh(THIRD, "systemctl stop firewalld")  # but it stays enabled
     done = new.inv("reboot", THIRD).failed(3, at_boot)
     type_advice(hosts, done)
     new.inv("reboot", THIRD).ok()
 
 
 @pytest.mark.slow
-def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) -> None:
+def test_tasks_refuse_hosts_with_closed_ports(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
     new.config["ssh"] |= NEW_HOST_KEYS
     configure(new, members=members(FIRST))
@@ -161,7 +161,7 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
     refused(new, ["deploy"], closed(2379), "config firewall.clients '[]'")
     new.inv("config", "firewall.clients", "[]").ok()
     new.inv("deploy", "--dry-run").ok()
-    new.write()  # without that key again
+    new.write()  # removes that key again
     hosts.sh(FIRST, "firewall-cmd --add-service=etcd-client")
     new.inv("deploy").ok()
     new.inv("put", "/kept", "yes").ok()
@@ -195,7 +195,7 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
 def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
     hosts.sh(FIRST, "firewall-cmd --add-port=5432/tcp")  # a reload would delete it
-    # packets of the client arrive in another zone than those of the members
+    # Put the client in a different zone from the members.
     hosts.sh(FIRST, f"firewall-cmd --zone=work --add-source={network.address(1)}")
     new.config["ssh"] |= NEW_HOST_KEYS
     configure(new, members=members(FIRST, SECOND), firewall={"clients": [NETWORK]})
@@ -219,7 +219,7 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     hosts.sh(FIRST, "rm /usr/bin/busctl")  # firewall-cmd must list the same rules
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
-    # All hosts get new addresses, so no rule fits any more.
+    # All hosts get new addresses, so none of the existing rules match.
     new.inv("stop", "--yes").ok()
     hosts.sh(FIRST, CHANGE.format(new=MOVED[FIRST], old=ADDRESS[FIRST]))
     hosts.sh(THIRD, CHANGE.format(new=MOVED[SECOND], old=moved))
@@ -232,7 +232,9 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> None:
+def test_rules_handle_ipv6_dns_names_and_a_failed_join(
+    new: Project, hosts: Hosts
+) -> None:
     first, second, third = map(network.address6, (4, 5, 6))
     hosts.each(f"{INSTALL_TAR}; echo {second} b.example.lan >>/etc/hosts", ALL)
     hosts.sh(SECOND, "systemctl stop firewalld")  # it gets permanent rules only
@@ -242,7 +244,7 @@ def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> 
     ]
     configure(new, members=two, firewall={"clients": []})
     new.inv("deploy").ok()
-    new.inv("stop", "--yes").ok()  # a firewall that starts cuts older connections
+    new.inv("stop", "--yes").ok()  # starting firewalld cuts existing connections
     hosts.sh(SECOND, START_FIREWALLD)
     new.inv("start").ok()
     new.inv("status").ok()
@@ -255,7 +257,9 @@ def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> 
 
 
 @pytest.mark.slow
-def test_ufw(new: Project, hosts: Hosts) -> None:
+def test_ufw_rules_are_managed_and_foreign_ones_kept(
+    new: Project, hosts: Hosts
+) -> None:
     to_ufw = "systemctl disable --now firewalld && ufw allow 22 && ufw --force enable"
     hosts.each(f"{INSTALL_TAR} && {to_ufw}", ALL)
     own_rule = f"allow from {ADDRESS[THIRD]} to any port 2380 proto tcp comment 'mine'"

@@ -1,4 +1,4 @@
-"""A real etcd says the texts of docs/etcd-errors.md: one test for each section."""
+"""Reproduce the errors in docs/etcd-errors.md with a real etcd, section by section."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from tests.ssh.conftest import free_port
 pytestmark = pytest.mark.slow
 
 PAGE = (ROOT / "docs/etcd-errors.md").read_text()
-# the texts under each heading, except for those with the mark †
+# The error texts under each heading, except those marked with †.
 TEXTS = {
     section.partition("\n")[0]: texts
     for section in PAGE.split("\n## ")
     if (texts := re.findall(r"(?m)^\| `([^`]+)` \|", section))
 }
-# the program and the first text of each row about applications
+# The program and the first error text in each row about applications.
 OF_CLIENTS = re.findall(r"(?m)^\| ([a-z][^|`]*) \| `([^`]+)`", PAGE)
 NewMembers = Callable[..., list[Member]]
 
@@ -45,7 +45,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def new_members(programs: Path, tmp_path: Path) -> Iterator[NewMembers]:
-    """Makes the members of one cluster, and stops them after the test."""
+    """Yield a factory for the members of one cluster, and stop them afterward."""
     members: list[Member] = []
 
     def make(count: int, *flags: str) -> list[Member]:
@@ -84,7 +84,7 @@ def paused(member: Member) -> Iterator[None]:
 
 
 def read(member: Member, seconds: float, headers: Mapping[str, str] = {}) -> str:
-    """One read over plain HTTP. Unlike etcdctl, it is sent at once, and not retried."""
+    """Send one read over plain HTTP, without the delays and retries of etcdctl."""
     address = member.url.partition("//")[2]
     with closing(HTTPConnection(address, timeout=seconds)) as connection:
         try:
@@ -121,7 +121,7 @@ def lost_quorum(new_members: NewMembers) -> Iterator[str]:
     members = started(new_members(2))
 
     def write_alone() -> str:
-        """The leader must take the request before it notices that it is alone."""
+        """Write to the leader before it notices that it has lost its quorum."""
         leader, follower = leader_first(members)
         with paused(follower):
             return leader.ctl("put", "/a", "1", seconds=10)
@@ -173,7 +173,7 @@ def damaged_member(new_members: NewMembers) -> Iterator[str]:
 
 
 def with_tls(new_members: NewMembers) -> tuple[Member, Path, Path, Path]:
-    """A member that runs, its CA, and a valid and an expired certificate."""
+    """Return a running member, its CA, a valid certificate and an expired one."""
     (member,) = new_members(1)
     now = datetime.now(UTC)
     day = timedelta(days=1)
@@ -195,7 +195,7 @@ def dead_single_member(new_members: NewMembers) -> Iterator[str]:
     (member,) = started(new_members(1, "--snapshot-count=5"))
     until("saved snapshot", lambda: member.ctl("put", "/a", "1") + member.said())
     member.ctl("put", "/last/", "value 17" * 200)
-    member.process.terminate()  # so that its database has this key
+    member.process.terminate()  # flushes this key to the database
     member.process.wait(60)
     data = member.folder / "data"
     whole = data.rename(member.folder / "whole")
@@ -229,7 +229,7 @@ def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
 
     until("OK", lambda: put(valid, f"--cacert={authority}"))
     read(member, 5)
-    yield put(valid)  # this client does not know the CA
+    yield put(valid)  # this client does not trust the CA
     put(expired, f"--cacert={authority}")
     yield member.said()
 
@@ -245,14 +245,16 @@ CAUSES = {
 
 
 @pytest.mark.parametrize("heading", sorted({*TEXTS, *CAUSES}))
-def test_etcd_says_each_text(new_members: NewMembers, heading: str) -> None:
+def test_etcd_prints_each_documented_error(
+    new_members: NewMembers, heading: str
+) -> None:
     said = "\n".join(CAUSES[heading](new_members))
     for text in TEXTS[heading]:
         pattern = re.sub(r"\bN\b", "[0-9a-f]+", re.escape(text))
         assert re.search(pattern, said), text
 
 
-def test_the_binary_has_the_texts_that_are_not_provoked(programs: Path) -> None:
+def test_binary_contains_the_errors_that_are_not_reproduced(programs: Path) -> None:
     binary = (programs / "etcd").read_bytes()
     texts = re.findall(r"`([^`]+)` †", PAGE)
     assert texts
@@ -271,7 +273,7 @@ def missing_texts(program: str, said: str) -> list[str]:
     return [text for text in texts if text not in said]
 
 
-def test_curl_and_etcdctl_say_their_texts(new_members: NewMembers) -> None:
+def test_curl_and_etcdctl_print_the_documented_errors(new_members: NewMembers) -> None:
     assert {re.split(r"\W", name)[0] for name, _ in OF_CLIENTS} == {*PROGRAMS}
     install(["curl"])
     member, authority, valid, expired = with_tls(new_members)
@@ -288,7 +290,7 @@ def test_curl_and_etcdctl_say_their_texts(new_members: NewMembers) -> None:
 
 
 @pytest.mark.third_party
-def test_the_api_server_says_its_texts(new_members: NewMembers) -> None:
+def test_api_server_prints_the_documented_errors(new_members: NewMembers) -> None:
     member, _, valid, _ = with_tls(new_members)
     said = output_of(
         download() / "kube-apiserver",

@@ -1,5 +1,4 @@
-"""The everyday tasks on a real cluster: health and its relatives, the service, keys and
-values, reboots."""
+"""Everyday tasks on a real cluster: health, the service, keys and reboots."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ def stopped(hosts: Hosts) -> list[str]:
 # health, status, members
 
 
-def test_all_well(cluster: Project) -> None:
+def test_health_status_and_members_describe_a_healthy_cluster(cluster: Project) -> None:
     health = cluster.inv("health", "--json").ok()
     assert health.stderr == ""
     assert [
@@ -77,7 +76,9 @@ def test_table_has_a_line_for_each_member(cluster: Project, task: str) -> None:
         assert task == "status" or f"198.18.40.{101 + number}" in line
 
 
-def test_one_member_stopped(cluster: Project, hosts: Hosts) -> None:
+def test_stopped_member_is_reported_and_blocks_restart(
+    cluster: Project, hosts: Hosts
+) -> None:
     hosts.sh("etcd02", "systemctl stop etcd")
     health = cluster.inv("health", "--json").failed(5, "etcd02: ")
     assert "inv start" in health.json()[1]["error"]
@@ -102,7 +103,9 @@ def test_one_member_stopped(cluster: Project, hosts: Hosts) -> None:
 # stop, start, restart
 
 
-def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
+def test_stop_needs_confirmation_and_start_keeps_the_data(
+    cluster: Project, hosts: Hosts
+) -> None:
     cluster.inv("put", "/kept", "over a stop").ok()
     cluster.refuses(3, *NAMES, task=["stop"], kind="no-terminal")
     assert cluster.inv("stop", "--dry-run").ok().lines == [
@@ -129,7 +132,7 @@ def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
     for task in (("put", "/kept", "now"), ("get", "/kept")):
         cluster.inv(*task).failed(1, *all_down)
 
-    # one of three waits for a quorum
+    # A single member of three waits for a quorum.
     hosts.sh("etcd03", "systemctl start --no-block etcd")
     assert not any(
         row["healthy"] for row in cluster.inv("health", "--json").failed(5).json()
@@ -142,8 +145,10 @@ def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_start_outlives_a_try_with_old_files(cluster: Project, hosts: Hosts) -> None:
-    """systemd tries again by itself, and may have begun before the files changed."""
+def test_start_outlasts_a_failing_attempt_with_old_files(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """A restart by systemd may have begun before the files changed."""
     name, drop_in = NAMES[2], "/run/systemd/system/etcd.service.d/try.conf"
     # The failing start takes 2 s. The marker is removed after 1 s, while it still runs.
     first_fails = "[ ! -e /run/old ] || { sleep 2; exit 1; }; exec etcd"
@@ -162,8 +167,10 @@ def test_start_outlives_a_try_with_old_files(cluster: Project, hosts: Hosts) -> 
     cluster.healthy()
 
 
-def test_start_while_a_host_is_away(cluster: Project, hosts: Hosts) -> None:
-    """The cluster has lost its quorum, and gets it back."""
+def test_start_restores_quorum_while_a_host_is_off(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """Starting the reachable member restores the quorum."""
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "systemctl stop etcd")
     done = cluster.inv("start").failed(4, "error: etcd03: ")
@@ -201,11 +208,11 @@ VALUES = {
     "binary": bytes(range(256)) * 4,
     "text": "Zoë — 漢字 🦉".encode(),
     "large": b"0123456789" * 100_000,
-    "large and binary": bytes(range(256)) * 4096,  # a MiB; etcd takes a half more
+    "large and binary": bytes(range(256)) * 4096,  # 1 MiB; etcd's limit is 1.5 MiB
 }
 
 
-# the others only repeat a part of these
+# The other values are marked slow, because these largely cover them.
 FEW = {"quotes", "lines", "empty", "large and binary"}
 
 
@@ -216,7 +223,7 @@ FEW = {"quotes", "lines", "empty", "large and binary"}
         for name, value in VALUES.items()
     ],
 )
-def test_value_comes_back_byte_for_byte(cluster: Project, value: bytes) -> None:
+def test_value_from_stdin_round_trips(cluster: Project, value: bytes) -> None:
     put = cluster.inv("put", "/value", "-", "--json", stdin=value).ok()
     assert put.json()["key"] == "/value"
     assert (
@@ -236,7 +243,7 @@ def test_value_comes_back_byte_for_byte(cluster: Project, value: bytes) -> None:
         ),
     ],
 )
-def test_value_on_the_command_line(cluster: Project, value: bytes) -> None:
+def test_value_from_an_argument_round_trips(cluster: Project, value: bytes) -> None:
     cluster.inv("put", "/argument", value.decode(errors="surrogateescape")).ok()
     assert (
         cluster.inv("get", "--key=/argument")
@@ -253,7 +260,7 @@ MORE_KEYS = ["-leading", "with space", "a\nb", "back\\slash", "tab\t"]
 @pytest.mark.parametrize(
     "key", [*KEYS, *(pytest.param(key, marks=pytest.mark.slow) for key in MORE_KEYS)]
 )
-def test_keys_of_any_shape(cluster: Project, key: str) -> None:
+def test_keys_with_special_characters_round_trip(cluster: Project, key: str) -> None:
     cluster.inv("put", f"--key={key}", "--value=-5").ok()
     assert cluster.inv("get", f"--key={key}").ok().stdout == "-5"
     assert cluster.inv("keys", f"--prefix={key}", "--json").ok().json() == {
@@ -276,7 +283,7 @@ def test_keys_of_any_shape(cluster: Project, key: str) -> None:
         ),
     ],
 )
-def test_keys_of_any_bytes(cluster: Project, key: bytes) -> None:
+def test_binary_keys_round_trip_in_hex(cluster: Project, key: bytes) -> None:
     value = b"\0\n\xff"
     assert (
         cluster.inv("put", "--hex", key.hex(), "-", stdin=value)
@@ -301,8 +308,8 @@ def test_keys_of_any_bytes(cluster: Project, key: bytes) -> None:
 
 
 @pytest.mark.slow
-def test_a_key_that_is_no_text(cluster: Project) -> None:
-    key = os.fsdecode(b"/\xff")  # as a shell passes it on
+def test_non_utf8_key_is_accepted_and_escaped(cluster: Project) -> None:
+    key = os.fsdecode(b"/\xff")  # as a shell would pass it
     assert cluster.inv("put", key, "x").ok().stdout.startswith("/\\xff ")
     assert cluster.inv("get", key).ok().stdout == "x"
     assert (
@@ -315,19 +322,19 @@ def test_a_key_that_is_no_text(cluster: Project) -> None:
     cluster.inv("get", "--hex", "/a").failed(2, "2f61")
 
 
-def test_a_value_that_is_too_large(cluster: Project) -> None:
+def test_oversized_value_is_rejected(cluster: Project) -> None:
     cluster.inv("put", "/large", "-", stdin=bytes(1_900_000)).failed(
         1, "request is too large"
     )
 
 
 @pytest.mark.slow
-def test_value_from_a_file(cluster: Project) -> None:
+def test_put_without_a_value_reads_stdin(cluster: Project) -> None:
     cluster.inv("put", "/own/file", stdin=b"a\nb").ok()
     assert cluster.inv("get", "/own/file").ok().stdout == "a\nb"
 
 
-def test_command_on_the_host_of_a_member(cluster: Project, hosts: Hosts) -> None:
+def test_ssh_runs_a_command_on_member_hosts(cluster: Project, hosts: Hosts) -> None:
     name = hosts.sh("etcd02", "cat /proc/sys/kernel/random/boot_id")
     done = cluster.inv("ssh", "etcd02", "cat", "/proc/sys/kernel/random/boot_id")
     assert done.ok().stdout.strip() == name
@@ -337,7 +344,7 @@ def test_command_on_the_host_of_a_member(cluster: Project, hosts: Hosts) -> None
     ]
 
 
-def test_a_key_that_ends(cluster: Project, hosts: Hosts) -> None:
+def test_key_with_a_ttl_expires(cluster: Project, hosts: Hosts) -> None:
     cluster.inv("put", "/own/banner", "on", "--ttl=2s").ok()
     assert cluster.inv("get", "/own/banner").ok().stdout == "on"
     hosts.eventually(lambda: cluster.inv("get", "/own/banner").code == 1)
@@ -345,8 +352,8 @@ def test_a_key_that_ends(cluster: Project, hosts: Hosts) -> None:
     cluster.refuses(2, "'5'", task=("put", "/own/banner", "on", "5"))
 
 
-def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
-    """A transaction takes 128 at most."""
+def test_keys_pages_through_thousands_of_keys(cluster: Project) -> None:
+    """The keys are written in batches, because a transaction holds at most 128."""
     many = [f"/many/{number:04d}" for number in range(2500)]
     for start in range(0, len(many), 125):
         puts = "".join(f"put {key} x\n" for key in many[start : start + 125])
@@ -372,7 +379,7 @@ def test_thousands_of_keys_page_by_page(cluster: Project) -> None:
     cluster.inv("etcdctl", "--", "del", "--prefix", "/many/").ok()
 
 
-def test_keys_that_are_not_there(cluster: Project) -> None:
+def test_only_get_fails_for_a_missing_key(cluster: Project) -> None:
     cluster.inv("get", "/none").failed(
         1, phrase("there is no key"), "/none", "inv keys"
     )
@@ -381,7 +388,7 @@ def test_keys_that_are_not_there(cluster: Project) -> None:
 
 
 @pytest.mark.slow
-def test_listing_keys(cluster: Project) -> None:
+def test_keys_warns_when_the_limit_truncates_the_list(cluster: Project) -> None:
     for number in range(3):
         cluster.inv("put", f"/list/{number}", "x").ok()
     some = cluster.inv("keys", "--prefix=/list/", "--limit=2").ok()
@@ -395,7 +402,7 @@ def test_listing_keys(cluster: Project) -> None:
     ]
 
 
-def test_deleting_all_keys_with_a_prefix(cluster: Project) -> None:
+def test_del_with_a_prefix_needs_confirmation(cluster: Project) -> None:
     for key in ("/many/1", "/many/2", "/more"):
         cluster.inv("put", key, "x").ok()
     delete = "del", "--prefix", "/many/"
@@ -409,12 +416,12 @@ def test_deleting_all_keys_with_a_prefix(cluster: Project) -> None:
     assert cluster.inv("keys", "/m").ok().lines == ["/more"]
 
 
-def test_since_goes_by_the_clocks_of_the_hosts(cluster: Project) -> None:
+def test_since_uses_the_host_clock(cluster: Project) -> None:
     with cluster.wrong_clock(10 * 86400):
         assert "  etcd01  " in cluster.inv("logs", "etcd01", "--since=5d").ok().stdout
 
 
-def test_what_goes_on_until_ctrl_c_leaves_nothing_behind(
+def test_ctrl_c_stops_watch_and_logs_on_the_hosts(
     cluster: Project, hosts: Hosts
 ) -> None:
     logs = cluster.start("logs", "--follow", "--lines=1")
@@ -446,7 +453,7 @@ def test_keys_with_dashes_and_control_characters_stay_text(
     cluster.inv("del", "--prefix", "--yes", "--", "-own").ok()
 
 
-def test_an_answer_names_its_time_or_is_refused(cluster: Project) -> None:
+def test_since_is_echoed_or_rejected_if_ambiguous(cluster: Project) -> None:
     then = datetime.now().astimezone() - timedelta(minutes=20)
     cluster.inv("put", "/own/timed", "1").ok()
     unquoted = f"{then:%b %d %H:%M:%S}".split()
@@ -460,7 +467,9 @@ def test_an_answer_names_its_time_or_is_refused(cluster: Project) -> None:
     assert "added /own/timed" in done.stdout
 
 
-def test_etcdctl_passes_words_output_and_exit_code_through(cluster: Project) -> None:
+def test_etcdctl_passes_arguments_output_and_exit_code_through(
+    cluster: Project,
+) -> None:
     words: list[list[str]] = [
         ["put", "/raw", "two  words"],
         ["put", "--", "/dash", "-v"],
@@ -488,17 +497,17 @@ def test_etcdctl_passes_words_output_and_exit_code_through(cluster: Project) -> 
     assert (
         "unknown command" in cluster.inv("etcdctl", "--", "nonsense").failed(1).stderr
     )
-    assert cluster.inv("etcdctl", "--", "get").code == 128  # etcdctl's own
+    assert cluster.inv("etcdctl", "--", "get").code == 128  # etcdctl's own exit code
     cluster.inv("etcdctl").failed(2, "inv etcdctl member list")
 
 
-# Hosts that restart
+# Host reboots
 
 
 @pytest.mark.parametrize(
     "how", ["reboot", pytest.param("power cut", marks=pytest.mark.slow)]
 )
-def test_member_comes_back_with_its_host(
+def test_member_rejoins_after_its_host_boots(
     cluster: Project, hosts: Hosts, how: str
 ) -> None:
     before = hosts.pid("etcd02")
@@ -508,9 +517,9 @@ def test_member_comes_back_with_its_host(
         hosts.eventually(lambda: hosts.pid("etcd02") not in {0, before})
     else:
         hosts.lab.off("etcd02")
-        # etcd02 may have led
+        # etcd02 may have been the leader.
         hosts.eventually(lambda: cluster.inv("put", "/meanwhile", "x").code == 0)
-    hosts.lab.on("etcd02")  # after the reboot, too: waits until it can be entered
+    hosts.lab.on("etcd02")  # also waits for a reboot to finish
     hosts.eventually(lambda: hosts.sh("etcd02", RUNNING) == "active")
     hosts.eventually(lambda: cluster.inv("health").code == 0)
     cluster.healthy()
@@ -519,7 +528,9 @@ def test_member_comes_back_with_its_host(
 
 
 @pytest.mark.slow
-def test_power_cut_of_all_hosts(cluster: Project, hosts: Hosts) -> None:
+def test_cluster_survives_a_power_cut_of_all_hosts(
+    cluster: Project, hosts: Hosts
+) -> None:
     cluster.inv("put", "/before", "the lights went out").ok()
     for name in NAMES:
         hosts.lab.off(name)
