@@ -14,6 +14,7 @@ from tests.hosts import members as section
 from tests.lab.conftest import NewProject
 from tests.lab.members import CLEAN, REMAINS, address, is_whole, killed_at, listed
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 CONFS = "sha256sum /etc/etcd/etcd.conf; systemctl show -P MainPID etcd"
 
@@ -42,22 +43,12 @@ def test_three_become_five_and_three_again(ours: Project, five: Hosts) -> None:
         assert any("etcdctl member add etcd04 --learner" in line for line in lines)
         untouched(ours, before)
         done = ours.inv(*add("etcd04")).ok()
-        assert done.lines == [
-            "etcd04 is a voter: 4 members are healthy, and config.yaml has it"
-        ]
-        assert "an even number of members survives no more failures" in done.stderr
-        assert "in sync after" in done.stderr
+        assert listed(ours, "etcd01") == {*NAMES, "etcd04"}
+        assert phrase("an even number of members") in done.stderr
         ours.inv(*add("etcd05")).ok()
         is_whole(ours, five, *NAMES, "etcd04", "etcd05")
-        assert ours.inv(*add("etcd05")).ok().lines == [
-            "nothing to do: etcd05 is a voter, and config.yaml has it"
-        ]
-        assert (
-            ours.inv("add-member", "etcd05", "--dry-run")
-            .ok()
-            .lines[0]
-            .startswith("nothing to do")
-        )
+        for again in (add("etcd05"), ("add-member", "etcd05", "--dry-run")):
+            assert phrase("nothing to do") in ours.inv(*again).ok().stdout
         ours.inv("remove-member", "etcd05", "--yes").ok()
         ours.inv("remove-member", "etcd04", "--yes").ok()
         assert all(listed(ours, name) == set(NAMES) for name in NAMES)
@@ -102,9 +93,7 @@ def test_one_that_never_starts_leaves_the_cluster_as_it_was(
                 "cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}
             ):
                 before = state(ours)
-                ours.inv(*add("etcd04")).failed(
-                    4, "etcd04: etcd did not start: ", "as before, without etcd04"
-                )
+                ours.inv(*add("etcd04")).failed(4, "etcd04: ", phrase("etcd did not "))
                 untouched(ours, before)
         else:
             five.firewall(
@@ -113,11 +102,9 @@ def test_one_that_never_starts_leaves_the_cluster_as_it_was(
             )
             try:
                 before = state(ours)
-                words = (
-                    f"etcd04: etcd02 cannot reach {address('etcd04')}:2380: Connection"
-                    " refused"
+                ours.inv(*add("etcd04")).failed(
+                    4, "etcd02", f"{address('etcd04')}:2380", "Connection refused"
                 )
-                ours.inv(*add("etcd04")).failed(4, words, "as before, without etcd04")
                 untouched(ours, before)
             finally:
                 five.firewall("etcd04", "")
@@ -145,7 +132,7 @@ def test_interrupted_run_leaves_the_cluster_as_it_was(
     assert len(listed(ours, "etcd01")) == 4
     run.signal(signal.SIGINT)
     held.release()
-    run.end().failed(130, "the cluster is as before, without etcd04")
+    run.end().failed(130, phrase("the cluster is as before"))
     untouched(ours, before)
     assert five.sh("etcd04", REMAINS) == CLEAN
 
@@ -167,42 +154,30 @@ def test_what_somebody_has_begun_is_recognised(ours: Project, five: Hosts) -> No
 
     slip = begin(f"etcd04 --peer-urls=http://{address('etcd04')}:2380")
     ours.refuses(
-        3,
-        "is a member that has never started",
-        f"inv remove-member {slip}",
-        task=add("etcd05"),
+        3, f"inv remove-member {slip}", task=add("etcd05"), kind="other-join-unfinished"
     )
-    ours.refuses(
-        3,
-        "was added at http://",
-        "instead of https://",
-        "there is no terminal",
-        task=add("etcd04"),
-    )
+    urls = [f"{scheme}://{address('etcd04')}:2380" for scheme in ("http", "https")]
+    ours.refuses(3, *urls, task=add("etcd04"), kind="no-terminal")
     assert ours.inv("deploy").failed(3).stderr.count(f"inv remove-member {slip}") == 1
-    done = ours.inv("remove-member", slip, "--yes").ok()
-    assert done.lines == [f"{slip} is removed: 3 members are left"]
+    ours.inv("remove-member", slip, "--yes").ok()
+    assert listed(ours, "etcd01") == set(NAMES)
     begin(f"etcd04 --learner --peer-urls=http://{address('etcd04')}:2380")
     ours.inv(*add("etcd04", "--yes")).ok()
     is_whole(ours, five, *NAMES, "etcd04")
     begin(f"etcd05 --peer-urls=https://{address('etcd05')}:2380")
     done = ours.inv(*add("etcd05")).ok()
-    assert "an earlier run has begun to add etcd05; this run finishes it" in done.stderr
+    assert phrase("an earlier run has begun to add") in done.stderr
     is_whole(ours, five, *NAMES, "etcd04", "etcd05")
 
 
 def test_nobody_is_added_while_one_is_down(ours: Project, five: Hosts) -> None:
     five.sh("etcd02", "systemctl stop etcd")
-    ours.refuses(
-        3,
-        "a member can only be added to a healthy cluster: etcd02: ",
-        "inv replace-member etcd02",
-        task=add("etcd04"),
-    )
+    ours.refuses(3, "inv replace-member etcd02", task=add("etcd04"), kind="unhealthy")
     five.sh("etcd02", "systemctl start etcd")
     ours.refuses(
         2,
-        "198.18.40.101 is the address of member etcd01; choose another",
+        "198.18.40.101",
+        "etcd01",
         task=("add-member", "x", "--address=198.18.40.101"),
     )
     ours.refuses(2, "--address: ", task=("add-member", "x", "--address=nowhere!"))

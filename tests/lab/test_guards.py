@@ -3,6 +3,7 @@ changes on any host."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -10,12 +11,15 @@ from typing import Any
 
 import pytest
 
+from etcdops.errors import Refused
 from etcdops.pki.ca import CA
 from tests.hosts import NAMES, NEW, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.restarts import PROCESS
 from tests.lab.writer import Writer
+from tests.phrases import phrase
+from tests.process import Done
 
 OTHERS = ("etcd01", "etcd03")
 WAL = "/var/lib/etcd/default.etcd/member/wal"
@@ -30,9 +34,16 @@ def refused(project: Project, kinds: Mapping[str, Sequence[str]]) -> None:
     done = project.refuses(3)
     assert project.refusal_kinds() == {kind: [*names] for kind, names in kinds.items()}
     assert done.stdout == ""
-    said = [line for line in done.stderr.splitlines() if line.startswith("refused: ")]
+    said = [line for line in done.stderr.splitlines() if line.startswith(Refused.label)]
     for line in said[:-1]:  # the last one sums them up
         assert "; " in line, f"{line} does not say what to do"
+
+
+def set_aside_commands(refusal: Done) -> str:
+    """Return the suggested shell commands that stop etcd and set its data aside."""
+    match = re.search(r"(systemctl stop etcd).*?(mv \S+ \S+\.old)", refusal.stderr)
+    assert match, refusal
+    return "; ".join(match.groups())
 
 
 TROUBLE = {
@@ -184,19 +195,14 @@ def test_one_member_begins_with_another_token(
     with Writer(new, patience=1) as writer:
         writer.goes_on()
         before = hosts.each(PROCESS, OTHERS)
-        assert (
-            "etcd02 is not a member of the cluster"
-            in new.inv("status").failed(5).stderr
-        )
+        new.inv("status").failed(5, "etcd02", phrase("not a member of the cluster"))
         refusal = new.inv("deploy").failed(3)
         assert "data-of-different-clusters" in new.refusal_kinds()
         new.inv("start").failed(3)
         assert "data-of-different-clusters" in new.refusal_kinds()
         new.inv("replace-member", "etcd02", "--yes").failed(3)
         assert new.refusal_kinds()["data-of-other-cluster"] == ["etcd02"]
-        hint = refusal.stderr.partition("on the hosts with the wrong data: ")[2]
-        stop, move = hint.splitlines()[0].split("; then, if its data is not needed: ")
-        hosts.sh("etcd02", f"{stop}; {move}")
+        hosts.sh("etcd02", set_aside_commands(refusal))
         new.inv("deploy").ok()
         assert hosts.each(PROCESS, OTHERS) == before
     assert writer.lost() == {}
@@ -265,7 +271,7 @@ def test_first_start_fails_and_then_comes_another_ca(
     for name in NAMES:
         # before etcd listens, this cannot be told from an open port
         hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
-    new.inv("deploy").failed(4, "etcd did not start: not ready after 15 s")
+    new.inv("deploy").failed(4, "not ready after 15 s")
     pki = new.folder / "pki"
     pki.rename(new.folder / "away")
     pki.mkdir(mode=0o700)
@@ -274,8 +280,7 @@ def test_first_start_fails_and_then_comes_another_ca(
     (pki / "ca.pem").write_bytes(b"\xef\xbb\xbf" + ca.certificate_pem)
     (pki / "ca-key.pem").write_bytes(ca.key_pem or b"")
     done = new.refuses(3, kind="pki-of-other-cluster")
-    command = done.stderr.partition(": on each host ")[2].splitlines()[0]
-    hosts.each(command)
+    hosts.each(set_aside_commands(done))
     for name in NAMES:
         hosts.firewall(name, "")
     new.inv("deploy").ok()
@@ -285,12 +290,9 @@ def test_first_start_fails_and_then_comes_another_ca(
 
 def test_hosts_on_which_nothing_is_deployed(project: NewProject) -> None:
     new = project()
-    new.refuses(1, "nothing is deployed here; inv deploy", task=["get", "/a"])
-    new.refuses(
-        127,
-        "Error: nothing is deployed here; inv deploy",
-        task=["etcdctl", "--", "member", "list"],
-    )
+    advice = (phrase("nothing is deployed"), "inv deploy")
+    new.refuses(1, *advice, task=["get", "/a"])
+    new.refuses(127, *advice, task=["etcdctl", "--", "member", "list"])
     for task in (["stop", "--yes"], ["restart"]):
         new.refuses(3, task=task, kind="not-deployed")
     pki = new.folder / "pki"
@@ -315,11 +317,7 @@ def test_hosts_on_which_nothing_is_deployed(project: NewProject) -> None:
     ]
     subprocess.run(ca, check=True, capture_output=True)
     for name in ("deploy", "gen-ca", "gen-server-cert"):
-        new.refuses(
-            2,
-            "pki/ca.pem: is a CA whose extended key usage does not allow client auth",
-            task=[name],
-        )
+        new.refuses(2, "pki/ca.pem", phrase("extended key usage"), task=[name])
 
 
 def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None:

@@ -13,6 +13,7 @@ from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import NAMES, Project, members
 from tests.lab.certificates import greet, issued, shown
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +38,7 @@ def add_company_ca(project: Project, *names: str) -> None:
 
 
 def keep(project: Project, said: str) -> None:
-    for command in re.findall(r"to keep it: \S*inv (.*)", said):
+    for command in re.findall(phrase("to keep it: ") + r"\S*inv (.*)", said):
         project.inv(*shlex.split(command)).ok()
 
 
@@ -48,16 +49,18 @@ def test_a_second_ca_survives_upkeep_and_is_taken_over(project: NewProject) -> N
     add_company_ca(new, *NAMES)
     edited = new.hosts.each(f"cat {paths.CLIENT_CA}")
     new.inv("config", "pki.names", "[etcd.example.net]").ok()  # so certificates are due
-    loss = f"etcd01, etcd02, etcd03: {paths.CLIENT_CA} has the CA CN=Company"
-    new.inv("upkeep").failed(5, loss, "left to you: by-hand")
+    loss = ("etcd01, etcd02, etcd03", paths.CLIENT_CA, "CN=Company")
+    new.inv("upkeep").failed(5, *loss, phrase("left to you: ") + "by-hand")
     assert new.hosts.each(f"cat {paths.CLIENT_CA}") == edited
     assert shown(new) == issued(new)
     greet(new, "etcd03", "etcd.example.net")
     findings = new.inv("doctor", "--json").json()["findings"]
     ways = {finding["do"] for finding in findings if finding["check"] == "config"}
-    assert ways == {"to keep it: inv trust-ca etcd01"}
-    assert loss in new.inv("restart", "--dry-run").ok().stderr
-    keep(new, new.refuses(3, loss, kind="no-terminal").stderr)
+    (way,) = ways
+    assert "inv trust-ca etcd01" in way
+    warnings = new.inv("restart", "--dry-run").ok().stderr
+    assert all(detail in warnings for detail in loss), warnings
+    keep(new, new.refuses(3, *loss, kind="no-terminal").stderr)
     new.inv("deploy").ok()
     assert set(new.hosts.each(CONNECT).values()) == {"OK"}
     new.inv("status").ok()
@@ -72,9 +75,9 @@ def test_a_ca_that_is_given_up_is_kept_beside_and_can_come_back(
     add_company_ca(new, "etcd01")
     edited = new.hosts.sh("etcd01", f"cat {paths.CLIENT_CA}")
     new.inv("distribute", "--yes").ok()
-    assert "next restart of etcd locks out" in new.inv("restart").ok().stderr
+    assert phrase("next restart of etcd locks out") in new.inv("restart").ok().stderr
     assert new.hosts.sh("etcd01", CONNECT) == ""
-    assert "nothing to do" in new.inv("deploy").ok().stdout
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
     new.as_planned("trust-ca", str(new.folder / "company.pem"))
     new.inv("deploy").ok()
     new.inv("rotate-ca", "--yes", "--no-canary").ok()
@@ -103,7 +106,8 @@ def test_other_files(project: NewProject) -> None:
     )
     look = "ls -lR --full-time /etc/etcd /etc/systemd/system /usr/local/lib"
     before = new.hosts.sh("etcd01", look)
-    named = ("lb.example", "mode 640", paths.BACKUP_TIMER, paths.TIMES, "999", "3G")
+    mode = phrase("with mode ") + "640"
+    named = ("lb.example", mode, paths.BACKUP_TIMER, paths.TIMES, "999", "3G")
     new.inv("upkeep").failed(5, *named)
     assert new.hosts.sh("etcd01", look) == before
     keep(new, new.inv("deploy").failed(3).stderr)

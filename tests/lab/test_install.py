@@ -94,7 +94,10 @@ def hint_for(extra: str, user: Newcomer) -> str:
     """The command that a task prints if it lacks this extra."""
     task, backup = NEEDS[extra]
     (user.home / "config.yaml").write_text(json.dumps({**CLUSTER, "backup": backup}))
-    return user.types(f"etcdops {task}").failed(2, "run: ").stderr.partition("run: ")[2]
+    error = user.types(f"etcdops {task}").failed(2).stderr
+    command = re.search(r"\b(uv tool|uv pip|pipx) (install|inject) .*", error)
+    assert command, error
+    return command[0]
 
 
 @pytest.mark.parametrize("command", [line for line in INSTALLS if "[" not in line])
@@ -172,7 +175,7 @@ def test_init_leaves_inv_which_a_copy_of_the_folder_keeps(
     assert "./inv check" in user.types("etcdops init ops@192.0.2.1", prod).ok().stdout
     assert "./inv deploy" in user.types("./inv config snapshot-count 7", prod).stdout
     assert user.types("prod/inv config ssh.user").ok().lines == ["ops"]
-    assert user.types("./inv --help", prod).ok().stdout.startswith("Usage: ./inv ")
+    assert " ./inv " in user.types("./inv --help", prod).ok().lines[0]
 
     colleague = Newcomer(tmp_path / "colleague")
     copy = prod.rename(colleague.home / "prod")

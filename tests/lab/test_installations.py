@@ -23,12 +23,14 @@ from tests.lab.installations import (
     Installation,
 )
 from tests.lab.releases import archives
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 FIRST = NAMES[0]
 DATABASES = "find /var/lib/etcd /data -path '*/member/snap/db' 2>/dev/null; true"
 OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
 PID = "systemctl show -P MainPID etcd"
+V2_WARNING = phrase("API v2")
 
 
 @pytest.fixture
@@ -62,7 +64,7 @@ def test_it_is_taken_over_and_its_tool_starts_no_empty_member(
     ours = built(project, bare, kind, [FIRST])
     said = ours.inv("adopt", guide.ALL[0]).ok()
     print(said.stdout)
-    assert "would refuse" not in said.stderr
+    assert phrase("deploy would refuse") not in said.stderr
     assert "shred" not in said.stdout
     ours.inv("deploy").ok()
     assert old_client_reads(bare, kind)
@@ -81,7 +83,7 @@ def test_it_is_taken_over_and_its_tool_starts_no_empty_member(
 
     print(ours.inv("deploy").ok().stderr)
     assert old_client_reads(bare, kind)
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 def test_kubespray_upgrades_before_the_deploy_and_runs_again_after_it(
@@ -113,7 +115,8 @@ def test_kubespray_upgrades_before_the_deploy_and_runs_again_after_it(
     assert old_client_reads(bare, newer)
     assert bare.each(DATABASES) == dict.fromkeys(NAMES, OUR_DATABASE)
     doctor = ours.inv("doctor", "--json").failed(5)
-    assert any("another tool" in text for _, text in findings(doctor, "config"))
+    replaced = phrase("another tool has replaced")
+    assert any(replaced in text for _, text in findings(doctor, "config"))
     ours.inv("deploy").ok()
     taken_over(ours, bare, newer.version)
 
@@ -124,15 +127,15 @@ def test_keys_of_the_api_v2_are_named_wherever_they_could_be_lost(
     ours = built(project, bare, DEBIAN, [FIRST])
     v2 = f"ETCDCTL_API=2 {installations.RELEASE}/etcdctl"
     bare.sh(FIRST, f"{v2} set /service/pg 1")
-    assert "API v2" in ours.inv("adopt", guide.ALL[0]).ok().stdout
+    assert V2_WARNING in ours.inv("adopt", guide.ALL[0]).ok().stdout
     ours.inv("deploy").ok()
     assert bare.sh(FIRST, f"{v2} get /service/pg") == "1"
-    assert "API v2" in ours.inv("backup").ok().stderr
-    assert "API v2" in ours.inv("restore", "latest", "--dry-run").ok().stderr
+    assert V2_WARNING in ours.inv("backup").ok().stderr
+    assert V2_WARNING in ours.inv("restore", "latest", "--dry-run").ok().stderr
     doctor = ours.inv("doctor", "--json").failed(5)
-    assert any("API v2" in text for _, text in findings(doctor, "backup", "warning"))
+    assert any(V2_WARNING in text for _, text in findings(doctor, "backup", "warning"))
     ours.inv("config", "cluster.settings.enable-v2", "false").ok()
-    assert "API v2" not in ours.inv("backup").ok().stderr
+    assert V2_WARNING not in ours.inv("backup").ok().stderr
 
 
 @pytest.mark.parametrize("kind", [RPM, HARD_WAY], ids=["rpm", "hard-way"])
@@ -144,12 +147,12 @@ def test_a_single_member_with_the_defaults_gets_steps_that_work(
     said = ours.refuses(3, task=adopt, kind="loopback-peer-url").stderr
     has_no_name = "default-name" in ours.refusal_kinds()
     assert has_no_name == (kind is RPM)
-    (update,) = re.findall(r"on the host: (etcdctl [^;]+);", said)
+    (update,) = re.findall(r"etcdctl [^;\n]*member update [^;\n]+", said)
     bare.sh(FIRST, f"PATH=$PATH:{kind.programs} {update}")
     if has_no_name:
         rename = f"echo ETCD_NAME=etcd01 >>{kind.variables}"
         bare.sh(FIRST, f"{rename}; systemctl restart etcd")
-    opens_port = "other hosts will reach it" in ours.inv(*adopt).ok().stdout
+    opens_port = phrase("other hosts will reach it") in ours.inv(*adopt).ok().stdout
     assert opens_port == (kind is HARD_WAY)
     ours.inv("deploy").ok()
     assert old_client_reads(bare, kind)

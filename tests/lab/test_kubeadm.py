@@ -18,6 +18,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.every_task import failed_tasks
 from tests.lab.moments import record
 from tests.lab.restarts import leader
+from tests.phrases import phrase
 from tests.process import Process
 
 PODS = "pgrep -x 'etcd|kube-apiserver'"
@@ -67,7 +68,8 @@ def test_kubeadm_s_etcd(control_plane: Project, hosts: Hosts) -> None:
     ours.inv("snapshot.schedule").ok()
     made = hosts.each("ls /var/backups/etcd | grep -c db$; true")
     assert sorted(made.values()) == ["0", "0", "1"]
-    ours.inv("deploy").failed(3, "kubeadm runs this etcd", "deploy --from-kubeadm")
+    ours.inv("deploy").failed(3, "deploy --from-kubeadm")
+    assert "managed-elsewhere" in ours.refusal_kinds()
     restored = ours.inv("restore", "latest", "--yes").ok()
     assert "systemctl restart kubelet" in restored.stderr
     assert ours.inv("keys").ok().lines == ["/a"]
@@ -110,16 +112,15 @@ def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
         held.reached(180)  # another member moves first
         servers[second].is_broken = True
         held.release()
-        said = "its API server is not ready: etcd; it is back to its pod"
-        run.end().failed(4, said, f"{led} not changed")
+        run.end().failed(4, second, phrase("API server is not ready"))
         assert hosts.sh(second, pod).split("\n")[1:] == before
         running = hosts.each("systemctl is-active etcd; true")
         assert running == {first: "active", second: "inactive", led: "inactive"}
         ours.inv("backup").ok()
-        ours.inv("restart").failed(3, "kubeadm runs this etcd")
-        ours.inv("restore", "latest", "--yes").failed(
-            3, "some members have left kubeadm"
-        )
+        ours.inv("restart").failed(3)
+        assert "managed-elsewhere" in ours.refusal_kinds()
+        ours.inv("restore", "latest", "--yes").failed(3)
+        assert "partly-left-kubeadm" in ours.refusal_kinds()
         servers[second].is_broken = False
         ours.inv("deploy", "--from-kubeadm").ok()
     taken_over(ours, hosts, VERSION)
@@ -143,7 +144,7 @@ def test_a_move_that_is_cut_short_goes_on(
             hosts.sh(second, KILL_SCRIPT)
         held.release()
         again = ours.inv("deploy", "--from-kubeadm").ok()
-        assert f"Put {second} back into the pod" in again.stderr
+        assert phrase(f"{second} back into the pod") in again.stderr
     taken_over(ours, hosts, VERSION)
 
 
@@ -158,7 +159,7 @@ def test_a_restore_that_is_killed_can_be_undone(
     run.signal(signal.SIGKILL)
     run.end()
     held.release()
-    ours.inv("status").failed(5, "a restore was interrupted")
+    ours.inv("status").failed(5, "inv restore-undo")
     ours.inv("restore-undo", "--yes").ok()
     assert ours.inv("keys").ok().lines == ["/a", "/b"]
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
@@ -176,7 +177,7 @@ def test_a_restore_that_fails_on_one_host_changes_none(
     text = f'#!/bin/sh\n{when} && exit 1\nexec /usr/bin/{program} "$@"'
     hosts.put("etcd02", f"/usr/local/sbin/{program}", text)
     failed = ours.inv("restore", "latest", "--yes")
-    failed.failed(4, "the old data is back, and the old cluster")
+    failed.failed(4, phrase("is back, and the old cluster"))
     assert ours.inv("keys").ok().lines == ["/a", "/b"]
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
 
@@ -200,7 +201,8 @@ def test_restore_of_a_member_that_does_not_answer(
     hosts.sh("etcd02", kubeadm.BREAK_ETCD)
     planned = ours.inv("restore", "etcd02", "--dry-run").ok().lines
     assert f"etcd02  {KubeadmPods.stop}" in planned
-    ours.inv("restore", "etcd02").failed(3, "must be confirmed")
+    ours.inv("restore", "etcd02").failed(3)
+    assert "no-terminal" in ours.refusal_kinds()
     assert hosts.each(manifests) == before
 
     run, held = restore_until_saving()
@@ -246,8 +248,10 @@ def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     ours.inv("snapshot.schedule").ok()
     ours.inv("doctor").ok()
     back_beyond_the_history(ours, hosts)
-    ours.inv("deploy").failed(3, "Docker runs this etcd")
-    ours.inv("restore", "latest", "--yes").failed(3, "in a container of Docker")
+    ours.inv("deploy").failed(3, "Docker")
+    assert "managed-elsewhere" in ours.refusal_kinds()
+    ours.inv("restore", "latest", "--yes").failed(3, "Docker")
+    assert "runs-in-container" in ours.refusal_kinds()
     # nobody has the key of its CA
     assert failed_tasks(ours, Container) == {"client.add": 2, "monitoring": 2}
 
@@ -264,7 +268,7 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     assert client["writes"] >= 2
     ours.inv("compact", "--keep=0").ok()
     done = ours.inv("restore-keys", "/a", f"--at={moment}", "--yes").ok()
-    assert "Replay the WAL since" in done.stderr
+    assert phrase("Replay the WAL since") in done.stderr
     assert ours.inv("get", "/a").ok().lines == ["precious"]
     ours.inv("snapshot.unschedule").ok()
     assert set(hosts.each(KEPT_LOG).values()) == {""}

@@ -27,6 +27,7 @@ from tests.lab.kubernetes_objects import (
     serves,
     wait_for_garbage_collector,
 )
+from tests.phrases import phrase
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
@@ -73,7 +74,8 @@ def ways_back(ours: Project, *flags: str) -> list[list[str]]:
     first object, and that for the whole cluster."""
     printed = ours.inv("snapshot.changes", *flags).ok().stdout
     print(printed)
-    ready = printed.partition("to go back to")[2].partition("etcd cannot tell")[0]
+    advice = printed.partition(phrase("to go back to before"))[2]
+    ready = advice.partition(phrase("etcd cannot tell"))[0]
     _, first, *_, whole = ready.splitlines()
     return [shlex.split(line)[1:] for line in (first, whole)]
 
@@ -97,15 +99,18 @@ def knows_objects(cluster: Kubernetes) -> None:
     uid = {name: fields[0] for name, fields in shop.items()}
     described = {
         "configmaps/shop/setting-0": (
-            f"ConfigMap shop/setting-0, uid {uid['ConfigMap setting-0']},"
-            " owned by Widget till"
+            "ConfigMap shop/setting-0",
+            uid["ConfigMap setting-0"],
+            "Widget till",
         ),
-        "secrets/shop/till-key": "Secret shop/till-key, encrypted at rest",
+        "secrets/shop/till-key": ("Secret shop/till-key", phrase("encrypted at rest")),
     }
-    for key, words in described.items():
-        assert words in ours.terminal("get", f"/registry/{key}", answers={}).ok().lines
+    for key, details in described.items():
+        lines = ours.terminal("get", f"/registry/{key}", answers={}).ok().lines
+        assert any(all(detail in line for detail in details) for line in lines), lines
     custom = ours.inv("get", "/registry/example.com/widgets/shop/till").ok()
-    assert f"Widget shop/till, uid {uid['Widget till']}" in custom.stderr
+    assert "Widget shop/till" in custom.stderr
+    assert uid["Widget till"] in custom.stderr
     assert custom.json()["metadata"]["uid"] == uid["Widget till"]
 
     ours.inv("backup").ok()
@@ -138,8 +143,8 @@ def test_what_kubectl_has_deleted_comes_back_and_stays(
     ours.inv("compact", "--keep=0").ok()
 
     by_itself = ours.inv("restore-keys", "--namespace=shop", "--dry-run").ok()
-    assert "Replay the WAL since" in by_itself.stderr
-    assert by_itself.stderr.count("Take a snapshot") == 1
+    assert phrase("Replay the WAL since") in by_itself.stderr
+    assert by_itself.stderr.count(phrase("Take a snapshot of the running")) == 1
     printed, _ = ways_back(ours, "--since=1h")
     assert ours.inv(*printed, "--dry-run").ok().lines == by_itself.lines
     restore(ours, *printed)
@@ -173,7 +178,8 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
     open_shop(cluster, "shop", settings=150)
     shop = contents(cluster, "shop")
     checks = ours.inv("doctor", "--json").json()
-    assert not [one for one in checks["findings"] if "download" in one["found"]]
+    found = [finding["found"] for finding in checks["findings"]]
+    assert not [text for text in found if phrase("download") in text]
     clients = ours.inv("who", "--json").ok().json()["clients"]
     assert sum(client["slow"] for client in clients)
     assert len(ours.inv("logs", "--lines=3").ok().lines) == 3
@@ -198,7 +204,8 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
     delete_namespace(cluster, "shop")
     _, whole = ways_back(ours)
     only_part = ("restore-keys", "/registry/replicasets/shop/", whole[-1], "--yes")
-    ours.inv(*only_part).failed(3, "namespace shop is deleted")
+    ours.inv(*only_part).failed(3, "shop")
+    assert "owner-is-deleted" in ours.refusal_kinds()
     hosts.sh(FIRST, DAMAGE_DATABASE)
     hosts.eventually(lambda: "invalid database" in ours.inv("status").stderr)
     restore(ours, *whole)

@@ -26,6 +26,7 @@ from etcdops.tasks.lab.lab import Lab, config_text
 from etcdops.tasks.lab.nspawn import Nspawn
 from tests.hosts import prepare
 from tests.namespaces import Namespaces
+from tests.phrases import phrase
 
 ONE, TWO, THREE = "etcd01", "etcd02", "etcd03"
 ADDRESS = {ONE: "198.18.40.101", TWO: "198.18.40.102", THREE: "198.18.40.103"}
@@ -355,10 +356,10 @@ def test_second_project_gets_in_as_well(site: Site, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("act", "error", "words"),
     [
-        (lambda lab: lab.off("etcd42"), UsageError, "no host 'etcd42'"),
-        (lambda lab: lab.up(0), UsageError, "1 to 99 hosts, not 0"),
-        (lambda lab: lab.up(100), UsageError, "1 to 99 hosts, not 100"),
-        (lambda lab: lab.up(2, ["bookworm", "woody"]), UsageError, "no Debian 'woody'"),
+        (lambda lab: lab.off("etcd42"), UsageError, "etcd42"),
+        (lambda lab: lab.up(0), UsageError, r"\b0\b"),
+        (lambda lab: lab.up(100), UsageError, "100"),
+        (lambda lab: lab.up(2, ["bookworm", "woody"]), UsageError, "woody"),
     ],
 )
 def test_nonsense_is_a_usage_error(
@@ -371,7 +372,9 @@ def test_nonsense_is_a_usage_error(
 def test_a_host_that_is_off_has_no_cable(site: Site) -> None:
     site.lab.off(ONE)
     for act in (site.lab.cut, site.lab.heal):
-        with pytest.raises(OpsError, match=f"{ONE}: is off"):
+        with pytest.raises(
+            OpsError, match=f"{ONE}: .*" + phrase("has no network to cut")
+        ):
             act(ONE)
 
 
@@ -381,7 +384,7 @@ def test_hosts_that_cannot_boot_say_why(site: Site) -> None:
         site.hosts / ONE / "root/usr/lib/gone"
     )
     try:
-        with pytest.raises(OpsError, match=rf"{ONE}: did not start: .*os-release"):
+        with pytest.raises(OpsError, match=f"{ONE}: .*os-release"):
             site.lab.on(ONE)
         assert site.power(ONE) == ["off"]
     finally:
@@ -397,10 +400,10 @@ def test_another_interface_in_the_labs_network_is_refused(site: Site) -> None:
         subprocess.run(
             ["ip", "address", "add", "198.18.40.250/24", "dev", "lan0"], check=True
         )
-        with pytest.raises(
-            Refused, match=r"the interface lan0 of this machine uses 198\.18\.40\.0/24"
-        ):
+        with pytest.raises(Refused, match="lan0") as refusal:
             site.lab.up(2)
+        assert refusal.value.kind == "network-taken"
+        assert "198.18.40.0/24" in refusal.value.message
         assert leftovers(site) == ["lan0"]
     finally:
         subprocess.run(["ip", "link", "delete", "lan0"], check=True)

@@ -15,6 +15,7 @@ from etcdops.tasks.lab.cgroup import hierarchies
 from etcdops.tasks.lab.lab import Lab
 from etcdops.tasks.lab.nspawn import Nspawn
 from etcdops.tasks.lab.process import run
+from tests.phrases import phrase
 
 
 @pytest.mark.parametrize(
@@ -28,10 +29,9 @@ def test_a_machine_without_a_debian_release_is_refused_by_name(
     monkeypatch: pytest.MonkeyPatch, os_release: dict[str, str]
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: os_release)
-    with pytest.raises(
-        Refused, match=f"this is {os_release['PRETTY_NAME']}"
-    ) as refusal:
+    with pytest.raises(Refused, match=os_release["PRETTY_NAME"]) as refusal:
         debian.default_release()
+    assert refusal.value.kind == "unsupported-system"
     assert "--engine=podman" in refusal.value.hint
 
 
@@ -101,7 +101,7 @@ def test_a_network_that_would_take_our_packets(
     [
         ("echo first >&2; echo last >&2; exit 3", "last"),
         ("echo 'E: no space' >&2; echo 'E: so I stop' >&2; exit 1", "E: no space"),
-        ("exit 7", "exit code 7"),
+        ("exit 7", phrase("exit code ") + "7"),
     ],
 )
 def test_failed_program_gives_its_reason(
@@ -113,9 +113,7 @@ def test_failed_program_gives_its_reason(
 
 
 def test_program_that_is_not_there() -> None:
-    with pytest.raises(
-        OpsError, match="no-such-program: no such program on this machine"
-    ):
+    with pytest.raises(OpsError, match="no-such-program: " + phrase("no such program")):
         run(["no-such-program"])
 
 
@@ -125,7 +123,7 @@ def test_program_that_takes_too_long_ends_with_all_its_children(
     monkeypatch.setattr(process, "GRACE", 0.2)
     pids = tmp_path / "pids"
     script = f"trap '' TERM; sleep 100 & echo $$ $! > {pids}; wait"
-    with pytest.raises(OpsError, match=r"did not finish in 0\.3 s"):
+    with pytest.raises(OpsError, match=phrase("did not finish in ") + r"0\.3"):
         run(["sh", "-c", script], seconds=0.3)
     until = time.monotonic() + 5
     while any(_runs(int(pid)) for pid in pids.read_text().split()):
@@ -164,7 +162,7 @@ def test_nothing_that_is_mounted_is_deleted(
     (inside / "file").touch()
     monkeypatch.setattr(overlay, "mounts_below", lambda folder: [inside])
     monkeypatch.setattr(overlay, "SECONDS", 0.1)
-    with pytest.raises(OpsError, match="still in use"):
+    with pytest.raises(OpsError, match=phrase("is still in use")):
         overlay.remove(tmp_path / "host")
     assert (inside / "file").exists()
 

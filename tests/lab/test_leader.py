@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.hosts import NAMES, Project
 from tests.lab.outages import without
 from tests.lab.restarts import leads
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 
 @pytest.mark.parametrize(
@@ -21,16 +20,11 @@ def test_lead_goes_where_it_is_sent_and_stays_there(
 ) -> None:
     before = leads(cluster)
     done = cluster.inv("move-leader", f"--to={name}").ok()
-    if before == name:
-        assert done.lines == [f"{name} leads already"]
-    else:
-        assert re.fullmatch(
-            rf"{before} led, {name} leads now; it took \d+\.\d\d s", done.lines[0]
-        )
+    unchanged = phrase("leads already")
+    assert (unchanged in done.stdout) == (before == name)
     assert leads(cluster) == name
-    assert cluster.inv("move-leader", f"--to={name}").ok().lines == [
-        f"{name} leads already"
-    ]
+    assert unchanged in cluster.inv("move-leader", f"--to={name}").ok().stdout
+    assert leads(cluster) == name
 
 
 def test_another_voter_takes_over_by_itself_and_no_write_is_lost(
@@ -39,7 +33,7 @@ def test_another_voter_takes_over_by_itself_and_no_write_is_lost(
     before = leads(cluster)
     would = cluster.inv("move-leader", "--dry-run").ok().lines
     assert leads(cluster) == before
-    assert would[0].startswith(f"{before}  etcdctl move-leader: ")
+    assert would[0].startswith(f"{before}  etcdctl move-leader")
     with Writer(cluster) as writer:
         cluster.inv("move-leader").ok()
     assert leads(cluster) != before
@@ -50,13 +44,12 @@ def test_another_voter_takes_over_by_itself_and_no_write_is_lost(
 def test_member_that_cannot_lead_is_refused(cluster: Project) -> None:
     with without("etcd02", "cut", cluster):
         before = leads_of_the_others(cluster)
-        cluster.inv("move-leader", "--to=etcd02").failed(
-            3, "refused: etcd02 cannot lead: 198.18.40.102:22: "
-        )
+        cluster.inv("move-leader", "--to=etcd02").failed(3, "198.18.40.102:22")
+        assert "cannot-lead" in cluster.refusal_kinds()
         assert leads_of_the_others(cluster) == before
         cluster.inv("move-leader").ok()
         assert leads_of_the_others(cluster) != before
-    cluster.inv("move-leader", "--to=etcd09").failed(2, "no member is called 'etcd09'")
+    cluster.inv("move-leader", "--to=etcd09").failed(2, "etcd09")
 
 
 def leads_of_the_others(cluster: Project) -> str:

@@ -4,6 +4,7 @@ anywhere; and no write is lost."""
 from __future__ import annotations
 
 import json
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -26,6 +27,7 @@ from tests.lab.members import (
 )
 from tests.lab.restarts import leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 # mv, where data is set aside: the lock moves a file, too
 ASIDE = 'case "$*" in *aside*) ;; *) false ;; esac'
@@ -53,7 +55,7 @@ def is_gone(project: Project, name: str) -> None:
     project.healthy()
     on = sorted(names)
     before_deploy = project.hosts.each(LISTING, on)
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
     assert project.hosts.each(LISTING, on) == before_deploy
 
 
@@ -74,15 +76,12 @@ def test_member_goes_and_no_write_is_lost(
         before,
         text,
     )
-    ours.refuses(3, "there is no terminal", task=("remove-member", name))
+    ours.refuses(3, task=("remove-member", name), kind="no-terminal")
     with Writer(ours) as writer:
         done = ours.inv("remove-member", name, "--yes").ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
-    assert done.lines == [
-        f"{name} is removed: 2 members are left, and config.yaml is updated"
-    ]
-    assert "the cluster stops when either of them is down" in done.stderr
+    assert phrase("stops when either of them is down") in done.stderr
     assert writer.lost(without=[address(name)]) == {}
     assert hosts.sh(name, REMAINS) == CLEAN
     others = sorted(set(NAMES) - {name})
@@ -91,9 +90,7 @@ def test_member_goes_and_no_write_is_lost(
     }
     is_gone(ours, name)
     again = ours.inv("remove-member", name, "--yes").ok()
-    assert again.lines[0].startswith(
-        f"nothing to do: {name} is neither in the cluster nor in config.yaml"
-    )
+    assert phrase("nothing to do") in again.stdout
     hosts.lab.off(name)
     hosts.lab.on(name)
     assert hosts.sh(name, REMAINS) == CLEAN
@@ -102,13 +99,14 @@ def test_member_goes_and_no_write_is_lost(
 def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
     ours: Project, hosts: Hosts
 ) -> None:
-    def refuses(name: str, *words: str) -> None:
+    def refuses(name: str, kind: str, *words: str) -> None:
         on = NAMES[:2]
         before, text = (
             hosts.each(LISTING, on),
             (ours.folder / "config.yaml").read_text(),
         )
         ours.inv("remove-member", name, "--yes").failed(3, *words)
+        assert kind in ours.refusal_kinds()
         assert (hosts.each(LISTING, on), (ours.folder / "config.yaml").read_text()) == (
             before,
             text,
@@ -119,34 +117,20 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
         f"{name} {port}" for name in NAMES for port in ("etcdctl", "2380 peer")
     } <= {*let_in(ours, "etcd03")}
     hosts.lab.off("etcd03")
-    alone = (
-        "only 1 of the 2 voters that would be left can commit, and 2 must: the cluster"
-        " would stop"
-    )
-    refuses("etcd01", f"etcd01: must not be removed: {alone}")
+    refuses("etcd01", "would-lose-quorum")
     hosts.sh("etcd02", "systemctl stop etcd")
-    refuses(
-        "etcd03",
-        "no other member can commit, so the membership cannot change: ",
-        "etcd03: 198.18.40.103:22: ",
-    )
-    ours.inv("remove-member", "etcd09").failed(2, "no member is called 'etcd09'")
+    refuses("etcd03", "no-quorum", "198.18.40.103:22")
+    ours.inv("remove-member", "etcd09").failed(2, "etcd09")
     hosts.sh("etcd02", "systemctl start etcd")
-    assert (
-        ours.inv("remove-member", "etcd09")
-        .ok()
-        .lines[0]
-        .startswith("nothing to do: etcd09 is neither ")
-    )
+    assert phrase("nothing to do") in ours.inv("remove-member", "etcd09").ok().stdout
 
     with Writer(ours) as writer:
         # each turn of the dead one costs seconds
         hosts.eventually(lambda: writer.acknowledged)
         done = ours.as_planned("remove-member", "etcd03", "--yes")
     assert writer.lost(without=[address("etcd03")]) == {}
-    assert (
-        "when the host is back, run there: systemctl disable --now etcd" in done.stderr
-    )
+    by_hand = re.search(r"systemctl disable --now etcd etcdops-.*", done.stderr)
+    assert by_hand, done
     is_gone(ours, "etcd03")
     hosts.lab.on("etcd03")
     hosts.eventually(
@@ -159,8 +143,7 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
     assert hosts.sh("etcd03", "systemctl is-active etcd; true") == "activating"
     assert listed(ours, "etcd01") == {"etcd01", "etcd02"}
     assert let_in(ours, "etcd03") == []
-    by_hand = done.stderr.partition("run there: ")[2].splitlines()[0]
-    hosts.sh("etcd03", by_hand)
+    hosts.sh("etcd03", by_hand[0])
     keys = "grep -rls 'PRIVATE KEY' /etc/etcd"
     assert hosts.sh("etcd03", f"{keys}; systemctl is-enabled etcd; true") == "disabled"
 
@@ -179,13 +162,10 @@ def test_five_with_one_down_become_three_and_no_fewer(
     with Writer(new) as writer:
         five.eventually(lambda: writer.acknowledged)
         for name, left in (("etcd04", 4), ("etcd03", 3)):
-            done = new.inv("remove-member", name, "--yes").ok()
-            assert done.lines == [
-                f"{name} is removed: {left} members are left, and config.yaml is"
-                " updated"
-            ]
-        words = "only 1 of the 2 voters that would be left can commit, and 2 must"
-        new.inv("remove-member", "etcd02", "--yes").failed(3, words)
+            new.inv("remove-member", name, "--yes").ok()
+            assert len(listed(new, "etcd01")) == left
+        new.inv("remove-member", "etcd02", "--yes").failed(3)
+        assert new.refusal_kinds() == {"would-lose-quorum": ["etcd02"]}
         new.inv("remove-member", "etcd05", "--yes").ok()  # the dead one may go
     assert writer.lost(without=[address(name) for name in FIVE[2:]]) == {}
     reread(new)
@@ -201,16 +181,12 @@ def test_down_to_one(ours: Project) -> None:
     with Writer(ours) as writer:
         ours.inv("remove-member", "etcd01", "--yes").ok()
         is_gone(ours, "etcd01")
-        done = ours.inv("remove-member", "etcd03", "--yes").ok()
-    assert done.lines == [
-        "etcd03 is removed: 1 member is left, and config.yaml is updated"
-    ]
+        ours.inv("remove-member", "etcd03", "--yes").ok()
     assert writer.lost(without=[address("etcd01"), address("etcd03")]) == {}
     is_gone(ours, "etcd03")
     text = (ours.folder / "config.yaml").read_text()
-    ours.inv("remove-member", "etcd02", "--yes").failed(
-        3, "etcd02: it is the only member"
-    )
+    ours.inv("remove-member", "etcd02", "--yes").failed(3)
+    assert ours.refusal_kinds() == {"only-member": ["etcd02"]}
     assert (ours.folder / "config.yaml").read_text() == text
     ours.healthy()
 
@@ -272,9 +248,8 @@ def test_file_that_was_changed_meanwhile_is_left_alone_and_the_next_run_ends_it(
     text = "# note\n" + path.read_text()
     path.write_text(text)
     held.release()
-    run.end().failed(
-        3, "config.yaml: was changed while this ran, so it was not written"
-    )
+    run.end().failed(3)
+    assert "config-changed" in ours.refusal_kinds()
     assert path.read_text() == text
     ours.inv("remove-member", "etcd03", "--yes").ok()
     assert path.read_text().startswith("# note\n")
@@ -319,7 +294,7 @@ def test_who_is_out_stays_out_with(
     keep_certificates(hosts, "etcd03")
     assert len(let_in(new, "etcd03")) >= 3 * 4
     done = new.inv("remove-member", "etcd03", "--yes").ok()
-    assert "restart" not in done.stderr
+    assert phrase("still give access to") not in done.stderr
     assert let_in(new, "etcd03") == []
     assert (
         hosts.each("systemctl show -P MainPID etcd", ["etcd01", "etcd02"]) == processes

@@ -17,6 +17,7 @@ from tests.lab.outages import LED
 from tests.lab.releases import BREAK, MEND, archives, goes
 from tests.lab.restarts import PROCESS, leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 from tests.process import Process
 
 pytestmark = pytest.mark.slow
@@ -78,15 +79,11 @@ KILLED = (lambda scene: scene.run.signal(signal.SIGKILL), lambda scene: None)
 
 FAULTS = {
     "it does not come back": Fault(
-        *UNREADABLE,
-        4,
-        ("{first}: ", f"{MEMBER} is not its file", "{second}, {led} not changed"),
+        *UNREADABLE, 4, ("{first}: ", MEMBER, "{second}, {led}")
     ),
-    "its link is cut": Fault(*CUT, 4, ("{first}: ", "{second}, {led} not changed")),
-    "another loses power": Fault(*OFF, 5, ("{second}: ", "not changed")),
-    "another's etcd stops": Fault(
-        *STOPPED, 5, ("{second}: etcd does not run", "not changed")
-    ),
+    "its link is cut": Fault(*CUT, 4, ("{first}: ", "{second}, {led}")),
+    "another loses power": Fault(*OFF, 5, ("{second}: ",)),
+    "another's etcd stops": Fault(*STOPPED, 5, ("{second}: ",)),
     "the operator's process is killed": Fault(*KILLED, -signal.SIGKILL),
 }
 
@@ -169,7 +166,7 @@ def test_link_that_is_cut_one_way(cluster: Project, hosts: Hosts, rule: str) -> 
         hosts.eventually(lambda: set(hosts.each(LED).values()) == {"yes"}, 60)
     assert writer.lost() == {}
     if done.code:
-        done.failed(done.code, f"{first}: ", f"{second}, {led} not changed")
+        done.failed(done.code, f"{first}: ", f"{second}, {led}")
     cluster.inv("restart").ok()
     settled(cluster)
 
@@ -185,10 +182,10 @@ def crash(end: str) -> Fault:
         on_first(MEND.format(program)),
         4,
         (
-            "{first}: did not come back with etcd " + end,
-            f"the program of etcd {end} is missing",
-            "it is back to etcd ",
-            "{second}, {led} not changed",
+            "{first}: ",
+            f"the program of etcd {end}",  # from etcd-status.sh
+            phrase("it is back to "),
+            "{second}, {led}",
         ),
     )
 
@@ -229,14 +226,9 @@ def test_half_a_downgrade_is_called_off(project: NewProject, hosts: Hosts) -> No
         hosts.eventually(lambda: set(hosts.each(LED).values()) == {"yes"}, 60)
         for task in ("doctor", "status"):
             text = " ".join(new.inv(task).stdout.split())
-            assert (
-                "the downgrade to 3.5 is not finished; to finish it: inv downgrade"
-                " --to=3.5.30; to cancel" in text
-            )
-        assert (
-            "Cancel the downgrade to "
-            in new.start("upgrade", f"--to={start}").end(300).ok().stderr
-        )
+            assert f"inv downgrade --to={end}" in text
+        done = new.start("upgrade", f"--to={start}").end(300).ok()
+        assert phrase("Cancel the downgrade") in done.stderr
     assert writer.lost() == {}
     goes(new, hosts, "upgrade", start)
 
@@ -260,10 +252,9 @@ def test_killed_at_the_last_member_of_a_stop_in_between(
         hosts.eventually(
             lambda: hosts.sh(led, "systemctl show etcd -P ActiveState") == "activating"
         )
-        done = new.inv("upgrade", f"--to={NEW}").failed(
-            5, f"{led} is down, with etcd {PATCH} installed"
+        new.inv("upgrade", f"--to={NEW}").failed(
+            5, led, phrase(f"down, with etcd {PATCH}"), "systemctl start etcd"
         )
-        assert "on that host: systemctl start etcd" in done.stderr
         hosts.sh(led, f"{MEND.format(program)}; systemctl start etcd")
     assert writer.lost() == {}
     goes(new, hosts, "upgrade", NEW)

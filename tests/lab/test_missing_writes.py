@@ -8,9 +8,11 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.scheduled_backups import one
+from tests.phrases import phrase
 
 DATA, OLD = "/var/lib/etcd/default.etcd", "/var/tmp/old"
 OTHERS = ("etcd01", "etcd02")
+MISSING_WRITES = phrase("writes are missing")
 
 
 def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
@@ -29,11 +31,11 @@ def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
     late = "get /late 2>/dev/null || echo not yet"
     hosts.eventually(lambda: cluster.etcdctl("etcd01", late) == "")
 
-    found = "writes are missing"
-    hosts.eventually(lambda: found in cluster.inv("status").stderr)
-    cluster.inv("status").failed(5, found, "inv restore etcd03")
-    cluster.inv("replace-member", "etcd03", "--yes").failed(3, found)
-    cluster.inv("remove-member", "etcd03", "--yes").failed(3, found)
+    hosts.eventually(lambda: MISSING_WRITES in cluster.inv("status").stderr)
+    cluster.inv("status").failed(5, MISSING_WRITES, "inv restore etcd03")
+    for task in ("replace-member", "remove-member"):
+        cluster.inv(task, "etcd03", "--yes").failed(3)
+        assert "last-copy-of-writes" in cluster.refusal_kinds()
     cluster.inv("restore", "etcd03", "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n4"
     cluster.inv("status").ok()
@@ -57,7 +59,7 @@ def test_whole_disks_come_back_and_clients_go_on(
     hosts.each(f"rm -rf {DATA} /var/lib/etcdops/times*; mv {OLD} {DATA}")
     cluster.inv("start").ok()
 
-    advice = ("writes are missing", f"inv restore {name}")
+    advice = (MISSING_WRITES, f"inv restore {name}")
     warning = cluster.inv("backup").ok().stderr
     assert all(words in warning for words in advice)
     for number in range(3):
@@ -67,7 +69,7 @@ def test_whole_disks_come_back_and_clients_go_on(
     cluster.inv("backup").ok()
     cluster.inv("snapshot.prune", "--keep=1").ok()
     said = cluster.inv("restore", name, "--yes").ok().stderr
-    assert "everything that is not in this snapshot will be lost" in said
+    assert phrase("everything that is not in this snapshot") in said
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n1"
     cluster.inv("status").ok()
 
@@ -90,8 +92,8 @@ def test_only_a_scheduled_backup_has_the_writes(
 
     of_latest = cluster.inv("restore", "latest", "--dry-run").ok().stderr
     # before status, which would remember it on this machine
-    assert "writes are missing" in cluster.inv("backup").ok().stderr
-    said = cluster.inv("status").failed(5, "writes are missing").stderr
+    assert MISSING_WRITES in cluster.inv("backup").ok().stderr
+    said = cluster.inv("status").failed(5, MISSING_WRITES).stderr
     advice = re.search(r"inv (restore test-[\w-]+)", said)
     assert advice
     assert advice[0] in of_latest

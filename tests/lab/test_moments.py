@@ -4,6 +4,7 @@ itself keeps."""
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import threading
 import time
@@ -26,12 +27,12 @@ from tests.lab.writer import Writer
 LEADER = "/service/shop/leader"
 CONFIG, SCHOOL = f"{kept.PREFIX}config/", f"{kept.PREFIX}school/"
 MISTAKES = {  # what was typed into etcdctl, and how somebody looks for it
-    f"deleted 103 keys below {SCHOOL}": ([f"del --prefix {SCHOOL}"], []),
-    f"changed 60 keys below {CONFIG}": (
+    f"deleted 103 .*{SCHOOL}$": ([f"del --prefix {SCHOOL}"], []),
+    f"changed 60 .*{CONFIG}$": (
         [f"put {CONFIG}{number:03d} bad" for number in range(60)],
         [],
     ),
-    f"changed {CONFIG}007": ([f"put {CONFIG}007 bad"], [f"--prefix={CONFIG}007"]),
+    f"changed {CONFIG}007$": ([f"put {CONFIG}007 bad"], [f"--prefix={CONFIG}007"]),
 }
 
 
@@ -72,15 +73,13 @@ def test_back_to_the_time_before_everything_was_deleted(
     then, moment = Moment.of(with_store), record(hosts)
     kept.wipe(with_store)
     now = Moment.of(with_store)
-    with_store.inv("restore", "--at=2020-01-01").failed(
-        3, "it is unknown which revision the cluster had", "nearest known"
-    )
-    with_store.inv("restore", f"--revision={now.revision + 1}").failed(
-        3, "is not in this history"
-    )
+    with_store.inv("restore", "--at=2020-01-01").failed(3)
+    assert "revision-unknown" in with_store.refusal_kinds()
+    with_store.inv("restore", f"--revision={now.revision + 1}").failed(3)
+    assert "revision-not-in-history" in with_store.refusal_kinds()
     is_untouched(with_store, now)
     done = with_store.inv("restore", f"--at={moment}", "--yes").ok()
-    assert f"revision {then.revision} (as it was at" in done.stderr
+    assert back_to(done.stderr) == then.revision
     is_restored(with_store, then, now)
 
 
@@ -182,7 +181,7 @@ def test_the_commands_shown_undo_one_mistake_after_the_other(
                 with_store.etcdctl(NAMES[0], words)
             writer.goes_on(300)
             shown, (restore_keys, _) = commands(with_store, since, *flags)
-            assert any(line.endswith(mistake) for line in shown), shown
+            assert any(re.search(mistake, line) for line in shown), shown
             with_store.inv(*shlex.split(restore_keys), "--yes").ok()
             assert before.items() <= kept.keys(with_store).items(), shown
     assert writer.lost() == {}

@@ -13,6 +13,7 @@ from etcdops import paths
 from tests.hosts import NAMES, NEW, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.prometheus import Prometheus, start_exporter
+from tests.phrases import phrase
 
 TRACES = (
     "ls -d /usr/local/lib/etcdops/metrics /etc/systemd/system/etcdops-metrics.*"
@@ -41,10 +42,11 @@ def every_panel_answers(cluster: Project, prometheus: Prometheus) -> bool:
 def test_metrics_that_etcd_does_not_have(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
-    cluster.inv("export-metrics").failed(3, "node-exporter does not run")
+    cluster.inv("export-metrics").failed(3)
+    assert "no-node-exporter" in cluster.refusal_kinds()
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
-    assert cluster.inv("export-metrics").ok().stdout.startswith("nothing to do")
+    assert phrase("nothing to do") in cluster.inv("export-metrics").ok().stdout
     cluster.inv("upkeep").ok()  # makes a backup and tests it
     hosts.each("systemctl start etcdops-metrics.service")
     for text in hosts.each("cat /var/lib/prometheus/*/etcdops.prom").values():
@@ -54,11 +56,8 @@ def test_metrics_that_etcd_does_not_have(
             re.MULTILINE,
         ), text
     cluster.inv("monitoring", f"--dir={tmp_path}/monitoring").ok()
-    assert (
-        cluster.inv("monitoring", f"--dir={tmp_path}/monitoring")
-        .ok()
-        .stdout.startswith("nothing to do")
-    )
+    again = cluster.inv("monitoring", f"--dir={tmp_path}/monitoring").ok()
+    assert phrase("nothing to do") in again.stdout
     cluster.inv("export-metrics", "--remove").ok()
     assert set(
         hosts.each(f"systemctl stop test-exporter; {TRACES} 2>/dev/null").values()

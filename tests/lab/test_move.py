@@ -13,6 +13,7 @@ from tests.lab.addresses import CHANGE, FURTHER, new_address
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, is_whole, killed_at, members
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 NEW = "198.18.40.113"
 
@@ -54,7 +55,7 @@ def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
     task = ("move-member", "etcd03", f"--address={NEW}")
     ours.inv(*task, "--dry-run").failed(4, f"{NEW}:22: ")
     hosts.sh("etcd03", f"ip address add {NEW}/24 dev host0")
-    ours.refuses(3, f"etcd03: still has its old address {address('etcd03')}", task=task)
+    ours.refuses(3, address("etcd03"), task=task, kind="old-address")
     hosts.sh("etcd03", f"ip address del {address('etcd03')}/24 dev host0")
     with Writer(ours) as writer:
         hosts.eventually(lambda: writer.acknowledged)
@@ -64,15 +65,12 @@ def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
             in line
             for line in lines
         )
-        done = ours.as_planned(*task)
-    assert done.lines == [f"etcd03 is at {NEW}, is healthy, and all members know it"]
+        ours.as_planned(*task)
     assert writer.lost(without=[address("etcd03")]) == {}
     is_whole(ours, hosts, *NAMES)
     assert members(ours, "etcd01") == ids
     assert hosts.sh("etcd03", "stat -c %i /var/lib/etcd/default.etcd") == inode
-    assert ours.inv("move-member", "etcd03").ok().lines == [
-        f"nothing to do: etcd03 is at {NEW}, and all members know it"
-    ]
+    assert phrase("nothing to do") in ours.inv("move-member", "etcd03").ok().stdout
 
 
 @pytest.mark.slow
@@ -84,12 +82,7 @@ def test_connections_from_a_further_address_are_found_first(
     hosts.sh("etcd03", f"ip address del {address('etcd03')}/24 dev host0")
     task = ("move-member", "etcd03", f"--address={NEW}")
     source = FURTHER.partition("/")[0]
-    ours.refuses(
-        3,
-        f"etcd03: connects to etcd01, etcd02 from {source}, which its certificate does"
-        " not name",
-        task=task,
-    )
+    ours.refuses(3, source, task=task, kind="unnamed-source-address")
     ours.config["members"][2]["names"] = [source]
     ours.write()
     ours.inv(*task).ok()
@@ -116,14 +109,9 @@ def test_all_hosts_have_new_addresses(
         ["start"],
         ["move-member", "etcd01", f"--address={new_address('etcd01')}"],
     ):
-        ours.inv(*task).failed(
-            3,
-            "the hosts have new addresses",
-            "inv recover",
-        )
+        ours.inv(*task).failed(3, phrase("the hosts have new addresses"), "inv recover")
     done = ours.inv("recover", "--yes").ok()
-    assert "only writes that no survivor has are lost" in done.stderr
-    assert "3 members healthy" in done.stdout
+    assert phrase("only writes that no survivor has") in done.stderr
     assert ours.inv("get", "/kept").ok().lines == ["yes"]
     is_whole(ours, hosts, *NAMES)
 

@@ -9,6 +9,8 @@ import pytest
 
 from tests.hosts import NAMES, Project
 from tests.lab.certificates import greet
+from tests.lab.findings import findings
+from tests.phrases import phrase
 
 PID = "systemctl show -P MainPID etcd"
 
@@ -27,14 +29,13 @@ def test_clients_may_use_the_names_of_config_yaml(cluster: Project) -> None:
     cluster.write()
     try:
         dry = cluster.inv("deploy", "--dry-run").ok().stdout
-        assert (
-            "it is not valid for 192.0.2.9, etcd01.example.net, lb.example.net" in dry
-        )
-        missing = (
-            "etcd01: /etc/etcd/ssl/server.pem is not for etcd01.example.net,"
-            " lb.example.net, 192.0.2.9"
-        )
-        assert missing in cluster.inv("doctor").failed(5).stdout
+        assert "192.0.2.9, etcd01.example.net, lb.example.net" in dry
+        doctor = cluster.inv("doctor", "--json").failed(5)
+        missing = "etcd01.example.net, lb.example.net, 192.0.2.9"
+        assert any(
+            "/etc/etcd/ssl/server.pem" in text and missing in text
+            for _, text in findings(doctor, "certificates", "error")
+        ), doctor
         cluster.inv("deploy").ok()
         for name in NAMES:
             for dialled in (
@@ -45,14 +46,12 @@ def test_clients_may_use_the_names_of_config_yaml(cluster: Project) -> None:
             ):
                 greet(cluster, name, dialled)
                 greet(cluster, name, dialled, 2380)
-        assert cluster.inv("deploy").ok().stdout.startswith("nothing to do")
-        assert "is not for" not in cluster.inv("doctor", "--json").stdout
+        assert cluster.inv("deploy", "--json").ok().json()["changes"] == []
+        assert findings(cluster.inv("doctor", "--json"), "certificates", "error") == []
         cluster.config["pki"] = {"names": ["lb.example.net"]}
         cluster.write()
-        assert (
-            "it is also valid for 192.0.2.9, which config.yaml does not name"
-            in cluster.inv("deploy", "--dry-run").stdout
-        )
+        dry = cluster.inv("deploy", "--dry-run").ok().stdout
+        assert phrase("is also valid for ") + "192.0.2.9" in dry
     finally:
         cluster.config["members"] = old
         del cluster.config["pki"]

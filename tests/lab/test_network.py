@@ -28,7 +28,7 @@ def every_task_works(project: Project) -> None:
     project.inv("backup").ok()
     project.inv("restore", "latest", "--yes").ok()
     project.inv("rotate-certs").ok()
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.mark.slow
@@ -56,7 +56,7 @@ def test_other_ports_come_member_by_member(project: NewProject, hosts: Hosts) ->
         writer.goes_on()
     assert not writer.lost()
     assert hosts.each(LISTENS) == dict.fromkeys(NAMES, ":12379:12380:2381")
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
 
 
 @pytest.fixture
@@ -114,16 +114,13 @@ def test_a_cluster_by_names_on_other_ports(
         " /etcd02.example.lan/d"
     )
     hosts.sh("etcd03", f"cp /etc/hosts /tmp/hosts; sed -i '{wrong}' /etc/hosts")
-    ours.refuses(
-        3,
-        "etcd03: etcd01.example.lan is 198.18.40.102 here, and etcd01 does not have"
-        " that address",
-        "etcd03: cannot resolve etcd02.example.lan, the address of etcd02",
-    )
+    ours.refuses(3, "etcd01.example.lan", "198.18.40.102", "etcd02.example.lan")
+    kinds = ours.refusal_kinds()
+    assert kinds["wrong-dns-name"] == kinds["unresolved-name"] == ["etcd03"]
     hosts.sh("etcd03", "cat /tmp/hosts >/etc/hosts; rm /tmp/hosts")
     ours.inv("deploy").ok()
     assert "https://etcd02.example.lan:12380" in ours.inv("members").ok().stdout
     every_task_works(ours)
     ours.inv("replace-member", "etcd02", "--yes").ok()
     ours.inv("move-member", "etcd01", "--address=198.18.40.101").ok()
-    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []

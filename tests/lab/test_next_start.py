@@ -11,6 +11,7 @@ from tests.lab.alarms import fill
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings, states
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -18,6 +19,7 @@ OTHERS = ("etcd02", "etcd03")
 PIDS = "systemctl show -P MainPID etcd"
 FORCE = f"echo ETCD_FORCE_NEW_CLUSTER=true >>{paths.CONF}"
 DELETE_LOG = f"rm {paths.WAL_DIR}/*.wal"
+DISK_HANGS = phrase("etcd waits for its disk")
 RESTARTS = (
     ("restart",),
     ("restart", "etcd03", "--dry-run"),
@@ -31,7 +33,7 @@ RESTARTS = (
 
 def nothing_restarts(cluster: Project, kind: str) -> None:
     pids = cluster.hosts.each(PIDS)
-    print(cluster.inv("status").failed(5, "do not ").stderr)
+    print(cluster.inv("status").failed(5, phrase("or restart it")).stderr)
     assert findings(cluster.inv("doctor", "--json").failed(5), "restart", "error")
     for task in RESTARTS:
         cluster.inv(*task).failed(3)
@@ -118,7 +120,7 @@ def test_what_no_task_cures(cluster: Project, hosts: Hosts) -> None:
     rule = "/run/systemd/system/etcd.service.d/rule.conf"
     for line, way_out in (
         ("ExecStartPre=/bin/false", "night.md#"),
-        ("NoExecPaths=/opt/etcd", "security software"),
+        ("NoExecPaths=/opt/etcd", phrase("security software")),
     ):
         hosts.put(name, rule, f"[Service]\n{line}", 0o644)
         hosts.sh(name, "systemctl daemon-reload; systemctl stop etcd")
@@ -142,7 +144,7 @@ def test_disks_and_quota(project: NewProject, hosts: Hosts, disks: None) -> None
     name = "etcd02"
     nearly_all = "$(($(stat -f -c '%a * %S' /disks/data) - (8 << 20)))"
     hosts.sh(name, f"fallocate -l {nearly_all} /disks/data/filler")
-    print(ours.inv("status").failed(5, f"{name}: ", "MiB left").stderr)
+    print(ours.inv("status").failed(5, f"{name}: ", phrase("or no inodes")).stderr)
     ours.refuses(3, task=["restart"], kind="would-not-start")
     hosts.sh(name, "rm /disks/data/filler")
 
@@ -151,13 +153,13 @@ def test_disks_and_quota(project: NewProject, hosts: Hosts, disks: None) -> None
         hosts.sh(name, "fsfreeze -f /disks/data")
         try:
             writer.goes_on(10)
-            print(ours.inv("status").failed(5, f"{name}: ", "its disk").stdout)
+            print(ours.inv("status").failed(5, f"{name}: ", DISK_HANGS).stdout)
             rows = ours.inv("status", "--json").json()["members"]
             (leader,) = [row["member"] for row in rows if row["role"] == "leader"]
             assert leader != name
-            started = ours.inv("start").failed(5, "its disk")
+            started = ours.inv("start").failed(5, DISK_HANGS)
             require_no_own_advice(started, ["start"])
-            assert "waiting" not in started.stderr
+            assert phrase("waiting: ") not in started.stderr
             assert "inv recover" not in ours.inv("doctor").failed(5).stdout
             ours.inv("replace-member", name, "--yes").failed(3)
             assert "disk-failed" in ours.refusal_kinds()

@@ -3,6 +3,8 @@ command, from real hosts."""
 
 from __future__ import annotations
 
+import platform
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,10 +13,12 @@ import pytest
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.notifications import Listener, add_program
 from tests.lab.scheduled_backups import schedule_only
+from tests.phrases import phrase
 
 UNIT = "etcdops-backup.service"
 RUN = f"systemctl start {UNIT} 2>&1; systemctl show --value --property=Result {UNIT}"
 KEY = "0f1e2d3c-key"
+NO_HTTP_CLIENT = phrase("without curl or GNU wget")
 SAID = """it's "full": $(touch /root/ran) `id` Größe %s \\n; {"a": 1} &fail=1"""
 
 
@@ -60,9 +64,12 @@ def test_members_tell_how_their_backups_end(
     notifying.config["notify"]["url"] = f"file:{tmp_path}/url"
     notifying.write()
     for words in (["snapshot.schedule"], ["upkeep", "--dry-run"]):
-        assert "error: notify.url: the file" in notifying.inv(*words).stderr
+        done = notifying.inv(*words)
+        assert done.code, done
+        assert "notify.url" in done.stderr
+        assert f"{tmp_path}/url" in done.stderr
     (tmp_path / "url").write_text(f"{url}\n")
-    assert "warning" not in notifying.inv("snapshot.schedule").ok().stderr
+    assert NO_HTTP_CLIENT not in notifying.inv("snapshot.schedule").ok().stderr
 
     assert set(hosts.each(RUN).values()) == {"success"}
     # One member makes the backup; two do if a period ends just then, or if one answers
@@ -104,7 +111,8 @@ def test_service_that_never_answers_fails_no_backup(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:
     done = schedule_only(notifying)
-    assert "warning: etcd01, etcd02, etcd03: without curl or GNU wget" in done.stderr
+    (warning,) = (line for line in done.stderr.splitlines() if NO_HTTP_CLIENT in line)
+    assert ", ".join(NAMES) in warning
     add_program(hosts, "wget")
     listener.silent = True
     hosts.each("systemctl start --no-block etcdops-backup.service")
@@ -136,7 +144,8 @@ def test_upkeep_tells_how_it_ends(
         f"/{KEY}/upkeep/start?create=1",
         f"/{KEY}/upkeep?create=1",
     )
-    assert text.startswith("upkeep of the etcd cluster test on ")
+    title = text.splitlines()[0]
+    assert all(word in title for word in ("upkeep", "test", platform.node())), title
 
     notifying.config["notify"]["command"] = f"cat >'{notifying.folder}/mail'"
     notifying.write()
@@ -144,15 +153,10 @@ def test_upkeep_tells_how_it_ends(
     notifying.inv("upkeep").failed(5)
     call, text = listener.calls[-1]
     assert call == f"/{KEY}/upkeep/fail?create=1"
-    assert "\nthe cluster is not healthy: etcd02: etcd does not run" in text
+    assert phrase("the cluster is not healthy: ") + "etcd02" in text
     assert (notifying.folder / "mail").read_text() == text
 
     hosts.sh("etcd02", "systemctl start etcd")
     listener.silent = True
     done = notifying.inv("upkeep").ok()
-    assert (
-        done.stderr.count(
-            "warning: notify.url was not reached: no answer within 10 s\n"
-        )
-        == 2
-    )
+    assert len(re.findall(r"(?m)^warning: .*notify\.url", done.stderr)) == 2, done

@@ -22,17 +22,14 @@ def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
         ours.inv("replace-member", name, f"--address={address(host)}", "--yes").ok()
     ours.inv("backup").ok()
     new = config.read_text()
-    moved = [
-        f"{name}: its address is {address(host)}:2380 in the cluster"
-        for name, host in NEW_HOSTS.items()
-    ]
+    moved = [f"{address(host)}:2380" for host in NEW_HOSTS.values()]
     config.write_text(old)
-    ours.refuses(3, *moved, task=RESTORE)
+    ours.refuses(3, *moved, task=RESTORE, kind="other-address")
 
     plain = json.loads(new)
     plain["cluster"]["tls"] = False
     config.write_text(json.dumps(plain))
-    ours.refuses(3, "runs with TLS, but config.yaml asks for plain http", task=RESTORE)
+    ours.refuses(3, task=RESTORE, kind="other-tls-mode")
 
     # From before the other members were added; and the only one that it has does not
     # run.
@@ -40,14 +37,11 @@ def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
     alone["members"] = alone["members"][:1]
     config.write_text(json.dumps(alone))
     five.sh("etcd01", "systemctl stop etcd")
-    running = [
-        f"{name} (https://{address(host)}:2379) runs, is not in"
-        for name, host in NEW_HOSTS.items()
-    ]
+    running = [f"https://{address(host)}:2379" for host in NEW_HOSTS.values()]
     for task in (RESTORE, RECOVER):
-        ours.refuses(3, *running, task=task)
+        ours.refuses(3, *running, task=task, kind="not-in-config")
 
     config.write_text(old)
     for host in NEW_HOSTS.values():  # a rack without power, which comes back
         five.lab.off(host)
-    ours.refuses(3, *moved, task=RECOVER)
+    ours.refuses(3, *moved, task=RECOVER, kind="other-address")

@@ -13,8 +13,9 @@ import pytest
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Held, Hosts, Process, Project
+from tests.phrases import phrase
 
-REFUSED = ": install by root@"
+EARLIER_COMMAND = phrase("a command of an earlier run is still running on ")
 JOURNAL = "journalctl --quiet --output=cat --identifier=etcdops --since=-10min"
 
 
@@ -73,14 +74,8 @@ def test_of_two_that_begin_in_the_same_instant_one_goes_on(
         both = cluster.start("install"), cluster.start("install")
         held.reached()
         second = first_to_end(both)
-        second.end().failed(
-            3,
-            "refused: another run has locked etcd0",
-            REFUSED,
-            " (process ",
-            "; wait until it ends",
-        )
         (first,) = (run for run in both if run is not second)
+        second.end().failed(3, "root@", str(first.pid), "--break-lock")
         assert not first.ends_within(0.2)
         held.release()
         first.end().ok()
@@ -100,20 +95,22 @@ def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
         "running",
         None,
     )
-    cluster.inv("compact").failed(3, REFUSED)
+    cluster.inv("compact").failed(3, "install", "root@")
+    assert "locked" in cluster.refusal_kinds()
     cluster.inv("compact", "--dry-run").ok()
     assert not run.ends_within(0)
     run.signal(signal.SIGKILL)
     run.end()
-    assert cluster.inv("history").ok().stdout.count("cut short") == 1
+    states = [past["state"] for past in cluster.inv("history", "--json").ok().json()]
+    assert states.count("cut short") == 1
     assert (
-        "and it is not known whether this finished"
+        phrase("not known whether this finished")
         in cluster.inv("history", newest["run"]).ok().stdout
     )
     # What it has left running on etcd02 is over before the next one begins, without a
     # word about --break-lock.
     again = cluster.start("install")
-    told(cluster, "waiting: a command of an earlier run is still running on etcd02")
+    told(cluster, f"{EARLIER_COMMAND}etcd02")
     held.release()
     again.end().ok()
     for line in hosts.each(f"{JOURNAL} | tail -n 2").values():
@@ -121,7 +118,8 @@ def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
         assert newest["run"] in first and first.endswith(
             "the machine that ran it no longer answers"
         )
-        assert "install by root@" in second and ": ended with 0 after " in second
+        assert "install" in second and "root@" in second
+        assert phrase(f"ended with {0} after") in second
 
 
 @pytest.mark.slow
@@ -132,7 +130,7 @@ def test_upkeep_waits_until_another_run_has_ended(
     first = cluster.start("install")
     held.reached()
     second = cluster.start("upkeep")
-    told(cluster, "waiting: another run has locked etcd0")
+    told(cluster, phrase("another run has locked"))
     held.release()
     first.end().ok()
     second.end().ok()
@@ -149,7 +147,7 @@ def test_a_lock_that_is_broken(cluster: Project, hosts: Hosts, tidy: None) -> No
     assert not other.ends_within(1)
     held.release()
     other.end().ok()
-    run.end().failed(4, "compact by root@")
+    run.end().failed(4, "compact", "root@")
 
 
 @pytest.mark.slow
@@ -168,7 +166,7 @@ def test_a_host_that_is_rebooted_beneath_a_run(
     )
     held.release()
     run.end().ok()
-    assert hosts.sh(second, f"{JOURNAL} | tail -n 1").endswith(" s")
+    assert phrase(f"ended with {0} after") in hosts.sh(second, f"{JOURNAL} | tail -n 1")
     lines = [
         (entry["what"], entry["host"])
         for entry in records(cluster)[-1]
@@ -226,24 +224,17 @@ def test_ctrl_c_stops_between_two_members(
     run = cluster.start("restart")
     held.reached()
     run.signal(signal.SIGINT)
-    hosts.eventually(lambda: "press Ctrl-C again" in run.complaints)
+    hosts.eventually(lambda: "Ctrl-C" in run.complaints)
     held.release()
-    done = run.end().failed(
-        130, "stopping at the next safe point; press Ctrl-C again to stop immediately"
-    )
-    assert done.stderr.splitlines()[-1] == (
-        f"error: interrupted: {first} restarted, {second}, {leader} not yet;"
-        " continue with: inv restart"
-    )
+    summary = run.end().failed(130).stderr.splitlines()[-1]
+    for detail in (first, f"{second}, {leader}", "inv restart"):
+        assert detail in summary
     cluster.inv("health").ok()
     after = hosts.each(uptime)
     assert {name for name in NAMES if after[name] != before[name]} == {first}
     assert records(cluster)[-1][-1]["code"] == 130
-    assert (
-        hosts.sh(leader, f"{JOURNAL} | tail -n 1")
-        .partition(": ")[2]
-        .startswith("ended with 130 after ")
-    )
+    last_entry = hosts.sh(leader, f"{JOURNAL} | tail -n 1")
+    assert phrase(f"ended with {130} after") in last_entry
     cluster.inv("restart").ok()
 
 
@@ -258,18 +249,15 @@ def test_a_second_ctrl_c_stops_at_once(
     run = cluster.start("restart")
     held.reached()
     run.signal(signal.SIGINT)
-    hosts.eventually(lambda: "press Ctrl-C again" in run.complaints)
+    hosts.eventually(lambda: "Ctrl-C" in run.complaints)
     assert not run.ends_within(1)
     run.signal(signal.SIGINT)
     assert run.ends_within(5)
     run.end().failed(
-        130,
-        "error: interrupted in the middle of a step: ",
-        f"{first}, ",
-        "continue with: inv restart",
+        130, phrase("in the middle of a step"), f"{first}, ", "inv restart"
     )
     again = cluster.start("deploy")
-    told(cluster, f"waiting: a command of an earlier run is still running on {first}")
+    told(cluster, f"{EARLIER_COMMAND}{first}")
     held.release()
     again.end().ok()
     cluster.inv("health").ok()
@@ -299,7 +287,7 @@ def test_a_connection_that_is_lost_in_the_middle_of_a_command(
         lost = [
             entry
             for entry in records(cluster)[-1]
-            if "connection was lost" in entry.get("error", "")
+            if phrase("connection was lost") in entry.get("error", "")
         ]
         assert {entry["host"] for entry in lost} == {first}
 
@@ -323,4 +311,4 @@ def test_a_controller_that_sleeps(
         cluster.inv("compact").ok()
     run.signal(signal.SIGCONT)
     done = run.end()
-    done.failed(4, "compact by root@") if taken else done.ok()
+    done.failed(4, "compact", "root@") if taken else done.ok()

@@ -15,6 +15,7 @@ from zipfile import ZipFile
 import pytest
 
 from etcdops import __version__
+from etcdops.errors import Refused
 from etcdops.paths import ROOT
 from etcdops.tasks.doctor.dev_packages import LOCKED, UV
 from tests import namespaces
@@ -172,7 +173,7 @@ def test_it_deploys_and_backs_up(
     new.healthy()
     etcdops("backup").ok()
     assert "etcdops deploy" in etcdops("history").stdout
-    hint = etcdops("verify").failed(2).stderr.partition("run: ")[2]
+    (hint,) = re.findall("uv pip install .*", etcdops("verify").failed(2).stderr)
     with hosts.outside():
         outside = {**os.environ, "PATH": path}
         subprocess.run(hint, shell=True, env=outside, check=True, timeout=300)
@@ -203,7 +204,8 @@ def test_a_project_with_tasks_of_its_own_has_them_beside(
     assert invoke("etcd.init").returncode == 0
     assert (tmp_path / "config.yaml").exists()
     again = invoke("etcd.init")
-    assert (again.returncode, again.stderr.startswith("refused: ")) == (3, True)
+    assert again.returncode == 3
+    assert again.stderr.startswith(Refused.label)
 
 
 @pytest.mark.slow

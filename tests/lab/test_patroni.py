@@ -25,9 +25,12 @@ from tests.lab.postgres import PATRONICTL, Postgres
 from tests.lab.releases import archives
 from tests.lab.restores import killed
 from tests.lab.under_patroni import has_run
+from tests.phrases import phrase
 from tests.process import Done
 
 LONG = 400  # seconds for two restarts of every member, on a machine that is busy
+CONFIRM = phrase("[yes/no]")
+IS_PRIMARY = phrase(" is the primary, and holds its lock")
 
 
 @pytest.fixture
@@ -67,18 +70,18 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         f"add-member etcd03 --address={address('etcd03')} --yes",
     ):
         done = new.start(*task.split()).end(LONG).ok()
-        assert "etcd04 is the primary" in done.stdout, task
+        assert f"etcd04{IS_PRIMARY}" in done.stdout, task
         assert postgres.never_failed(), task
     new.inv("config", "cluster.client_port", "12379").ok()
-    asked = new.terminal("deploy", answers={"Go on? [yes/no]": "no"})
+    asked = new.terminal("deploy", answers={CONFIRM: "no"})
     new.inv("config", "cluster.client_port", "2379").ok()
     assert asked.code == 3 and address("etcd04") in asked.stdout
     for task in ("disable-tls --close-https", "rotate-ca"):
         assert address("etcd05") in new.inv(*task.split(), "--dry-run").ok().stderr
     questions = {
-        "before the third. Go on? [yes/no]": "yes",
-        "which has both; for the applications": renew,
-        "to sign others: openssl": renew,
+        CONFIRM: "yes",
+        phrase("every client must trust both CAs"): renew,
+        "openssl x509 -req": renew,
     }
     new.terminal("rotate-ca", answers=questions, seconds=LONG).ok()
     assert postgres.never_failed(), "rotate-ca"
@@ -91,7 +94,7 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     assert f"{PATRONICTL} pause" not in new.inv("restart").ok().stderr
     hosts.eventually(postgres.leads)
     postgres.patronictl("resume")
-    asked = new.terminal("restart", answers={"Go on? [yes/no]": "no"})
+    asked = new.terminal("restart", answers={CONFIRM: "no"})
     assert asked.code == 3 and f"{PATRONICTL} pause demo" in asked.stdout
     assert DENIED in shop(new, hosts, "get --prefix /service/")
     assert postgres.never_failed()
@@ -109,7 +112,7 @@ def goes_on(postgres: Postgres, task: str, since: int) -> Done:
 def is_awaited(postgres: Postgres, task: str, since: int) -> Done:
     """Like ``goes_on``, for a task that must end by saying that Patroni works."""
     done = goes_on(postgres, task, since)
-    assert f"{postgres.primary} is the primary, and holds its lock\n" in done.stdout
+    assert f"{postgres.primary}{IS_PRIMARY}\n" in done.stdout
     return done
 
 
@@ -205,10 +208,11 @@ def test_a_restore_costs_no_commit_and_no_write(
     hosts.eventually(lambda: postgres.patronictl("resume") or not postgres.is_paused)
 
     new.inv("restore", "latest", "--as-it-is", "--yes").failed(3)
+    assert "patroni-runs" in new.refusal_kinds()
     new.inv("del", "/shop/1").ok()
     done = new.inv("restore", "latest", "--yes").ok()
     print(done.stderr, done.stdout)
-    assert f"{postgres.primary} is the primary" in done.stdout
+    assert f"{postgres.primary}{IS_PRIMARY}" in done.stdout
     assert new.inv("get", "/shop/1").ok().stdout.strip() == "good"
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
@@ -240,7 +244,7 @@ def test_a_restore_fails_if_patroni_stays_paused(
     print(done.stderr, done.stdout)
     assert done.code == 5
     assert "retry_timeout" in done.stderr
-    assert "restart Patroni on etcd04, etcd05" in done.stderr
+    assert phrase("restart Patroni on ") + "etcd04, etcd05" in done.stderr
     postgres.restart_patroni()
     hosts.eventually(lambda: "resume" in postgres.type_what_is_left(postgres.advice()))
     assert not postgres.is_paused
@@ -264,7 +268,7 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
     assert f"{PATRONICTL} resume demo" in done.stderr
     new.inv("stop", "--yes").ok()
     done = new.inv("start").ok()
-    assert f"{postgres.primary} is the primary" in done.stdout
+    assert f"{postgres.primary}{IS_PRIMARY}" in done.stdout
     assert postgres.type_what_is_left(done.stderr) == ["resume"]
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
@@ -279,7 +283,7 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
     new = postgres.project
     since = time.time_ns()
     for task in ("put /service/demo/leader etcd04", "del /service/demo/leader"):
-        asked = new.terminal(*task.split(), answers={"Go on? [yes/no]": "no"})
+        asked = new.terminal(*task.split(), answers={CONFIRM: "no"})
         assert asked.code == 3 and "patronictl" in asked.stdout
     assert "patronictl" in new.inv("del", "/", "--prefix").failed(3).stderr
     # Patroni does not know this key.
@@ -287,7 +291,10 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
     assert "patronictl" not in goes_on(postgres, "del /shop/1", since).stderr
     goes_on(postgres, "restore-keys /shop/ --yes", since)
     assert new.inv("get", "/shop/1").ok().stdout == "good"
-    assert "compacted to" in goes_on(postgres, "compact --keep=0", since).stdout
+    assert (
+        phrase("compacted to revision")
+        in goes_on(postgres, "compact --keep=0", since).stdout
+    )
 
     killed(new, "latest", "new data coming")
     done = is_awaited(postgres, "restore-undo --yes", since)
@@ -308,7 +315,7 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
     hosts.sh("etcd02", CHANGE.format(old=old, new=moved))
     try:
         done = is_awaited(postgres, f"move-member etcd02 {moved}", since)
-        assert "to the application's host: inv client.add patroni" in done.stderr
+        assert "inv client.add patroni" in done.stderr
         new.inv("client.add", "patroni").ok()
         postgres.reconnect()
         is_awaited(postgres, "auth-disable --yes", since)
@@ -435,5 +442,6 @@ def test_a_node_has_stopped_during_an_outage(postgres: Postgres, hosts: Hosts) -
     hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)
     hosts.sh(postgres.primary, stop)
     left = after_outage(postgres, "recover")
-    assert "lost for good, see what follows: inv doctor" in left.replace("./", "")
+    assert phrase("if a node is lost for good") in left
+    assert "inv doctor" in left
     has_primary_again(postgres, postgres.advice())

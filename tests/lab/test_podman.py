@@ -11,6 +11,7 @@ from tests.hosts import Hosts, Project
 from tests.lab.adoption import skeleton
 from tests.lab.members import address
 from tests.lab.podman import HOST, START, host_with_podman
+from tests.phrases import phrase
 
 
 @pytest.fixture
@@ -25,7 +26,8 @@ def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
     ours = in_podman
     skeleton(ours)
     hosts.eventually(lambda: ours.inv("adopt", address(HOST), "--dry-run").code == 0)
-    assert "Podman goes on to run it" in ours.inv("adopt", address(HOST)).ok().stdout
+    adopted = ours.inv("adopt", address(HOST)).ok()
+    assert "Podman" + phrase(" goes on to run it") in adopted.stdout
     ours.inv("status").ok()
     ours.inv("snapshot.schedule").ok()
     hosts.sh(HOST, "systemctl start etcdops-backup etcdops-times")
@@ -39,5 +41,7 @@ def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
     config = ours.folder / "config.yaml"
     config.write_text(config.read_text().replace("archive: ", "archive: /none #"))
     ours.inv("backup").ok()
-    assert f"on {HOST} works" in ours.inv("snapshot.verify", "--drill").ok().stdout
-    ours.inv("restart").failed(3, "Podman runs this etcd")
+    verified = ours.inv("snapshot.verify", "--drill", "--json").ok().json()
+    assert verified["drill"]["on"] == HOST
+    ours.inv("restart").failed(3, "Podman")
+    assert "managed-elsewhere" in ours.refusal_kinds()

@@ -17,9 +17,12 @@ from tests.lab.dead_folder import inv
 from tests.lab.power_cuts import Recording, State
 from tests.lab.random_requests import Etcd
 from tests.lab.releases import unpack
+from tests.phrases import phrase
 
 CUTS = int(os.environ.get("ETCDOPS_DAMAGE_SAMPLE", "10"))
 FIRST_SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
+
+NOTHING_LOST = phrase("nothing is lost that the WAL has")
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180 + 90 * CUTS)]
 
@@ -42,14 +45,14 @@ def outcome(recording: Recording, folder: Path, truth: State) -> str:
         assert "--allow-damage" in done.stderr
         done = inv(folder, *words, "--allow-damage")
         assert done.returncode == 0
-        assert "(incomplete)" in done.stdout
-        assert "nothing is lost" not in done.stdout
+        assert phrase("(incomplete)") in done.stdout
+        assert NOTHING_LOST not in done.stdout
         wrong = len(State.of(result).wrong_keys(truth))
         assert wrong < len(truth.records) / 20
         return f"refused; with --allow-damage, {wrong} of the keys wrong"
     is_exact = State.of(result) == truth
-    if "(unconfirmed)" in done.stdout:
-        assert "nothing is lost" not in done.stdout
+    if phrase("(unconfirmed)") in done.stdout:
+        assert NOTHING_LOST not in done.stdout
         return "exact, unconfirmed" if is_exact else "wrong, unconfirmed"
     return "exact, confirmed" if is_exact else "wrong, confirmed"
 
