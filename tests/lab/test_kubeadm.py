@@ -149,37 +149,32 @@ def test_a_move_that_is_cut_short_goes_on(
 
 
 @pytest.mark.slow
-def test_a_restore_that_is_killed_can_be_undone(
-    control_plane: Project, hosts: Hosts
-) -> None:
-    ours = control_plane
-    held = hosts.hold("etcd02", *HALF_WAY)
-    run = ours.start("restore", "latest", "--yes")
-    held.reached()
-    run.signal(signal.SIGKILL)
-    run.end()
-    held.release()
-    ours.inv("status").failed(5, "inv restore-undo")
-    ours.inv("restore-undo", "--yes").ok()
-    assert ours.inv("keys").ok().lines == ["/a", "/b"]
-    hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
-    ours.inv("restore", "latest", "--yes").ok()
-    assert ours.inv("keys").ok().lines == ["/a"]
-    ours.inv("doctor").ok()
-
-
-@pytest.mark.slow
-def test_a_restore_that_fails_on_one_host_changes_none(
-    control_plane: Project, hosts: Hosts
+@pytest.mark.parametrize("fault", ["killed", "host fails"])
+def test_incomplete_restore_is_rolled_back(
+    control_plane: Project, hosts: Hosts, fault: str
 ) -> None:
     ours = control_plane
     program, when = HALF_WAY
-    text = f'#!/bin/sh\n{when} && exit 1\nexec /usr/bin/{program} "$@"'
-    hosts.put("etcd02", f"/usr/local/sbin/{program}", text)
-    failed = ours.inv("restore", "latest", "--yes")
-    failed.failed(4, phrase("is back, and the old cluster"))
+    if fault == "killed":
+        held = hosts.hold("etcd02", program, when)
+        run = ours.start("restore", "latest", "--yes")
+        held.reached()
+        run.signal(signal.SIGKILL)
+        run.end()
+        held.release()
+        ours.inv("status").failed(5, "inv restore-undo")
+        ours.inv("restore-undo", "--yes").ok()
+    else:
+        text = f'#!/bin/sh\n{when} && exit 1\nexec /usr/bin/{program} "$@"'
+        hosts.put("etcd02", f"/usr/local/sbin/{program}", text)
+        failed = ours.inv("restore", "latest", "--yes")
+        failed.failed(4, phrase("is back, and the old cluster"))
     assert ours.inv("keys").ok().lines == ["/a", "/b"]
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
+    if fault == "killed":
+        ours.inv("restore", "latest", "--yes").ok()
+        assert ours.inv("keys").ok().lines == ["/a"]
+        ours.inv("doctor").ok()
 
 
 @pytest.mark.slow

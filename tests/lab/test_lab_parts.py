@@ -172,7 +172,7 @@ def _runs(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[
             0
         ] not in {"Z", "X"}
-    except OSError:
+    except OSError:  # the process has been reaped
         return False
 
 

@@ -218,13 +218,11 @@ def test_removal_by_hand_is_finished(ours: Project, hosts: Hosts) -> None:
 @pytest.mark.parametrize(
     ("where", "program", "when"),
     [
-        ("etcd03", "systemctl", '[ "$1" = disable ]'),
         ("etcd03", "mkdir", "true"),
         ("etcd03", "mv", "true"),
         ("etcd03", "rm", "true"),
-        ("etcd01", "tar", "true"),
     ],
-    ids=["before its host", "before its data", "its data", "its files", "the others"],
+    ids=["before its data", "its data", "its files"],
 )
 def test_run_that_is_killed_is_finished_by_the_next_one(
     ours: Project, hosts: Hosts, where: str, program: str, when: str

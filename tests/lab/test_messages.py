@@ -239,6 +239,7 @@ def test_a_member_that_cannot_answer(
         said += first.ctl("put", "/a", "1", seconds=10)
         said += first.ctl("member", "promote", "1", seconds=10)
         last = pool.submit(first.ctl, "put", "/a", "1")
+        # Nothing signals that the request is pending, so allow time for it to arrive.
         time.sleep(1)
         first.stop()
         said += last.result() + first.ctl("put", "/a", "1")

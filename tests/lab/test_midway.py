@@ -75,7 +75,9 @@ OFF = (
     lambda scene: scene.hosts.lab.on(scene.second),
 )
 STOPPED = (on_second("systemctl stop etcd"), on_second("systemctl start etcd"))
-KILLED = (lambda scene: scene.run.signal(signal.SIGKILL), lambda scene: None)
+KILLED = Fault(
+    lambda scene: scene.run.signal(signal.SIGKILL), lambda scene: None, -signal.SIGKILL
+)
 
 FAULTS = {
     "it does not come back": Fault(
@@ -84,7 +86,6 @@ FAULTS = {
     "its link is cut": Fault(*CUT, 4, ("{first}: ", "{second}, {led}")),
     "another loses power": Fault(*OFF, 5, ("{second}: ",)),
     "another's etcd stops": Fault(*STOPPED, 5, ("{second}: ",)),
-    "the operator's process is killed": Fault(*KILLED, -signal.SIGKILL),
 }
 
 
@@ -121,28 +122,6 @@ def stops(project: Project, fault: Fault, *task: str) -> None:
         fault.code,
         *(text.format(first=first, second=second, led=led) for text in fault.words),
     )
-
-
-@pytest.mark.parametrize("fault", FAULTS)
-def test_restart(cluster: Project, fault: str) -> None:
-    stops(cluster, FAULTS[fault], "restart")
-    before = cluster.hosts.each(PROCESS)
-    with Writer(cluster) as writer:
-        cluster.inv("restart").ok()
-    assert writer.lost() == {}
-    assert not set(cluster.hosts.each(PROCESS).items()) & set(before.items())
-    settled(cluster)
-
-
-@pytest.mark.parametrize("fault", FAULTS)
-def test_changed_settings(cluster: Project, fault: str) -> None:
-    with cluster.changed("cluster", settings={"snapshot-count": 9000}):
-        stops(cluster, FAULTS[fault], "deploy")
-        with Writer(cluster) as writer:
-            cluster.inv("deploy").ok()
-        assert writer.lost() == {}
-        settled(cluster)
-    cluster.inv("deploy").ok()
 
 
 @pytest.mark.parametrize(
@@ -194,18 +173,47 @@ def crash(end: str) -> Fault:
 WAYS = {"upgrade": (OLD, VERSION), "downgrade": (VERSION, "3.5.30")}
 
 
-@pytest.mark.parametrize("fault", ["it crashes", *list(FAULTS)[1:]])
-@pytest.mark.parametrize("task", WAYS)
-def test_another_release(
-    project: NewProject, hosts: Hosts, task: str, fault: str
+CASES = [
+    *(
+        pytest.param(task, fault, id=f"{task}-{name}")
+        for task in ("restart", "deploy", *WAYS)
+        for name, fault in FAULTS.items()
+        if not (task in WAYS and name == "it does not come back")
+    ),
+    *(
+        pytest.param(task, crash(end), id=f"{task}-it crashes")
+        for task, (_, end) in WAYS.items()
+    ),
+    # The crash matrix kills the other three tasks.
+    pytest.param("downgrade", KILLED, id="downgrade-killed"),
+]
+
+
+@pytest.mark.parametrize(("task", "fault"), CASES)
+def test_rolling_change_stops_at_a_fault_and_resumes(
+    project: NewProject, hosts: Hosts, task: str, fault: Fault
 ) -> None:
-    start, end = WAYS[task]
-    new = project(version=start, release=archives(hosts, start, end))
+    if task in WAYS:
+        start, end = WAYS[task]
+        new = project(version=start, release=archives(hosts, start, end))
+        new.inv("deploy").ok()
+        stops(new, fault, task, f"--to={end}")
+        goes(new, hosts, task, end)
+        return
+
+    new = project()
     new.inv("deploy").ok()
-    stops(
-        new, crash(end) if fault == "it crashes" else FAULTS[fault], task, f"--to={end}"
-    )
-    goes(new, hosts, task, end)
+    if task == "deploy":
+        new.config["cluster"]["settings"] = {"snapshot-count": 9000}
+        new.write()
+    stops(new, fault, task)
+    before = hosts.each(PROCESS)
+    with Writer(new) as writer:
+        new.inv(task).ok()
+    assert writer.lost() == {}
+    if task == "restart":
+        assert not set(hosts.each(PROCESS).items()) & set(before.items())
+    settled(new)
 
 
 def test_half_a_downgrade_is_called_off(project: NewProject, hosts: Hosts) -> None:

@@ -86,26 +86,41 @@ def test_logs_are_deleted(cluster: Project, hosts: Hosts) -> None:
     cluster.adopt()
 
 
-def test_member_would_not_come_back(cluster: Project, hosts: Hosts) -> None:
-    name = "etcd02"
+START_BLOCKERS = {
+    "unreadable CA": f"chmod 600 {paths.PEER_CA}",
+    "invalid setting": f"echo ETCD_HEARTBEAT_INTERVAL=soon >>{paths.CONF}",
+    "foreign listen address": (
+        f"echo ETCD_LISTEN_METRICS_URLS=http://198.18.40.9:2381 >>{paths.CONF}"
+    ),
+    "database owned by root": f"chown 0 {paths.DATA_DIR}/member/snap/db",
+}
+
+
+@pytest.mark.parametrize("fault", START_BLOCKERS)
+def test_restart_is_refused_if_a_member_would_not_start(
+    cluster: Project, hosts: Hosts, fault: str
+) -> None:
     assert states(cluster.inv("doctor", "--json"))["restart"] == "ok"
     pids = hosts.each(PIDS)
-    for fault in (
-        f"chmod 600 {paths.PEER_CA}",
-        f"echo ETCD_HEARTBEAT_INTERVAL=soon >>{paths.CONF}",
-        f"echo ETCD_LISTEN_METRICS_URLS=http://198.18.40.9:2381 >>{paths.CONF}",
-        f"chown 0 {paths.DATA_DIR}/member/snap/db",
-    ):
-        hosts.sh(name, fault)
-        print(cluster.refuses(3, task=["restart"], kind="would-not-start").stderr)
-        assert len(follow(cluster)) == 1
-    # The guard of earlier releases is replaced without a restart, too.
+    hosts.sh("etcd02", START_BLOCKERS[fault])
+    print(cluster.refuses(3, task=["restart"], kind="would-not-start").stderr)
+    assert len(follow(cluster)) == 1
+    assert hosts.each(PIDS) == pids
+
+
+def test_old_start_guard_is_replaced_without_a_restart(
+    cluster: Project, hosts: Hosts
+) -> None:
+    pids = hosts.each(PIDS)
     hosts.each(
         f"sed -i 's,Glob=\\(.*\\)/[*].wal,=\\1,' {paths.UNIT}; systemctl daemon-reload"
     )
     assert cluster.inv("deploy", "--json").ok().json()["changes"]
     assert hosts.each(PIDS) == pids
 
+
+def test_advice_repairs_a_noexec_mount(cluster: Project, hosts: Hosts) -> None:
+    name = "etcd02"
     no_exec = "mount --bind /opt/etcd /opt/etcd; mount -o remount,bind,noexec /opt/etcd"
     hosts.sh(name, f"{no_exec}; systemctl restart etcd || true")
     on_host, task = follow(cluster)
@@ -113,23 +128,29 @@ def test_member_would_not_come_back(cluster: Project, hosts: Hosts) -> None:
     hosts.sh(name, "umount -l /opt/etcd")
 
 
-def test_what_no_task_cures(cluster: Project, hosts: Hosts) -> None:
+@pytest.mark.parametrize(
+    ("line", "way_out"),
+    [
+        ("ExecStartPre=/bin/false", "night.md#"),
+        ("NoExecPaths=/opt/etcd", phrase("security software")),
+    ],
+    ids=["unknown cause", "execution denied"],
+)
+def test_what_no_task_cures(
+    cluster: Project, hosts: Hosts, line: str, way_out: str
+) -> None:
     """Rules in a place where no task looks stand for a cause that nobody knows, and for
     the host's security software."""
     name = "etcd02"
     rule = "/run/systemd/system/etcd.service.d/rule.conf"
-    for line, way_out in (
-        ("ExecStartPre=/bin/false", "night.md#"),
-        ("NoExecPaths=/opt/etcd", phrase("security software")),
-    ):
-        hosts.put(name, rule, f"[Service]\n{line}", 0o644)
-        hosts.sh(name, "systemctl daemon-reload; systemctl stop etcd")
-        try:
-            started = cluster.inv("start").failed(4, way_out)
-        finally:
-            hosts.sh(name, f"rm -r {rule.rpartition('/')[0]}; systemctl daemon-reload")
-        print(started.stderr)
-        require_no_own_advice(started, ["start"])
+    hosts.put(name, rule, f"[Service]\n{line}", 0o644)
+    hosts.sh(name, "systemctl daemon-reload; systemctl stop etcd")
+    try:
+        started = cluster.inv("start").failed(4, way_out)
+    finally:
+        hosts.sh(name, f"rm -r {rule.rpartition('/')[0]}; systemctl daemon-reload")
+    print(started.stderr)
+    require_no_own_advice(started, ["start"])
     cluster.inv("start").ok()
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -33,33 +33,8 @@ CONFIRM = phrase("[yes/no]")
 IS_PRIMARY = phrase(" is the primary, and holds its lock")
 
 
-@pytest.fixture
-def new(project: NewProject, hosts: Hosts) -> Iterator[Project]:
-    """A cluster that can be upgraded, with access for two applications, and two hosts
-    more."""
-    with hosts.more(5):
-        hosts.each(BARE, ["etcd04", "etcd05"])
-        new = project(version="3.5.30", release=archives(hosts, "3.5.30", VERSION))
-        new.inv("deploy").ok()
-        new.inv("client.add", "patroni").ok()
-        new.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
-        yield new
-
-
-@pytest.mark.third_party
-@pytest.mark.timeout(2400)
-def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
-    """Authentication is off at first, and on at the end, when Patroni 3.0 must be
-    paused for a restart."""
-    postgres = Postgres(new, "etcd04", "etcd05")
-    postgres.install()
-    postgres.start()
-
-    def renew() -> str:
-        new.inv("client.renew").ok()
-        postgres.copy_certificates()
-        return "yes"
-
+def change_members(postgres: Postgres) -> None:
+    new = postgres.project
     for task in (
         "restart",
         "defrag --force",
@@ -72,6 +47,16 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         done = new.start(*task.split()).end(LONG).ok()
         assert f"etcd04{IS_PRIMARY}" in done.stdout, task
         assert postgres.never_failed(), task
+
+
+def rotate_ca(postgres: Postgres) -> None:
+    new = postgres.project
+
+    def renew() -> str:
+        new.inv("client.renew").ok()
+        postgres.copy_certificates()
+        return "yes"
+
     new.inv("config", "cluster.client_port", "12379").ok()
     asked = new.terminal("deploy", answers={CONFIRM: "no"})
     new.inv("config", "cluster.client_port", "2379").ok()
@@ -84,21 +69,57 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         "openssl x509 -req": renew,
     }
     new.terminal("rotate-ca", answers=questions, seconds=LONG).ok()
-    assert postgres.never_failed(), "rotate-ca"
 
+
+def enable_authentication(postgres: Postgres) -> None:
+    """Enable authentication, after which Patroni 3.0 must be paused for a restart."""
+    new = postgres.project
     new.refuses(3, task=["auth-enable", "--yes"], kind="patroni-cut-off")
     postgres.patronictl("pause")
     postgres.log_in()
     new.inv("auth-enable", "--yes").ok()
-    hosts.eventually(postgres.leads)
+    new.hosts.eventually(postgres.leads)
     assert f"{PATRONICTL} pause" not in new.inv("restart").ok().stderr
-    hosts.eventually(postgres.leads)
+    new.hosts.eventually(postgres.leads)
     postgres.patronictl("resume")
     asked = new.terminal("restart", answers={CONFIRM: "no"})
     assert asked.code == 3 and f"{PATRONICTL} pause demo" in asked.stdout
-    assert DENIED in shop(new, hosts, "get --prefix /service/")
-    assert postgres.never_failed()
-    has_run(new, under_patroni.ROLLING)
+    assert DENIED in shop(new, new.hosts, "get --prefix /service/")
+
+
+CA_TASKS, AUTH_TASKS = {"client.renew", "rotate-ca"}, {"auth-enable"}
+MEMBER_TASKS = {*under_patroni.ROLLING.split()} - CA_TASKS - AUTH_TASKS
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(2400)
+@pytest.mark.parametrize(
+    ("version", "change", "tasks"),
+    [
+        pytest.param("3.5.30", change_members, MEMBER_TASKS, id="members"),
+        pytest.param(VERSION, rotate_ca, CA_TASKS, id="rotate-ca"),
+        pytest.param(VERSION, enable_authentication, AUTH_TASKS, id="auth-enable"),
+    ],
+)
+def test_the_primary_stays(
+    project: NewProject,
+    hosts: Hosts,
+    version: str,
+    change: Callable[[Postgres], None],
+    tasks: set[str],
+) -> None:
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        new = project(version=version, release=archives(hosts, version, VERSION))
+        new.inv("deploy").ok()
+        new.inv("client.add", "patroni").ok()
+        new.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+        postgres = Postgres(new, "etcd04", "etcd05")
+        postgres.install()
+        postgres.start()
+        change(postgres)
+        assert postgres.never_failed()
+        has_run(new, " ".join(tasks))
 
 
 def goes_on(postgres: Postgres, task: str, since: int) -> Done:

@@ -60,6 +60,7 @@ def outcome(recording: Recording, folder: Path, truth: State) -> str:
 def measure(
     recording: Recording, folder: Path, commits: int, *, restarts: bool
 ) -> Counter[str]:
+    print(f"ETCDOPS_DAMAGE_SEED={FIRST_SEED} ETCDOPS_DAMAGE_SAMPLE={CUTS}")
     outcomes: Counter[str] = Counter()
     for seed in range(FIRST_SEED, FIRST_SEED + CUTS):
         print(f"seed {seed}")
@@ -73,17 +74,14 @@ def measure(
     return outcomes
 
 
-def test_damage_to_the_last_commit_is_repaired(
-    recording: Recording, tmp_path: Path
-) -> None:
-    outcomes = measure(recording, tmp_path, commits=1, restarts=False)
-    assert not outcomes["wrong, confirmed"]
-    assert outcomes["exact, confirmed"] + outcomes["exact, unconfirmed"] >= 0.95 * CUTS
-
-
-@pytest.mark.parametrize(("commits", "restarts"), [(1, True), (5, False), (5, True)])
+@pytest.mark.parametrize(
+    ("commits", "restarts"), [(1, False), (1, True), (5, False), (5, True)]
+)
 def test_a_wrong_result_is_never_confirmed(
     recording: Recording, tmp_path: Path, commits: int, restarts: bool
 ) -> None:
     outcomes = measure(recording, tmp_path, commits, restarts=restarts)
     assert not outcomes["wrong, confirmed"]
+    if commits == 1 and not restarts:  # damage to the last commit is repairable
+        exact = outcomes["exact, confirmed"] + outcomes["exact, unconfirmed"]
+        assert exact >= 0.95 * CUTS

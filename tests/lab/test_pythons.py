@@ -69,22 +69,9 @@ def test_the_newest_python(project: NewProject, user: Newcomer) -> None:
     main_job(new)
 
 
-def test_the_newest_dependencies(
-    project: NewProject,
-    user: Newcomer,
-    s3: S3Server,  # noqa: F811
-) -> None:
-    install(user, NEWEST, "highest")
-    use_all_extras(project(), user, s3)
-
-
-def test_the_lowest_dependencies(
-    project: NewProject,
-    user: Newcomer,
-    s3: S3Server,  # noqa: F811
-) -> None:
+def assert_lower_bounds(versions: dict[str, Version]) -> None:
+    """Assert that each direct dependency is installed at its declared minimum."""
     assert PROJECT["requires-python"] == f">={OLDEST}"
-    versions = install(user, OLDEST, "lowest-direct")
     for requirement in map(Requirement, PROJECT["dependencies"]):
         if requirement.marker and not requirement.marker.evaluate():
             continue
@@ -93,6 +80,21 @@ def test_the_lowest_dependencies(
                 lowest = Version(limit.version).release
                 installed = versions[requirement.name.replace(".", "-")].release
                 assert installed[: len(lowest)] == lowest, requirement
+
+
+@pytest.mark.parametrize(
+    ("version", "resolution"), [(NEWEST, "highest"), (OLDEST, "lowest-direct")]
+)
+def test_main_job_works_at_the_dependency_bounds(
+    project: NewProject,
+    user: Newcomer,
+    s3: S3Server,  # noqa: F811
+    version: str,
+    resolution: str,
+) -> None:
+    versions = install(user, version, resolution)
+    if resolution == "lowest-direct":
+        assert_lower_bounds(versions)
     use_all_extras(project(), user, s3)
 
 
