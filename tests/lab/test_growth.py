@@ -1,5 +1,4 @@
-"""add-member on real hosts: more of them, what goes wrong on the way, and what others
-have left; no write is lost."""
+"""add-member on real hosts: growth, failures, and unfinished earlier attempts."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ def add(name: str, *words: str) -> tuple[str, ...]:
 
 
 def untouched(project: Project, before: tuple[str, dict[str, str]]) -> None:
-    """The cluster, its hosts and config.yaml as ``state`` found them."""
+    """Assert that the members, hosts and config.yaml still match ``before``."""
     assert state(project) == before
     for name in NAMES:
         assert listed(project, name) == set(NAMES)
@@ -36,7 +35,9 @@ def state(project: Project) -> tuple[str, dict[str, str]]:
 
 
 @pytest.mark.slow
-def test_three_become_five_and_three_again(ours: Project, five: Hosts) -> None:
+def test_cluster_grows_to_five_members_and_shrinks_back(
+    ours: Project, five: Hosts
+) -> None:
     before, pids = state(ours), five.each("systemctl show -P MainPID etcd")
     with Writer(ours) as writer:
         lines = ours.inv(*add("etcd04", "--dry-run")).ok().lines
@@ -52,7 +53,7 @@ def test_three_become_five_and_three_again(ours: Project, five: Hosts) -> None:
         ours.inv("remove-member", "etcd05", "--yes").ok()
         ours.inv("remove-member", "etcd04", "--yes").ok()
         assert all(listed(ours, name) == set(NAMES) for name in NAMES)
-        # The host of one that has left, under another name
+        # Reuse the host of a removed member under a new name.
         ours.inv("add-member", "other", f"--address={address('etcd04')}").ok()
         is_whole(ours, five, *NAMES, "other")
     assert writer.lost() == {}
@@ -69,7 +70,7 @@ RELEASES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("version", "tls"), RELEASES)
-def test_one_becomes_three(
+def test_single_member_cluster_grows_to_three(
     project: NewProject, hosts: Hosts, version: str, tls: bool
 ) -> None:
     ours = project(version=version, tls=tls, members=section("etcd01"))
@@ -84,7 +85,7 @@ def test_one_becomes_three(
 @pytest.mark.parametrize(
     "fault", ["unit", pytest.param("firewall", marks=pytest.mark.slow)]
 )
-def test_one_that_never_starts_leaves_the_cluster_as_it_was(
+def test_member_that_never_starts_is_rolled_back(
     ours: Project, five: Hosts, fault: str
 ) -> None:
     with Writer(ours) as writer:
@@ -138,10 +139,11 @@ def test_interrupted_run_leaves_the_cluster_as_it_was(
 
 
 @pytest.mark.slow
-def test_what_somebody_has_begun_is_recognised(ours: Project, five: Hosts) -> None:
+def test_member_added_by_hand_is_completed_or_removed(
+    ours: Project, five: Hosts
+) -> None:
     def begin(words: str) -> str:
-        """`member add`, which is refused until the members have been connected for 5
-        s."""
+        """Retry `member add`; etcd requires 5 s of connectivity between members."""
         five.eventually(
             lambda: (
                 "added" in ours.etcdctl("etcd01", f"member add {words} 2>&1 || true")
@@ -170,7 +172,9 @@ def test_what_somebody_has_begun_is_recognised(ours: Project, five: Hosts) -> No
     is_whole(ours, five, *NAMES, "etcd04", "etcd05")
 
 
-def test_nobody_is_added_while_one_is_down(ours: Project, five: Hosts) -> None:
+def test_add_is_refused_for_a_down_member_or_bad_address(
+    ours: Project, five: Hosts
+) -> None:
     five.sh("etcd02", "systemctl stop etcd")
     ours.refuses(3, "inv replace-member etcd02", task=add("etcd04"), kind="unhealthy")
     five.sh("etcd02", "systemctl start etcd")
@@ -201,7 +205,7 @@ def test_nobody_is_added_while_one_is_down(ours: Project, five: Hosts) -> None:
     ids=["its files", "its start", "in sync", "its guard", "the others"],
 )
 @pytest.mark.parametrize("way", ["finish", "take out"])
-def test_run_that_is_killed(
+def test_killed_add_can_be_finished_or_removed(
     ours: Project, five: Hosts, where: str, program: str, when: str, way: str
 ) -> None:
     text = (ours.folder / "config.yaml").read_text()
@@ -225,10 +229,8 @@ COPIED = "etc/etcd etc/systemd/system opt/etcd usr/local var/lib/etcd"
 
 
 @pytest.mark.slow
-def test_a_copy_of_a_members_disk_joins_as_another_member(
-    ours: Project, five: Hosts
-) -> None:
-    """What is on it is set aside; its original keeps running."""
+def test_cloned_disk_joins_as_a_new_member(ours: Project, five: Hosts) -> None:
+    """The cloned data is set aside, and the original member keeps running."""
     original, copy = (f"/proc/{five.pid(name)}/root" for name in ("etcd03", "etcd04"))
     five.sh("etcd03", "systemctl stop etcd")
     copying = f"tar -C {original} -c {COPIED} | tar -C {copy} -x"

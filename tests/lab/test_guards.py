@@ -1,5 +1,4 @@
-"""Whatever is unsafe is refused with exit 3 and a line for each reason, and nothing
-changes on any host."""
+"""Unsafe deployments exit with 3, report every reason, and change no host."""
 
 from __future__ import annotations
 
@@ -30,12 +29,12 @@ FAKE = (
 
 
 def refused(project: Project, kinds: Mapping[str, Sequence[str]]) -> None:
-    """deploy is refused for these ``kinds`` on these hosts, and for nothing else."""
+    """Assert that deploy is refused for exactly these ``kinds`` and hosts."""
     done = project.refuses(3)
     assert project.refusal_kinds() == {kind: [*names] for kind, names in kinds.items()}
     assert done.stdout == ""
     said = [line for line in done.stderr.splitlines() if line.startswith(Refused.label)]
-    for line in said[:-1]:  # the last one sums them up
+    for line in said[:-1]:  # the last line is the summary
         assert "; " in line, f"{line} does not say what to do"
 
 
@@ -89,7 +88,9 @@ TROUBLE = {
         for name, values in TROUBLE.items()
     ],
 )
-def test_unfit_host(project: NewProject, hosts: Hosts, trouble: str, kind: str) -> None:
+def test_unsuitable_host_is_refused(
+    project: NewProject, hosts: Hosts, trouble: str, kind: str
+) -> None:
     new = project()
     hosts.sh("etcd02", trouble)
     refused(new, {kind: ["etcd02"]})
@@ -107,7 +108,7 @@ def test_unfit_host(project: NewProject, hosts: Hosts, trouble: str, kind: str) 
         ("systemctl", "--version", "exit 127", "no-systemd"),
     ],
 )
-def test_unfit_machine(
+def test_clock_skew_or_missing_systemd_is_refused(
     project: NewProject,
     hosts: Hosts,
     program: str,
@@ -121,7 +122,7 @@ def test_unfit_machine(
     refused(new, {kind: ["etcd02"]})
 
 
-def test_every_reason_at_once(project: NewProject, hosts: Hosts) -> None:
+def test_all_refusals_are_reported_together(project: NewProject, hosts: Hosts) -> None:
     new = project()
     hosts.sh("etcd01", f"mkdir -p {WAL}; cp /usr/bin/true /usr/local/bin/etcd")
     hosts.sh(
@@ -140,13 +141,13 @@ def test_every_reason_at_once(project: NewProject, hosts: Hosts) -> None:
     )
 
 
-def test_two_members_on_one_machine(project: NewProject) -> None:
+def test_two_members_on_one_machine_are_refused(project: NewProject) -> None:
     one, two, three = members()
     new = project(members=[one, {**two, "ssh": one["address"]}, three])
     refused(new, {"not-own-address": ["etcd02"], "same-machine": ["etcd02"]})
 
 
-def test_address_that_the_host_does_not_have(project: NewProject) -> None:
+def test_address_missing_from_the_host_is_refused(project: NewProject) -> None:
     one, two, three = members()
     new = project(
         members=[one, {**two, "address": "198.18.40.250", "ssh": two["address"]}, three]
@@ -154,14 +155,14 @@ def test_address_that_the_host_does_not_have(project: NewProject) -> None:
     refused(new, {"not-own-address": ["etcd02"]})
 
 
-def test_release_that_loses_data(project: NewProject) -> None:
+def test_release_that_loses_data_is_refused(project: NewProject) -> None:
     new = project()
     new.config["cluster"]["version"] = "3.5.1"
     new.write()
     refused(new, {"bad-release": []})
 
 
-def test_host_of_another_cluster(
+def test_host_of_another_cluster_is_refused(
     project: NewProject, hosts: Hosts, tmp_path: Any
 ) -> None:
     (tmp_path / "other").mkdir()
@@ -173,10 +174,10 @@ def test_host_of_another_cluster(
     refused(new, {"other-cluster": ["etcd03"]})
 
 
-def test_one_member_begins_with_another_token(
+def test_member_with_a_different_token_is_reported(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """It is told, the others serve, and only what has never joined is set aside."""
+    """The others keep serving, and only the data that never joined is set aside."""
     new = project(ssh={"command_timeout": 15})
     for step in ("install", "distribute", "configure"):
         new.inv(step).ok()
@@ -212,7 +213,7 @@ def test_one_member_begins_with_another_token(
 
 
 @pytest.mark.slow
-def test_member_that_the_running_cluster_does_not_know(project: NewProject) -> None:
+def test_member_list_mismatch_is_refused(project: NewProject) -> None:
     new = project(members=members("etcd01", "etcd02"))
     new.inv("deploy").ok()
     new.config["members"] = members()
@@ -224,14 +225,14 @@ def test_member_that_the_running_cluster_does_not_know(project: NewProject) -> N
 
 
 @pytest.mark.slow
-def test_plain_cluster_stays_plain(project: NewProject) -> None:
+def test_deploy_refuses_to_enable_tls(project: NewProject) -> None:
     new = project(tls=False)
     new.inv("deploy").ok()
     with new.changed("cluster", tls=True):
         refused(new, {"other-tls-mode": NAMES})
 
 
-def test_lost_pki_folder(cluster: Project) -> None:
+def test_deploy_is_refused_without_the_pki_directory(cluster: Project) -> None:
     pki, away = cluster.folder / "pki", cluster.folder / "away"
     pki.rename(away)
     try:
@@ -243,9 +244,8 @@ def test_lost_pki_folder(cluster: Project) -> None:
 
 
 @pytest.mark.slow
-def test_new_ca_that_no_member_has_read_yet(project: NewProject) -> None:
-    """A bundle that was distributed counts once the members have been restarted, and
-    not before."""
+def test_new_ca_signs_only_after_members_restart(project: NewProject) -> None:
+    """A distributed CA bundle takes effect only when the members restart."""
     new = project()
     new.inv("deploy").ok()
     pki, now = new.folder / "pki", datetime.now(UTC)
@@ -262,21 +262,20 @@ def test_new_ca_that_no_member_has_read_yet(project: NewProject) -> None:
 
 
 @pytest.mark.slow
-def test_first_start_fails_and_then_comes_another_ca(
+def test_new_ca_after_a_failed_first_start_gets_working_advice(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """The members have data, and there has never been a cluster: the message says how
-    to begin anew."""
+    """The members have data but never formed a cluster, so they may start over."""
     new = project(ssh={"command_timeout": 15})
     for name in NAMES:
-        # before etcd listens, this cannot be told from an open port
+        # Until etcd listens, this rule is indistinguishable from an open port.
         hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
     new.inv("deploy").failed(4, "not ready after 15 s")
     pki = new.folder / "pki"
     pki.rename(new.folder / "away")
     pki.mkdir(mode=0o700)
     ca = CA.create("company CA", "ecdsa-p256", timedelta(days=9), datetime.now(UTC))
-    # as some editors save it
+    # Some editors add a byte order mark.
     (pki / "ca.pem").write_bytes(b"\xef\xbb\xbf" + ca.certificate_pem)
     (pki / "ca-key.pem").write_bytes(ca.key_pem or b"")
     done = new.refuses(3, kind="pki-of-other-cluster")
@@ -288,7 +287,7 @@ def test_first_start_fails_and_then_comes_another_ca(
     settled(new)
 
 
-def test_hosts_on_which_nothing_is_deployed(project: NewProject) -> None:
+def test_tasks_fail_without_a_deployment_or_a_usable_ca(project: NewProject) -> None:
     new = project()
     advice = (phrase("nothing is deployed"), "inv deploy")
     new.refuses(1, *advice, task=["get", "/a"])
@@ -320,7 +319,9 @@ def test_hosts_on_which_nothing_is_deployed(project: NewProject) -> None:
         new.refuses(2, "pki/ca.pem", phrase("extended key usage"), task=[name])
 
 
-def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None:
+def test_member_without_its_data_directory_stays_down(
+    cluster: Project, hosts: Hosts
+) -> None:
     hosts.sh(
         "etcd02",
         "systemctl stop etcd; mv /var/lib/etcd/default.etcd /var/lib/etcd/away",
@@ -328,7 +329,7 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
     refused(cluster, {"data-gone": ["etcd02"]})
     for task in ("start", "configure", "install", "distribute", "restart"):
         cluster.refuses(3, task=[task], kind="data-gone")
-    # Nor does it start on the host itself, or at boot.
+    # The start guard also blocks a manual start, and a start at boot.
     assert "Assertion failed" in hosts.sh(
         "etcd02", "systemctl start etcd 2>&1", check=False
     )
@@ -344,7 +345,7 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
         hosts.sh("etcd02", "systemctl show etcd -p AssertResult; ls /var/lib/etcd")
         == "AssertResult=no\naway"
     )
-    # the disk is back
+    # Simulate the return of the disk.
     hosts.sh("etcd02", "mv /var/lib/etcd/away /var/lib/etcd/default.etcd")
     cluster.inv("deploy").ok()
     cluster.healthy()
@@ -368,7 +369,7 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
     ],
     ids=["name", "transport", "upgrade", "downgrade"],
 )
-def test_running_cluster_of_another_kind(
+def test_deploy_refuses_a_new_name_transport_or_minor(
     cluster: Project, change: dict[str, Any], kind: str
 ) -> None:
     with cluster.changed("cluster", **change):
@@ -381,8 +382,8 @@ def test_dry_run_is_refused_like_the_run(cluster: Project) -> None:
     assert cluster.refusal_kinds() == {"other-tls-mode": [*NAMES]}
 
 
-def test_members_with_each_others_data(cluster: Project) -> None:
-    """Two hosts that changed places under the same addresses."""
+def test_swapped_members_are_refused(cluster: Project) -> None:
+    """Two hosts have exchanged their addresses."""
     one, two, three = members()
     before = cluster.config["members"]
     cluster.config["members"] = [

@@ -1,4 +1,4 @@
-"""What somebody has changed on a host survives upkeep, and can be kept for good."""
+"""Manual changes on a host survive upkeep, and can be kept permanently."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ CONNECT = (
 
 
 def add_company_ca(project: Project, *names: str) -> None:
-    """As etcd's maintainers advise; and an application with a certificate of it."""
+    """Trust a second CA, as etcd's maintainers advise, and issue a client from it."""
     now = datetime.now(UTC)
     ca = CA.create("Company", KEY, YEAR, now)
     pair = ca.issue(LeafRequest("client", "app"), KEY, YEAR, now)
@@ -38,6 +38,7 @@ def add_company_ca(project: Project, *names: str) -> None:
 
 
 def keep(project: Project, said: str) -> None:
+    """Run every command that the output suggests for keeping a manual change."""
     for command in re.findall(phrase("to keep it: ") + r"\S*inv (.*)", said):
         project.inv(*shlex.split(command)).ok()
 
@@ -45,10 +46,10 @@ def keep(project: Project, said: str) -> None:
 def test_a_second_ca_survives_upkeep_and_is_taken_over(project: NewProject) -> None:
     new = project()
     new.inv("deploy").ok()
-    new.hosts.sh("etcd03", f"rm {paths.WRITTEN}")  # as an earlier release has left it
+    new.hosts.sh("etcd03", f"rm {paths.WRITTEN}")  # as left by an earlier release
     add_company_ca(new, *NAMES)
     edited = new.hosts.each(f"cat {paths.CLIENT_CA}")
-    new.inv("config", "pki.names", "[etcd.example.net]").ok()  # so certificates are due
+    new.inv("config", "pki.names", "[etcd.example.net]").ok()  # makes a renewal due
     loss = ("etcd01, etcd02, etcd03", paths.CLIENT_CA, "CN=Company")
     new.inv("upkeep").failed(5, *loss, phrase("left to you: ") + "by-hand")
     assert new.hosts.each(f"cat {paths.CLIENT_CA}") == edited
@@ -67,7 +68,7 @@ def test_a_second_ca_survives_upkeep_and_is_taken_over(project: NewProject) -> N
     new.inv("upkeep").ok()
 
 
-def test_a_ca_that_is_given_up_is_kept_beside_and_can_come_back(
+def test_dropped_ca_is_backed_up_and_can_be_trusted_again(
     project: NewProject,
 ) -> None:
     new = project(members=members("etcd01"))
@@ -89,7 +90,7 @@ def test_a_ca_that_is_given_up_is_kept_beside_and_can_come_back(
     assert new.hosts.sh("etcd01", "cat $(find /etc -name '*.before-*')") == edited
 
 
-def test_other_files(project: NewProject) -> None:
+def test_edited_files_survive_upkeep_and_are_backed_up(project: NewProject) -> None:
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
     new.inv("snapshot.schedule").ok()

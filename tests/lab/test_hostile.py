@@ -1,5 +1,4 @@
-"""What a shell or systemd would take for something else, through all of a cluster's
-life on real hosts, unharmed."""
+"""Text that is special to a shell or systemd passes through all tasks unchanged."""
 
 from __future__ import annotations
 
@@ -19,14 +18,16 @@ PWNED = "find / -xdev -name 'pwned*' -not -path '/proc/*'; true"
 
 
 @pytest.mark.slow
-def test_names_and_values(project: NewProject, hosts: Hosts) -> None:
+def test_special_characters_in_paths_and_values_are_preserved(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project()
     folder = new.folder / WORST.replace("/", "")
     folder.mkdir()
     for name, path in {"key": "lab/id_ed25519", "known": "lab/known_hosts"}.items():
         (folder / f"{WORST} {name}").symlink_to(hosts.folder / path)
     (folder / f"{WORST}.tar.gz").symlink_to(hosts.archive(VERSION))
-    # a path that looks mistyped is accepted only if it exists
+    # A path that looks mistyped is accepted only if it exists.
     (folder / WORST).mkdir(mode=0o700)
     (folder / f"{WORST}.pki").mkdir(mode=0o700)
     new.folder = folder

@@ -1,5 +1,7 @@
-"""The commands of docs/install.md, and the hints for missing extras, typed in a new
-home. The packages come from PyPI."""
+"""The commands in docs/install.md and the hints for missing extras.
+
+Each test runs in a new home directory. The packages come from PyPI.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +21,20 @@ PAGE = (ROOT / "docs/install.md").read_text()
 INSTALLS = re.findall(r"(?m)^    ((?:uv tool|pipx) install .*)$", PAGE)
 (BUILD,) = re.findall(r"(?m)^    (uv build .*)$", PAGE)
 COMMIT = "git add . && git -c user.name=a -c user.email=a@localhost commit -qm a"
-# Nobody listens at these ports.
+# Nothing listens on these ports.
 CLUSTER = {
     "cluster": {"name": "a", "version": "3.6.16"},
     "members": [{"name": "a", "address": "192.0.2.1", "ssh": "127.0.0.1", "port": 1}],
 }
 S3 = {"bucket": "backups", "endpoint": "http://127.0.0.1:1"}
 AGE = {"recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"]}
-# For each extra, a task that needs it, and the section `backup` for that
+# For each extra: a task that needs it, and the matching `backup` section.
 NEEDS = {
     "s3": ("snapshot.list", {"s3": S3}),
     "age": ("snapshot.list", {"age": AGE}),
     "verify": ("verify", {}),
 }
-# What a new shell offers for `etcdops rotate-ce<Tab>`
+# Scripts that print each shell's completion of `etcdops rotate-ce<Tab>`.
 TAB = {
     "bash": """
         . /usr/share/bash-completion/bash_completion
@@ -56,7 +58,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A git repository with the project, and its wheel."""
+    """A git repository that contains the project and its wheel."""
     install(["git", "pipx"])
     builder = Newcomer(tmp_path_factory.mktemp("builder"))
     clone = copy_project(builder.home / "clone")
@@ -67,7 +69,7 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def user(tmp_path: Path) -> Newcomer:
     user = Newcomer(tmp_path / "home")
-    # or boto3 would ask the network for credentials
+    # Without these, boto3 would query the network for credentials.
     user.environment |= {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "a"}
     user.environment["AWS_EC2_METADATA_DISABLED"] = "true"
     return user
@@ -81,7 +83,7 @@ def installs(user: Newcomer, command: str, clone: Path) -> None:
 
 
 def extras_of(user: Newcomer) -> set[str]:
-    """The extras whose modules the installed program can import."""
+    """Return the extras whose modules the installed program can import."""
     python = (user.home / ".local/bin/etcdops").resolve().with_name("python")
     return {
         extra
@@ -91,7 +93,7 @@ def extras_of(user: Newcomer) -> set[str]:
 
 
 def hint_for(extra: str, user: Newcomer) -> str:
-    """The command that a task prints if it lacks this extra."""
+    """Return the install command that a task prints when ``extra`` is missing."""
     task, backup = NEEDS[extra]
     (user.home / "config.yaml").write_text(json.dumps({**CLUSTER, "backup": backup}))
     error = user.types(f"etcdops {task}").failed(2).stderr
@@ -101,7 +103,7 @@ def hint_for(extra: str, user: Newcomer) -> str:
 
 
 @pytest.mark.parametrize("command", [line for line in INSTALLS if "[" not in line])
-def test_the_hints_add_one_extra_after_the_other(
+def test_hints_install_the_extras_one_by_one(
     user: Newcomer, clone: Path, command: str
 ) -> None:
     installs(user, command, clone)
@@ -115,13 +117,17 @@ def test_the_hints_add_one_extra_after_the_other(
 
 
 @pytest.mark.parametrize("command", [line for line in INSTALLS if "[" in line])
-def test_extras_from_the_start(user: Newcomer, clone: Path, command: str) -> None:
+def test_extras_can_be_installed_with_the_package(
+    user: Newcomer, clone: Path, command: str
+) -> None:
     installs(user, command, clone)
     assert "deploy" in user.types("etcdops --list").ok().stdout
     assert extras_of(user) == set(MODULES)
 
 
-def test_without_internet(user: Newcomer, clone: Path, tmp_path: Path) -> None:
+def test_offline_installation_works(
+    user: Newcomer, clone: Path, tmp_path: Path
+) -> None:
     install(["python3-pip"])
     section = PAGE.partition("### Without internet\n")[2].partition("\n#")[0]
     collect, install_from_folder = re.findall(r"(?m)^    (.*)$", section)
@@ -133,14 +139,14 @@ def test_without_internet(user: Newcomer, clone: Path, tmp_path: Path) -> None:
     assert extras_of(user) == set(MODULES)
 
 
-def test_the_hint_needs_no_wheel_that_was_deleted(user: Newcomer, clone: Path) -> None:
+def test_hint_works_after_the_wheel_is_deleted(user: Newcomer, clone: Path) -> None:
     user.types(f"cp {clone}/dist/*.whl . && uv tool install ./*.whl && rm *.whl").ok()
     user.types(hint_for("age", user)).ok()
     assert extras_of(user) == {"age"}
 
 
 @pytest.mark.parametrize("tool", ["uv tool", "pipx"])
-def test_only_an_update_brings_a_newer_commit(
+def test_installing_an_extra_does_not_update_etcdops(
     user: Newcomer, clone: Path, tool: str
 ) -> None:
     user.types(
@@ -154,7 +160,7 @@ def test_only_an_update_brings_a_newer_commit(
     assert "9.9.9" in user.types("etcdops --version").ok().stdout
 
 
-def test_completion(user: Newcomer, clone: Path) -> None:
+def test_tab_completion_works_in_every_shell(user: Newcomer, clone: Path) -> None:
     install(["bash-completion", "zsh", "fish"])
     installs(user, INSTALLS[0], clone)
     for shell, script in TAB.items():
@@ -164,13 +170,13 @@ def test_completion(user: Newcomer, clone: Path) -> None:
         assert user.types(f"{shell} tab").ok().stdout.split() == ["rotate-certs"], shell
 
 
-def test_init_leaves_inv_which_a_copy_of_the_folder_keeps(
+def test_inv_wrapper_from_init_works_in_a_moved_project(
     user: Newcomer, clone: Path, tmp_path: Path
 ) -> None:
     installs(user, "uv tool install WHEEL", clone)
     prod = user.home / "prod"
     prod.mkdir()
-    # init looks at the host, and this address is not ours
+    # init inspects the host, so block SSH: this address is not ours.
     user.types("mkdir -p .ssh && echo 'ProxyCommand false' >.ssh/config").ok()
     assert "./inv check" in user.types("etcdops init ops@192.0.2.1", prod).ok().stdout
     assert "./inv deploy" in user.types("./inv config snapshot-count 7", prod).stdout

@@ -1,5 +1,4 @@
-"""adopt and deploy for the installations that people have, and what happens when the
-tool that made one runs again."""
+"""adopt and deploy on common installations, and reruns of their original tools."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ def bare(hosts: Hosts) -> Iterator[Hosts]:
 def built(
     project: NewProject, hosts: Hosts, kind: Installation, names: Sequence[str]
 ) -> Project:
-    """A project without a cluster, for an installation that has the key /before."""
+    """Build an installation with the key /before, and return an empty project."""
     ours = project(version=kind.version, release=archives(hosts, kind.version))
     skeleton(ours)
     kind.build(hosts, names)
@@ -57,7 +56,7 @@ def old_client_reads(hosts: Hosts, kind: Installation) -> bool:
 
 
 @pytest.mark.parametrize("name", INSTALLATIONS)
-def test_it_is_taken_over_and_its_tool_starts_no_empty_member(
+def test_rerun_of_the_original_tool_starts_no_empty_member(
     project: NewProject, bare: Hosts, name: str
 ) -> None:
     kind = INSTALLATIONS[name]
@@ -86,7 +85,7 @@ def test_it_is_taken_over_and_its_tool_starts_no_empty_member(
     assert ours.inv("deploy", "--json").ok().json()["changes"] == []
 
 
-def test_kubespray_upgrades_before_the_deploy_and_runs_again_after_it(
+def test_takeover_survives_kubespray_runs_before_and_after(
     project: NewProject, bare: Hosts
 ) -> None:
     ours = built(project, bare, KUBESPRAY, NAMES)
@@ -121,7 +120,7 @@ def test_kubespray_upgrades_before_the_deploy_and_runs_again_after_it(
     taken_over(ours, bare, newer.version)
 
 
-def test_keys_of_the_api_v2_are_named_wherever_they_could_be_lost(
+def test_tasks_warn_when_v2_keys_could_be_lost(
     project: NewProject, bare: Hosts
 ) -> None:
     ours = built(project, bare, DEBIAN, [FIRST])
@@ -139,7 +138,7 @@ def test_keys_of_the_api_v2_are_named_wherever_they_could_be_lost(
 
 
 @pytest.mark.parametrize("kind", [RPM, HARD_WAY], ids=["rpm", "hard-way"])
-def test_a_single_member_with_the_defaults_gets_steps_that_work(
+def test_advice_makes_a_default_single_member_adoptable(
     project: NewProject, bare: Hosts, kind: Installation
 ) -> None:
     ours = built(project, bare, kind, [FIRST])

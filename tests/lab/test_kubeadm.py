@@ -1,5 +1,8 @@
-"""The etcd of kubeadm: adopt changes nothing that runs, reading and backups work from
-then on, and a restore stops and starts its static pods."""
+"""etcd under kubeadm or Docker.
+
+adopt leaves running processes alone, reads and backups work afterwards, and a
+restore stops and starts the static pods.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from tests.phrases import phrase
 from tests.process import Process
 
 PODS = "pgrep -x 'etcd|kube-apiserver'"
-# as a power cut would end it
+# Kills the host script abruptly, as a power cut would.
 KILL_SCRIPT = """
 held=$(pgrep -f /usr/local/sbin/chown | head -n 1)
 kill -KILL $(ps -o ppid= -p $held) $held
@@ -33,14 +36,13 @@ install -D {image}/etcdctl /opt/pod/{name}
 systemd-run --quiet --unit=test-{name} unshare {network} \\
     chroot /opt/pod /{name} watch / --endpoints=127.0.0.1:1 --dial-timeout=10m
 """
-# in the middle of the step that replaces the data
+# A command in the middle of the step that replaces the data.
 HALF_WAY = ("mv", '[ "$4" = old/member ]')
 
 
 @pytest.fixture
 def control_plane(project: NewProject, hosts: Hosts) -> Iterator[Project]:
-    """Three hosts as kubeadm leaves them, adopted, with a backup that has /a, and /b
-    since then."""
+    """Three adopted kubeadm hosts; a backup contains /a, and /b was written later."""
     kubeadm.build(hosts, VERSION)
     ours = project(version=VERSION)
     skeleton(ours)
@@ -60,7 +62,9 @@ def both_run(pids: str) -> bool:
     return len(pids.split()) == 2
 
 
-def test_kubeadm_s_etcd(control_plane: Project, hosts: Hosts) -> None:
+def test_kubeadm_etcd_is_backed_up_restored_and_migrated(
+    control_plane: Project, hosts: Hosts
+) -> None:
     ours = control_plane
     assert [member["name"] for member in reread(ours)["members"]] == [*NAMES]
     rows = ours.inv("status", "--json").ok().json()["members"]
@@ -78,13 +82,13 @@ def test_kubeadm_s_etcd(control_plane: Project, hosts: Hosts) -> None:
         moved = ours.inv("deploy", "--from-kubeadm").ok()
     assert "kubectl -n kube-system get configmap kubeadm-config" in moved.stderr
     taken_over(ours, hosts, VERSION)
-    # the deploy has given the scheduled backups to etcd's own account
+    # The deploy has already moved the scheduled backups to the etcd account.
     assert "etcdops-backup.timer" not in ours.inv("snapshot.schedule").ok().stderr
 
 
 @contextmanager
 def api_servers(ours: Project, hosts: Hosts) -> Iterator[dict[str, ApiServer]]:
-    """One on each host. In the end, the cluster has all that was acknowledged."""
+    """Run an API server on each host, then verify that no write was lost."""
     servers = {name: ApiServer(hosts, name) for name in NAMES}
     with ExitStack() as stack:
         for server in servers.values():
@@ -98,7 +102,7 @@ def api_servers(ours: Project, hosts: Hosts) -> Iterator[dict[str, ApiServer]]:
 
 
 @pytest.mark.slow
-def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
+def test_member_returns_to_its_pod_if_the_api_server_fails(
     control_plane: Project, hosts: Hosts
 ) -> None:
     ours = control_plane
@@ -128,7 +132,7 @@ def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("script_goes_on", [True, False])
-def test_a_move_that_is_cut_short_goes_on(
+def test_killed_migration_resumes(
     control_plane: Project, hosts: Hosts, script_goes_on: bool
 ) -> None:
     ours = control_plane
@@ -178,10 +182,10 @@ def test_incomplete_restore_is_rolled_back(
 
 
 @pytest.mark.slow
-def test_restore_of_a_member_that_does_not_answer(
+def test_restore_from_an_unresponsive_member_restarts_its_pods(
     control_plane: Project, hosts: Hosts
 ) -> None:
-    """Its pods stop while its data is saved, and run again however the task ends."""
+    """The pods stop while the data is saved, and restart however the task exits."""
     ours = control_plane
     manifests = f"ls {kubeadm.MANIFESTS}"
     before = hosts.each(manifests)
@@ -220,8 +224,8 @@ def test_restore_of_a_member_that_does_not_answer(
 
 
 @pytest.mark.slow
-def test_every_task_that_the_table_allows_for_kubeadm(control_plane: Project) -> None:
-    # the stand-in for the kubelet keeps no log; test_kubernetes.py has the real one
+def test_every_task_supported_under_kubeadm_works(control_plane: Project) -> None:
+    # The fake kubelet keeps no log; test_kubernetes.py uses the real one.
     assert failed_tasks(control_plane, KubeadmPods) == {"logs": 4}
 
 
@@ -233,7 +237,9 @@ def in_docker(project: NewProject, hosts: Hosts) -> Iterator[Project]:
 
 
 @pytest.mark.slow
-def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
+def test_docker_etcd_supports_backups_but_not_deploy_or_restore(
+    in_docker: Project, hosts: Hosts
+) -> None:
     ours = in_docker
     skeleton(ours)
     adopt = ("adopt", f"--hosts={guide.ALL[0]}")
@@ -247,14 +253,17 @@ def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     assert "managed-elsewhere" in ours.refusal_kinds()
     ours.inv("restore", "latest", "--yes").failed(3, "Docker")
     assert "runs-in-container" in ours.refusal_kinds()
-    # nobody has the key of its CA
+    # These two tasks need the CA key, which is not available.
     assert failed_tasks(ours, Container) == {"client.add": 2, "monitoring": 2}
 
 
 def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
-    """With scheduled backups, a member in a container has what all others have: times,
-    names of the writers, and a log that is kept."""
-    record(hosts)  # `who` begins with the first record
+    """Restore a compacted key from the WAL of a containerized member.
+
+    Scheduled backups provide revision times, writer names and a retained WAL, as they
+    do for any other member.
+    """
+    record(hosts)  # `who` starts at the first record
     ours.inv("put", "/a", "precious").ok()
     moment = record(hosts)
     assert "" not in hosts.each(KEPT_LOG).values()
@@ -273,10 +282,10 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_pods_of_applications_with_the_same_names_do_not_hold_up_a_restore(
+def test_similarly_named_pods_do_not_block_a_restore(
     control_plane: Project, hosts: Hosts
 ) -> None:
-    """Calico's controllers, and a second scheduler."""
+    """The pods simulate Calico's controllers and a second scheduler."""
     for name, network in (("kube-controllers", ""), ("kube-scheduler", "--net")):
         hosts.sh(
             "etcd02", OTHER_POD.format(image=kubeadm.IMAGE, name=name, network=network)

@@ -1,5 +1,8 @@
-"""etcdops with a real Kubernetes, which is the judge: the same UIDs, pods that run, and
-still there two minutes later."""
+"""Recovery under a real Kubernetes.
+
+Restored objects must keep their UIDs, run their pods, and still exist two minutes
+later.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,14 @@ pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
 FIRST, SECOND, THIRD = NAMES
 STAY_SECONDS = 120
-# As a power cut may leave it
+# Damages the database as a power cut might.
 DAMAGE_DATABASE = """
 etcd=$(pgrep -x etcd)
 kill -STOP $etcd
 dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=4096 count=64 conv=notrunc
 kill -KILL $etcd
 """
-# What the manual says to keep beside the backup
+# The files that the manual tells you to keep with the backup.
 KEPT = f"/etc/kubernetes/pki /etc/kubernetes/encryption {CONFIG}"
 
 
@@ -70,8 +73,10 @@ def with_shop_kinds(cluster: Kubernetes) -> Kubernetes:
 
 
 def ways_back(ours: Project, *flags: str) -> list[list[str]]:
-    """Of the commands that snapshot.changes prints, without the program: that for the
-    first object, and that for the whole cluster."""
+    """Return two commands that snapshot.changes suggests, as argument lists.
+
+    The first restores the first object, and the second restores the whole cluster.
+    """
     printed = ours.inv("snapshot.changes", *flags).ok().stdout
     print(printed)
     advice = printed.partition(phrase("to go back to before"))[2]
@@ -93,7 +98,7 @@ def delete_namespace(cluster: Kubernetes, namespace: str) -> None:
 
 
 def knows_objects(cluster: Kubernetes) -> None:
-    """`get` and `snapshot.sizes` say of the shop what the API server says."""
+    """Assert that `get` and `snapshot.sizes` agree with the API server."""
     ours = cluster.project
     shop = contents(cluster, "shop")
     uid = {name: fields[0] for name, fields in shop.items()}
@@ -125,10 +130,10 @@ def knows_objects(cluster: Kubernetes) -> None:
     by_namespace = keys_by("namespace")
     namespaces = {one["metadata"]["name"] for one in cluster.get("namespaces")["items"]}
     assert set(by_namespace) == {"", *namespaces}
-    assert by_namespace["shop"] > len(shop)  # pods and events come on top
+    assert by_namespace["shop"] > len(shop)  # it also counts pods and events
 
 
-def test_what_kubectl_has_deleted_comes_back_and_stays(
+def test_deleted_objects_are_restored_and_persist(
     one_host: Kubernetes, hosts: Hosts
 ) -> None:
     cluster = one_host
@@ -168,7 +173,7 @@ def test_what_kubectl_has_deleted_comes_back_and_stays(
     assert serves(cluster, "shop")
 
 
-def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
+def test_a_definition_comes_back_and_restore_needs_no_download(
     one_host: Kubernetes, hosts: Hosts
 ) -> None:
     cluster = one_host
@@ -195,7 +200,7 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
     restore(ours, *printed)
     assert contents(cluster, "shop") == shop
 
-    # a claim that a pod uses stays in Terminating
+    # A claim that a pod uses stays in Terminating.
     cluster.kubectl("--namespace=shop delete pvc data-db-0 --wait=false")
     claim = ("--namespace=shop", "--object=pvc/data-db-0")
     restore(ours, "restore-keys", *claim, "--overwrite")
@@ -218,7 +223,7 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
 
 
 def join_again_after_damage(cluster: Kubernetes) -> None:
-    """What the manual says for one damaged member of three."""
+    """Follow the manual's procedure for one damaged member out of three."""
     hosts = cluster.hosts
     ours = cluster.project
     hosts.sh(THIRD, DAMAGE_DATABASE)
@@ -231,7 +236,7 @@ def join_again_after_damage(cluster: Kubernetes) -> None:
     ours.inv("status").ok()
 
 
-def test_a_namespace_comes_back_on_three_hosts_and_etcd_leaves_the_pods(
+def test_three_hosts_survive_key_restore_rejoin_and_migration(
     three_hosts: Kubernetes, hosts: Hosts
 ) -> None:
     cluster = three_hosts
@@ -257,11 +262,11 @@ def test_a_namespace_comes_back_on_three_hosts_and_etcd_leaves_the_pods(
     listing = "kubeadm config images list --config=/etc/kubernetes/stored.yaml"
     images = hosts.sh(FIRST, listing)
     assert "/kube-apiserver:" in images
-    assert "/etcd:" not in images  # kubeadm no longer takes it for its own
+    assert "/etcd:" not in images  # kubeadm treats etcd as external
 
 
 def steps_in_manual(heading: str, values: dict[str, str]) -> list[tuple[str, str]]:
-    """The commands of a section, each with its comment, which says where to type it."""
+    """Return a section's commands, each with the comment that says where to run it."""
     page = (ROOT / "docs/kubernetes.md").read_text()
     section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
     for word, value in values.items():
@@ -269,7 +274,7 @@ def steps_in_manual(heading: str, values: dict[str, str]) -> list[tuple[str, str
     return re.findall(r"^    (.+?)(?: +# (.*))?$", section, re.MULTILINE)
 
 
-def test_a_lost_control_plane_comes_back_as_the_manual_says(
+def test_documented_steps_restore_a_lost_control_plane(
     with_worker: Kubernetes, hosts: Hosts, tmp_path: Path
 ) -> None:
     cluster = with_worker
@@ -305,15 +310,15 @@ def test_a_lost_control_plane_comes_back_as_the_manual_says(
             done.ok()
 
     assert contents(cluster, "shop") == shop
-    # the token is older than the host, and is the only way to log in here
+    # The token predates the new host, and is the only credential in this call.
     as_pod = f"--kubeconfig=/dev/null --token={token} auth whoami"
     trust = "--certificate-authority=/etc/kubernetes/pki/ca.crt"
     assert "serviceaccount:shop:default" in cluster.kubectl(f"{trust} {as_pod}")
-    for node in cluster.nodes:  # its kubelet works
+    for node in cluster.nodes:  # verify that each kubelet works
         spec = {"nodeName": node, "containers": [{"name": "new", "image": BUSYBOX}]}
         cluster.create(document("Pod", node, "default", spec=spec))
     running = "pods --field-selector=status.phase=Running"
     hosts.eventually(lambda: len(cluster.get(running)["items"]) == 2, 120)
     hosts.eventually(lambda: serves(cluster, "shop"))
-    assert containers < set(hosts.sh(SECOND, tasks).split())  # they have gone on
+    assert containers < set(hosts.sh(SECOND, tasks).split())  # the old ones still run
     ours.inv("status").ok()

@@ -1,8 +1,7 @@
-"""The lab on systemd-nspawn, for real: hosts boot, lose power and network, reboot, and
-leave nothing behind.
+"""The systemd-nspawn lab: booting, power and network loss, reboots, and cleanup.
 
-This lab has a network namespace, a mount namespace and a folder of hosts of its own, so
-that it does not meet a lab that is up on this machine. It needs root.
+These tests need root. They use their own network namespace, mount namespace and
+host directory, so they do not interfere with a lab that runs on this machine.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ ADDRESS = {ONE: "198.18.40.101", TWO: "198.18.40.102", THREE: "198.18.40.103"}
 
 @dataclass
 class Site:
-    """A lab, the project folder that it is used from, and where its hosts are kept."""
+    """A lab, its project directory, and the directory that stores its hosts."""
 
     lab: Lab
     folder: Path
@@ -71,7 +70,7 @@ class Site:
         return {machine.name: self.pid(machine.name) for machine in self.lab.status()}
 
     def pid(self, name: str) -> int:
-        """The process id of a host's init, 0 if there is none."""
+        """Return the PID of a host's init process, or 0 if the host is off."""
         return ControlGroup(f"{self.hosts.name}/{name}").init()
 
 
@@ -84,7 +83,7 @@ def eventually(check: Callable[[], bool], seconds: float = 10) -> None:
 
 @pytest.fixture(scope="module")
 def namespaces() -> Iterator[None]:
-    """A network and mounts that nobody else sees, for this module only."""
+    """Private network and mount namespaces for this module."""
     prepare()
     namespaces = Namespaces()
     yield
@@ -93,8 +92,7 @@ def namespaces() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def place(namespaces: None) -> Iterator[Path]:
-    """Where hosts are kept: on a real disk, because an overlay cannot stand on every
-    file system."""
+    """The host directory, on a real disk because overlays need a suitable one."""
     folder = Path(f"/var/lib/etcdops-lab-test-{os.getpid()}")
     yield folder
     Lab(folder / "unused", print, Nspawn(folder)).down()
@@ -110,7 +108,7 @@ def shared(place: Path, tmp_path_factory: pytest.TempPathFactory) -> Site:
 
 @pytest.fixture
 def site(shared: Site) -> Site:
-    """Two hosts, on and connected, whatever the test before has done to them."""
+    """Two running, connected hosts, regardless of what the previous test did."""
     shared.lab.up(2)
     return shared
 
@@ -129,7 +127,7 @@ def leftovers(site: Site) -> list[str]:
     ]
 
 
-def test_hosts_boot_and_every_account_gets_in(site: Site) -> None:
+def test_hosts_boot_and_every_account_can_log_in(site: Site) -> None:
     for name in (ONE, TWO):
         eventually(
             lambda name=name: (
@@ -162,13 +160,13 @@ def test_hosts_boot_and_every_account_gets_in(site: Site) -> None:
         ("nosudo", f"echo {image.SUDO_PASSWORD} | sudo -S true", False),
     ],
 )
-def test_sudo_is_what_the_account_stands_for(
+def test_each_account_has_its_intended_sudo_access(
     site: Site, account: str, command: str, works: bool
 ) -> None:
     assert (site.ssh(ONE, command, account).returncode == 0) is works
 
 
-def test_hosts_reach_each_other_and_nobody_else(site: Site) -> None:
+def test_hosts_reach_only_each_other(site: Site) -> None:
     site.ask(ONE, f"timeout 2 bash -c 'read -N 4 < /dev/tcp/{ADDRESS[TWO]}/22'")
     site.ask(ONE, f"timeout 2 bash -c 'read -N 4 < /dev/tcp/{network.address6(2)}/22'")
     assert site.ask(ONE, "ip -4 route").split()[:3] == [
@@ -187,7 +185,7 @@ def test_second_up_leaves_running_hosts_alone(site: Site) -> None:
     assert (site.folder / "id_ed25519").read_text() == key
 
 
-def test_up_adds_hosts_and_never_takes_them_away(site: Site) -> None:
+def test_up_adds_hosts_and_never_removes_them(site: Site) -> None:
     before = site.pids()
     machines = site.lab.up(3)
     assert [(host.name, host.kind) for host in machines] == [
@@ -195,7 +193,7 @@ def test_up_adds_hosts_and_never_takes_them_away(site: Site) -> None:
         (TWO, "hardened"),
         (THREE, "lived-in"),
     ]
-    # what root's shell prints would come first
+    # Avoid root, whose shell prints text before the command's output.
     assert site.ask(THREE, "hostname", user="nosudo") == THREE
     site.lab.up(1)
     after = site.pids()
@@ -229,7 +227,7 @@ def test_power_cut_stops_everything_at_once_and_keeps_the_disk(site: Site) -> No
 
 
 @pytest.mark.slow
-def test_cut_cable_parts_a_running_host_from_all_others(site: Site) -> None:
+def test_cut_isolates_a_running_host(site: Site) -> None:
     before = site.pids()
     site.lab.cut(TWO)
     site.lab.cut(TWO)
@@ -246,7 +244,7 @@ def test_cut_cable_parts_a_running_host_from_all_others(site: Site) -> None:
     assert site.pids() == before
 
 
-def test_up_mends_what_was_off_or_cut(site: Site) -> None:
+def test_up_powers_on_and_reconnects_hosts(site: Site) -> None:
     site.lab.off(ONE)
     site.lab.cut(TWO)
     assert {machine.power for machine in site.lab.up(2)} == {"on"}
@@ -268,7 +266,7 @@ def test_reboot_from_inside_comes_back(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_shutdown_from_inside_is_off(site: Site) -> None:
+def test_shutdown_from_inside_powers_the_host_off(site: Site) -> None:
     site.ssh(ONE, "systemctl poweroff")
     eventually(lambda: site.power(ONE) == ["off"])
     site.lab.on(ONE)
@@ -276,9 +274,7 @@ def test_shutdown_from_inside_is_off(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_systemd_does_what_a_unit_asks_for(site: Site) -> None:
-    """The sandbox of a unit and its readiness protocol are real, and journald has its
-    words."""
+def test_unit_sandboxing_readiness_and_journal_work(site: Site) -> None:
     sandbox = (
         "ProtectSystem=strict ProtectHome=yes PrivateTmp=yes PrivateDevices=yes"
         " ProtectKernelTunables=yes ProtectKernelModules=yes ProtectControlGroups=yes"
@@ -321,7 +317,7 @@ def test_root_can_fill_a_small_disk(site: Site) -> None:
     site.ask(ONE, "umount /mnt/small")
 
 
-def test_config_fits_the_hosts(site: Site, tmp_path: Path) -> None:
+def test_generated_config_matches_the_hosts(site: Site, tmp_path: Path) -> None:
     path = site.folder / "config.yaml"
     machines = site.lab.status()[:2]
     path.write_text(config_text(machines, "3.5.16", tmp_path / "etcd.tar.gz"))
@@ -339,7 +335,7 @@ def test_config_fits_the_hosts(site: Site, tmp_path: Path) -> None:
     assert config.resolve(config.release.archive) == tmp_path / "etcd.tar.gz"
 
 
-def test_second_project_gets_in_as_well(site: Site, tmp_path: Path) -> None:
+def test_second_project_can_also_log_in(site: Site, tmp_path: Path) -> None:
     other = Site(
         Lab(tmp_path / "lab", print, Nspawn(site.hosts)), tmp_path / "lab", site.hosts
     )
@@ -362,14 +358,14 @@ def test_second_project_gets_in_as_well(site: Site, tmp_path: Path) -> None:
         (lambda lab: lab.up(2, ["bookworm", "woody"]), UsageError, "woody"),
     ],
 )
-def test_nonsense_is_a_usage_error(
+def test_invalid_argument_is_a_usage_error(
     site: Site, act: Callable[[Lab], object], error: type[OpsError], words: str
 ) -> None:
     with pytest.raises(error, match=words):
         act(site.lab)
 
 
-def test_a_host_that_is_off_has_no_cable(site: Site) -> None:
+def test_cut_and_heal_fail_on_a_host_that_is_off(site: Site) -> None:
     site.lab.off(ONE)
     for act in (site.lab.cut, site.lab.heal):
         with pytest.raises(
@@ -378,7 +374,7 @@ def test_a_host_that_is_off_has_no_cable(site: Site) -> None:
             act(ONE)
 
 
-def test_hosts_that_cannot_boot_say_why(site: Site) -> None:
+def test_boot_failure_reports_its_cause(site: Site) -> None:
     site.lab.off(ONE)
     (site.hosts / ONE / "root/usr/lib/os-release").rename(
         site.hosts / ONE / "root/usr/lib/gone"
@@ -409,7 +405,7 @@ def test_another_interface_in_the_labs_network_is_refused(site: Site) -> None:
         subprocess.run(["ip", "link", "delete", "lan0"], check=True)
 
 
-def test_down_leaves_nothing_but_the_route_that_stops_packets(site: Site) -> None:
+def test_down_leaves_only_the_unreachable_route(site: Site) -> None:
     site.lab.off(TWO)  # one on, one off
     known_hosts = (site.folder / "known_hosts").read_text()
     site.lab.down()
@@ -420,14 +416,14 @@ def test_down_leaves_nothing_but_the_route_that_stops_packets(site: Site) -> Non
     )
     started = time.monotonic()
     assert site.ssh(ONE, "true").returncode == 255
-    assert time.monotonic() - started < 1  # refused on this machine, not by a time-out
+    assert time.monotonic() - started < 1  # rejected locally, not timed out
     site.lab.down()
     site.lab.up(2)
     assert (site.folder / "known_hosts").read_text() != known_hosts
     assert site.ask(ONE, "hostname") == ONE
 
 
-def test_two_at_once_wait_for_each_other(site: Site) -> None:
+def test_concurrent_up_calls_are_serialized(site: Site) -> None:
     site.lab.down()
 
     def up(hosts: int) -> dict[str, int]:
@@ -438,7 +434,7 @@ def test_two_at_once_wait_for_each_other(site: Site) -> None:
         runs = [pool.submit(up, hosts) for hosts in (2, 2, 3)]
         by_run = [run.result(timeout=60) for run in runs]
     pids = {pid for machines in by_run for pid in machines.items()}
-    assert len(pids) == 3  # nobody started a host twice
+    assert len(pids) == 3  # no host was started twice
     assert site.power(ONE, TWO, THREE) == ["on", "on", "on"]
     site.lab.down()
 

@@ -1,4 +1,4 @@
-"""What the lab decides without touching the machine."""
+"""Parts of the lab that can be tested without changing this machine."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_machine_without_a_debian_release_is_refused_by_name(
         ({"ID": "linuxmint", "ID_LIKE": "ubuntu debian"}, "bookworm"),
     ],
 )
-def test_hosts_get_the_release_of_a_debian_and_the_usual_one_on_ubuntu(
+def test_default_release_follows_debian_or_is_bookworm(
     monkeypatch: pytest.MonkeyPatch, os_release: dict[str, str], release: str
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: os_release)
@@ -71,7 +71,9 @@ HYBRID = """\
         (HYBRID.rpartition("\n")[0], {"/sys/fs/cgroup/systemd": "cgroup"}),
     ],
 )
-def test_cgroup_hierarchies(mountinfo: str, used: dict[str, str]) -> None:
+def test_cgroup_hierarchies_are_parsed_from_mountinfo(
+    mountinfo: str, used: dict[str, str]
+) -> None:
     assert hierarchies(mountinfo) == {Path(path): kind for path, kind in used.items()}
 
 
@@ -87,7 +89,7 @@ def test_cgroup_hierarchies(mountinfo: str, used: dict[str, str]) -> None:
         ("fd00::2", 64, ""),
     ],
 )
-def test_a_network_that_would_take_our_packets(
+def test_overlapping_network_is_detected(
     address: str, prefix: int, expected: str
 ) -> None:
     assert (
@@ -112,12 +114,12 @@ def test_failed_program_gives_its_reason(
     assert str(tmp_path / "log") in failure.value.hint
 
 
-def test_program_that_is_not_there() -> None:
+def test_missing_program_is_reported() -> None:
     with pytest.raises(OpsError, match="no-such-program: " + phrase("no such program")):
         run(["no-such-program"])
 
 
-def test_program_that_takes_too_long_ends_with_all_its_children(
+def test_timeout_kills_the_program_and_its_children(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "GRACE", 0.2)
@@ -131,7 +133,7 @@ def test_program_that_takes_too_long_ends_with_all_its_children(
         time.sleep(0.01)
 
 
-def test_interrupted_program_ends(tmp_path: Path) -> None:
+def test_interrupt_terminates_the_program(tmp_path: Path) -> None:
     class Interrupted(BaseException):
         pass
 
@@ -176,9 +178,8 @@ def _runs(pid: int) -> bool:
         return False
 
 
-def test_a_lab_without_hosts_belongs_to_nobody(tmp_path: Path) -> None:
-    """A run that was killed, or a folder that was deleted, may leave the name of its
-    owner."""
+def test_lab_without_hosts_has_no_owner(tmp_path: Path) -> None:
+    """A killed run or a deleted project directory can leave a stale owner file."""
     (tmp_path / "project").write_text("/somewhere/else/lab\n")
     assert Lab(tmp_path / "lab", print, Nspawn(tmp_path)).other_owner is None
     (tmp_path / "etcd01").mkdir()

@@ -15,9 +15,7 @@ from tests.phrases import phrase
     "name",
     [NAMES[0], *(pytest.param(name, marks=pytest.mark.slow) for name in NAMES[1:])],
 )
-def test_lead_goes_where_it_is_sent_and_stays_there(
-    cluster: Project, name: str
-) -> None:
+def test_leadership_moves_to_the_requested_member(cluster: Project, name: str) -> None:
     before = leads(cluster)
     done = cluster.inv("move-leader", f"--to={name}").ok()
     unchanged = phrase("leads already")
@@ -27,7 +25,7 @@ def test_lead_goes_where_it_is_sent_and_stays_there(
     assert leads(cluster) == name
 
 
-def test_another_voter_takes_over_by_itself_and_no_write_is_lost(
+def test_successor_is_chosen_and_no_write_is_lost(
     cluster: Project,
 ) -> None:
     before = leads(cluster)
@@ -53,7 +51,7 @@ def test_member_that_cannot_lead_is_refused(cluster: Project) -> None:
 
 
 def leads_of_the_others(cluster: Project) -> str:
-    """The same where a member does not answer."""
+    """Return the leader while one member is unreachable."""
     rows = cluster.inv("status", "--json").failed(4).json()["members"]
     (leader,) = [row["member"] for row in rows if row["role"] == "leader"]
     return str(leader)

@@ -1,5 +1,4 @@
-"""remove-member on real members: a follower, the leader, a dead one; cut short
-anywhere; and no write is lost."""
+"""remove-member on real hosts: followers, leaders, dead members and killed runs."""
 
 from __future__ import annotations
 
@@ -29,21 +28,20 @@ from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 from tests.phrases import phrase
 
-# mv, where data is set aside: the lock moves a file, too
+# Matches only the mv that sets data aside; the lock also moves a file.
 ASIDE = 'case "$*" in *aside*) ;; *) false ;; esac'
 
 
 @pytest.fixture
 def ours(project: NewProject) -> Project:
-    """A cluster of the test's own."""
+    """A cluster that this test does not share."""
     new = project(ssh={"connect_timeout": 1})
     new.inv("deploy").ok()
     return new
 
 
 def is_gone(project: Project, name: str) -> None:
-    """``name`` is neither in the cluster nor in config.yaml, and nothing is left to do
-    for the others."""
+    """Assert that ``name`` has left the cluster and config.yaml, with no drift."""
     before = project.config
     reread(project)
     members = [member for member in before["members"] if member["name"] != name]
@@ -51,7 +49,7 @@ def is_gone(project: Project, name: str) -> None:
     names = {member["name"] for member in members}
     for other in names:
         assert listed(project, other) == names
-    project.inv("del", f"/t/{name}").ok()  # of an earlier check
+    project.inv("del", f"/t/{name}").ok()  # left by an earlier health check
     project.healthy()
     on = sorted(names)
     before_deploy = project.hosts.each(LISTING, on)
@@ -61,7 +59,7 @@ def is_gone(project: Project, name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("who", ["follower", "leader"])
-def test_member_goes_and_no_write_is_lost(
+def test_member_is_removed_without_losing_writes(
     ours: Project, hosts: Hosts, who: str
 ) -> None:
     ours.inv("snapshot.schedule").ok()
@@ -96,7 +94,7 @@ def test_member_goes_and_no_write_is_lost(
     assert hosts.sh(name, REMAINS) == CLEAN
 
 
-def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
+def test_only_the_dead_member_is_removable_and_it_stays_out(
     ours: Project, hosts: Hosts
 ) -> None:
     def refuses(name: str, kind: str, *words: str) -> None:
@@ -125,7 +123,7 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
     assert phrase("nothing to do") in ours.inv("remove-member", "etcd09").ok().stdout
 
     with Writer(ours) as writer:
-        # each turn of the dead one costs seconds
+        # Each attempt to write through the dead member takes seconds.
         hosts.eventually(lambda: writer.acknowledged)
         done = ours.as_planned("remove-member", "etcd03", "--yes")
     assert writer.lost(without=[address("etcd03")]) == {}
@@ -139,7 +137,7 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
             in hosts.sh("etcd01", "journalctl -u etcd --since=-10s --output=cat")
         )
     )
-    # without a leader it serves nobody
+    # Without a leader, the removed member never becomes ready.
     assert hosts.sh("etcd03", "systemctl is-active etcd; true") == "activating"
     assert listed(ours, "etcd01") == {"etcd01", "etcd02"}
     assert let_in(ours, "etcd03") == []
@@ -149,7 +147,7 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
 
 
 @pytest.mark.slow
-def test_five_with_one_down_become_three_and_no_fewer(
+def test_five_members_with_one_down_shrink_only_with_quorum(
     project: NewProject, five: Hosts
 ) -> None:
     five.each(BARE, FIVE)
@@ -166,7 +164,7 @@ def test_five_with_one_down_become_three_and_no_fewer(
             assert len(listed(new, "etcd01")) == left
         new.inv("remove-member", "etcd02", "--yes").failed(3)
         assert new.refusal_kinds() == {"would-lose-quorum": ["etcd02"]}
-        new.inv("remove-member", "etcd05", "--yes").ok()  # the dead one may go
+        new.inv("remove-member", "etcd05", "--yes").ok()  # the dead member
     assert writer.lost(without=[address(name) for name in FIVE[2:]]) == {}
     reread(new)
     assert (
@@ -177,7 +175,7 @@ def test_five_with_one_down_become_three_and_no_fewer(
 
 
 @pytest.mark.slow
-def test_down_to_one(ours: Project) -> None:
+def test_cluster_shrinks_to_one_member_and_no_further(ours: Project) -> None:
     with Writer(ours) as writer:
         ours.inv("remove-member", "etcd01", "--yes").ok()
         is_gone(ours, "etcd01")
@@ -196,7 +194,7 @@ def test_removal_by_hand_is_finished(ours: Project, hosts: Hosts) -> None:
     id_ = json.loads(ours.etcdctl("etcd01", "endpoint status --write-out=json"))[0][
         "Status"
     ]["header"]["member_id"]
-    # Refused until the members have been connected for 5 s.
+    # etcd rejects this until the members have been connected for 5 s.
     hosts.eventually(
         lambda: (
             "removed from"
@@ -224,7 +222,7 @@ def test_removal_by_hand_is_finished(ours: Project, hosts: Hosts) -> None:
     ],
     ids=["before its data", "its data", "its files"],
 )
-def test_run_that_is_killed_is_finished_by_the_next_one(
+def test_removal_resumes_after_its_host_script_is_killed(
     ours: Project, hosts: Hosts, where: str, program: str, when: str
 ) -> None:
     held = hosts.hold(where, program, when)
@@ -236,7 +234,7 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
 
 
 @pytest.mark.slow
-def test_file_that_was_changed_meanwhile_is_left_alone_and_the_next_run_ends_it(
+def test_config_edited_during_removal_is_not_overwritten(
     ours: Project, hosts: Hosts
 ) -> None:
     held = hosts.hold("etcd03", "mv", when=ASIDE)
@@ -259,13 +257,10 @@ def test_file_that_was_changed_meanwhile_is_left_alone_and_the_next_run_ends_it(
     ("version", "one_ca"),
     [("3.4.23", False), ("3.5.30", True), (VERSION, True), (NEW, False)],
 )
-def test_who_is_out_stays_out_with(
+def test_revoked_client_and_removed_member_lose_access(
     project: NewProject, hosts: Hosts, version: str, one_ca: bool
 ) -> None:
-    """An application, then a member.
-
-    With one CA, which somebody must want, a client could act as a member.
-    """
+    """If the operator chooses a single CA, a client can also act as a member."""
     new = project(version=version)
     if one_ca:
         ca = CA.create("company", "ecdsa-p256", timedelta(days=365), datetime.now(UTC))

@@ -1,4 +1,4 @@
-"""A real etcd says what ``etcd.messages`` has. It runs on loopback, without a host."""
+"""A real etcd, running on loopback, prints the texts in ``etcd.messages``."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.hosts import OLD, VERSION
 from tests.lab.plain_etcd import ENV, Member, free_url, until
 from tests.lab.releases import unpack
 
-# what etcd says changes with its releases only, and dev.releases runs this for each
+# etcd's messages change only between releases, and dev.releases runs this for each.
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
@@ -36,7 +36,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def member(
     programs: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Member]:
-    """It has the revisions 3 and 4, and a learner that never comes."""
+    """A member whose history is compacted to revisions 3 and 4."""
     new = (
         Member(
             programs,
@@ -68,12 +68,12 @@ ANSWERS: dict[str, Callable[[Member], str]] = {
 
 
 @pytest.mark.parametrize("text", ANSWERS)
-def test_an_answer_to_a_request(member: Member, text: str) -> None:
+def test_error_response_matches(member: Member, text: str) -> None:
     assert re.search(text, ANSWERS[text](member))
 
 
-def test_a_full_quota(member: Member) -> None:
-    """The last one for ``member``."""
+def test_full_quota_message_matches(member: Member) -> None:
+    """This must be the last test that writes to ``member``."""
     said = ""
     for number in range(30):
         said = member.ctl("put", f"/{number}", stdin="x" * MIB)
@@ -82,7 +82,7 @@ def test_a_full_quota(member: Member) -> None:
     assert messages.QUOTA_IS_FULL in said
 
 
-def test_authentication(programs: Path, tmp_path: Path) -> None:
+def test_authentication_errors_match(programs: Path, tmp_path: Path) -> None:
     member = Member(programs, tmp_path / "one").start().ready()
     try:
         for name in ("root", "guest"):
@@ -98,8 +98,8 @@ def test_authentication(programs: Path, tmp_path: Path) -> None:
         member.stop()
 
 
-def test_a_certificate_of_no_user(tmp_path: Path) -> None:
-    """3.6 and newer say USER_NOT_FOUND."""
+def test_certificate_without_a_user_message_matches(tmp_path: Path) -> None:
+    """etcd 3.6 and later report USER_NOT_FOUND instead."""
     now, day = datetime.now(UTC), timedelta(days=1)
     ca = CA.create("test", "ecdsa-p256", day, now)
     authority, pair = tmp_path / "ca.pem", tmp_path / "pair.pem"
@@ -125,7 +125,7 @@ def test_a_certificate_of_no_user(tmp_path: Path) -> None:
         member.stop()
 
 
-def test_the_life_of_a_second_member(programs: Path, tmp_path: Path) -> None:
+def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
     first, second = (
         Member(programs, tmp_path / "one").start().ready(),
         Member(programs, tmp_path / "two"),
@@ -198,14 +198,14 @@ def two_members(programs: Path, folder: Path) -> Iterator[tuple[Member, Member]]
         second.stop()
 
 
-def test_a_member_without_its_data(programs: Path, tmp_path: Path) -> None:
+def test_lost_data_message_matches(programs: Path, tmp_path: Path) -> None:
     with two_members(programs, tmp_path) as (_, second):
         second.stop()
         shutil.rmtree(second.folder / "data")
         assert messages.MEMBER_LOST_ITS_DATA in second.last_words()
 
 
-def test_a_member_with_other_data(programs: Path, tmp_path: Path) -> None:
+def test_diverged_data_message_matches(programs: Path, tmp_path: Path) -> None:
     with two_members(programs, tmp_path) as (_, second):
         second.ctl("put", "/a", "the truth")
         database = second.folder / "data/member/snap/db"
@@ -220,11 +220,10 @@ def test_a_member_with_other_data(programs: Path, tmp_path: Path) -> None:
     ("version", "of_others"),
     [("3.4.23", "error reading from server"), (VERSION, "transport is closing")],
 )
-def test_a_member_that_cannot_answer(
+def test_errors_without_quorum_match(
     tmp_path: Path, version: str, of_others: str
 ) -> None:
-    """The other one is down, so it has no leader a little later, and then it is
-    killed."""
+    """The member loses its peer, then its leader, and is finally killed."""
     with (
         two_members(unpack(version, tmp_path / "programs"), tmp_path) as (
             first,
@@ -247,7 +246,7 @@ def test_a_member_that_cannot_answer(
     assert [text for text in texts if text not in said] == [of_others]
 
 
-# --- what it says before it ends ---
+# Messages that etcd logs before it exits.
 
 SETTINGS = {
     "address already in use": lambda member: (f"--listen-peer-urls={member.url}",),
@@ -260,7 +259,7 @@ SETTINGS = {
 
 
 @pytest.mark.parametrize("text", SETTINGS)
-def test_a_setting_with_which_it_does_not_start(
+def test_invalid_setting_message_matches(
     programs: Path, member: Member, tmp_path: Path, text: str
 ) -> None:
     assert (
@@ -268,7 +267,7 @@ def test_a_setting_with_which_it_does_not_start(
     )
 
 
-def test_a_variable_that_it_does_not_know(
+def test_unknown_variable_message_matches(
     programs: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(ENV, "ETCD_FANCY", "1")
@@ -289,7 +288,7 @@ def overwrite(path: Path, start: int, data: bytes) -> None:
 
 
 def overwrite_both_metas(database: Path) -> None:
-    """Change the number of the last transaction in each of the first two pages."""
+    """Corrupt the transaction ID in both meta pages."""
     for page in (0, 4096):
         overwrite(database, page + 16 + 48, b"\xff" * 8)
 
@@ -319,7 +318,9 @@ DAMAGES: dict[str, Callable[[Path], None]] = {
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damaged_data(programs: Path, tmp_path: Path, damage: str) -> None:
+def test_damaged_data_message_matches(
+    programs: Path, tmp_path: Path, damage: str
+) -> None:
     member = Member(programs, tmp_path / "one").start().ready()
     for value in range(5):
         member.ctl("put", f"/{value}", stdin="x" * 10_000)
@@ -328,7 +329,7 @@ def test_damaged_data(programs: Path, tmp_path: Path, damage: str) -> None:
     assert re.search(messages.DAMAGE, said := member.last_words()), said[-3000:]
 
 
-def test_data_of_another_release(programs: Path, tmp_path: Path) -> None:
+def test_incompatible_data_messages_match(programs: Path, tmp_path: Path) -> None:
     older = unpack(OLD, tmp_path / "programs")
     new = Member(programs, tmp_path / "new").start().ready()
     new.stop()

@@ -1,5 +1,8 @@
-"""A fault in the middle of a rolling change, while clients write: the run stops there,
-says why, takes nobody else down, and the same command goes on once it is mended."""
+"""Faults in the middle of a rolling change, while clients write.
+
+The run must stop, report the cause, and take no other member down. After the
+repair, the same command must finish the change.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from tests.process import Process
 pytestmark = pytest.mark.slow
 
 MEMBER = "/var/lib/etcd/default.etcd/member"
-# Nothing comes in from the other members: what they dial; what they answer.
+# Rules that drop connections from peers (INBOUND) or responses from them (ANSWERS).
 INBOUND, ANSWERS = (
     f"ip saddr 198.18.40.0/24 tcp {port} 2380 drop" for port in ("dport", "sport")
 )
@@ -31,7 +34,7 @@ INBOUND, ANSWERS = (
 
 @dataclass(frozen=True)
 class Scene:
-    """The member whose turn it is, the one after it, the leader, and the run."""
+    """A run, and the members in the order in which it restarts them."""
 
     hosts: Hosts
     first: str
@@ -45,8 +48,7 @@ Act = Callable[[Scene], object]
 
 @dataclass(frozen=True)
 class Fault:
-    """What happens while ``first`` is about to be restarted, how it is mended, and how
-    the run ends."""
+    """A fault just before ``first`` restarts, its repair, and the expected error."""
 
     strikes: Act
     mend: Act
@@ -90,8 +92,11 @@ FAULTS = {
 
 
 def stops(project: Project, fault: Fault, *task: str) -> None:
-    """``task``, with the fault in its first turn: clients can write meanwhile, nobody
-    else is taken down, and nothing is lost; mended afterwards."""
+    """Inject ``fault`` at the first restart of ``task``, and repair it afterwards.
+
+    Clients must be able to write throughout, no other member may restart, and no
+    write may be lost.
+    """
     hosts = project.hosts
     led = leader(project)
     first, second = sorted(set(NAMES) - {led})
@@ -100,7 +105,7 @@ def stops(project: Project, fault: Fault, *task: str) -> None:
         hosts.eventually(lambda: writer.acknowledged)
         held = hosts.hold(first, "timeout", when=AT_RESTART)
         scene = Scene(hosts, first, second, led, project.start(*task))
-        held.reached(180)  # an upgrade begins with a backup
+        held.reached(180)  # an upgrade starts with a backup
         fault.strikes(scene)
         held.release()
         done = scene.run.end(300)
@@ -127,9 +132,10 @@ def stops(project: Project, fault: Fault, *task: str) -> None:
 @pytest.mark.parametrize(
     "rule", [INBOUND, ANSWERS], ids=["what they dial", "what they answer"]
 )
-def test_link_that_is_cut_one_way(cluster: Project, hosts: Hosts, rule: str) -> None:
-    """Of one that is about to be restarted: etcd gets on with half a link, or the run
-    says whom it waits for."""
+def test_restart_survives_or_reports_a_one_way_partition(
+    cluster: Project, hosts: Hosts, rule: str
+) -> None:
+    """Either etcd copes with the partition, or the run names the affected member."""
     led = leader(cluster)
     first, second = sorted(set(NAMES) - {led})
     with Writer(cluster) as writer:
@@ -154,7 +160,7 @@ CRASH = "/opt/etcd/{end}/etcd"
 
 
 def crash(end: str) -> Fault:
-    """The new program has answered for its configuration, and is overwritten."""
+    """Return a fault that overwrites the new binary after its preflight check."""
     program = CRASH.format(end=end)
     return Fault(
         on_first(BREAK.format(program)),
@@ -216,9 +222,8 @@ def test_rolling_change_stops_at_a_fault_and_resumes(
     settled(new)
 
 
-def test_half_a_downgrade_is_called_off(project: NewProject, hosts: Hosts) -> None:
-    """Killed at the second member, and not wanted any more: as long as etcd knows of
-    it, it keeps the older version."""
+def test_partial_downgrade_can_be_canceled(project: NewProject, hosts: Hosts) -> None:
+    """Until the downgrade is canceled, etcd keeps the older cluster version."""
     start, end = WAYS["downgrade"]
     new = project(version=start, release=archives(hosts, start, end))
     new.inv("deploy").ok()
@@ -241,11 +246,10 @@ def test_half_a_downgrade_is_called_off(project: NewProject, hosts: Hosts) -> No
     goes(new, hosts, "upgrade", start)
 
 
-def test_killed_at_the_last_member_of_a_stop_in_between(
+def test_upgrade_killed_at_an_intermediate_release_gives_advice(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """config.yaml says the release from before still, so that `inv start` would
-    refuse."""
+    """config.yaml still has the previous release, so `inv start` would be refused."""
     new = project(version=OLD, release=archives(hosts, OLD, PATCH, NEW))
     new.inv("deploy").ok()
     led, program = leader(new), CRASH.format(end=PATCH)

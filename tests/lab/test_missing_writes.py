@@ -1,4 +1,4 @@
-"""Old data comes back on most hosts, as with last night's snapshots of their disks."""
+"""Most hosts revert to old data, as after a rollback to disk snapshots."""
 
 from __future__ import annotations
 
@@ -15,19 +15,21 @@ OTHERS = ("etcd01", "etcd02")
 MISSING_WRITES = phrase("writes are missing")
 
 
-def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
+def test_member_with_the_only_copy_of_writes_is_protected(
+    cluster: Project, hosts: Hosts
+) -> None:
     cluster.inv("stop", "--yes").ok()
     hosts.each(f"rm -rf {OLD}; cp -a {DATA} {OLD}")
     cluster.inv("start").ok()
-    # a member that was killed knows of the last one only from the others
+    # Write several times: a killed member may not know that the last one committed.
     for number in range(5):
         cluster.etcdctl("etcd01", f"put /late {number}")
     hosts.each("systemctl kill -s KILL etcd; systemctl stop etcd")
     hosts.each(f"rm -r {DATA}; mv {OLD} {DATA}; systemctl start etcd", OTHERS)
-    # one more election, or etcd03 could still become the leader, and nothing is lost
+    # Force another election; otherwise etcd03 could still lead, and lose nothing.
     hosts.each("systemctl restart etcd", OTHERS)
     hosts.sh("etcd03", "systemctl start --no-block etcd")
-    # on a busy machine, the members need some time to agree on a leader
+    # On a busy machine, the members need some time to elect a leader.
     late = "get /late 2>/dev/null || echo not yet"
     hosts.eventually(lambda: cluster.etcdctl("etcd01", late) == "")
 
@@ -44,11 +46,10 @@ def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_whole_disks_come_back_and_clients_go_on(
+def test_rollback_of_all_disks_is_detected_from_a_backup(
     with_store: Project, hosts: Hosts
 ) -> None:
-    """Only a backup on this machine knows of the writes, and soon the cluster has such
-    revisions again."""
+    """Only a local backup has the writes, and their revisions are soon reused."""
     cluster = with_store
     cluster.inv("stop", "--yes").ok()
     hosts.each(f"rm -rf {OLD}; cp -a {DATA} {OLD}")
@@ -75,7 +76,7 @@ def test_whole_disks_come_back_and_clients_go_on(
 
 
 @pytest.mark.slow
-def test_only_a_scheduled_backup_has_the_writes(
+def test_rollback_is_detected_from_a_scheduled_backup(
     with_store: Project, hosts: Hosts
 ) -> None:
     cluster = with_store
@@ -91,7 +92,7 @@ def test_only_a_scheduled_backup_has_the_writes(
     cluster.inv("start").ok()
 
     of_latest = cluster.inv("restore", "latest", "--dry-run").ok().stderr
-    # before status, which would remember it on this machine
+    # Run this before status, which would record the rollback on the control machine.
     assert MISSING_WRITES in cluster.inv("backup").ok().stderr
     said = cluster.inv("status").failed(5, MISSING_WRITES).stderr
     advice = re.search(r"inv (restore test-[\w-]+)", said)

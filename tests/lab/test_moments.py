@@ -1,5 +1,4 @@
-"""Back to any moment: a restore to a time or a revision, with the history that etcd
-itself keeps."""
+"""Restore to a time or revision, using the history that etcd itself retains."""
 
 from __future__ import annotations
 
@@ -26,7 +25,8 @@ from tests.lab.writer import Writer
 
 LEADER = "/service/shop/leader"
 CONFIG, SCHOOL = f"{kept.PREFIX}config/", f"{kept.PREFIX}school/"
-MISTAKES = {  # what was typed into etcdctl, and how somebody looks for it
+# Maps a pattern for the reported change to its etcdctl commands and the search flags.
+MISTAKES = {
     f"deleted 103 .*{SCHOOL}$": ([f"del --prefix {SCHOOL}"], []),
     f"changed 60 .*{CONFIG}$": (
         [f"put {CONFIG}{number:03d} bad" for number in range(60)],
@@ -38,7 +38,7 @@ MISTAKES = {  # what was typed into etcdctl, and how somebody looks for it
 
 @contextmanager
 def writing(project: Project) -> Iterator[None]:
-    """Write one key after the other through all members. Each value is the time."""
+    """Write keys through all members in turn, with the current time as each value."""
     ended = threading.Event()
 
     def write() -> None:
@@ -59,16 +59,14 @@ def writing(project: Project) -> Iterator[None]:
 
 
 def content(project: Project, name: str, revision: int = 0) -> list[dict[str, Any]]:
-    """Every key with its value, its revisions and its lease."""
+    """Return every key with its value, revisions and lease."""
     pairs: list[dict[str, Any]] = json.loads(
         project.etcdctl(name, f"get '' --prefix --rev={revision} --write-out=json")
     )["kvs"]
     return pairs
 
 
-def test_back_to_the_time_before_everything_was_deleted(
-    with_store: Project, hosts: Hosts
-) -> None:
+def test_restore_to_a_time_undoes_a_deletion(with_store: Project, hosts: Hosts) -> None:
     kept.fill(with_store, "before")
     then, moment = Moment.of(with_store), record(hosts)
     kept.wipe(with_store)
@@ -87,11 +85,10 @@ def test_back_to_the_time_before_everything_was_deleted(
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("authentication", [False, True])
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", VERSION, NEW])
-def test_exactly_as_it_was(
+def test_restore_reproduces_keys_revisions_and_leases(
     project: NewProject, hosts: Hosts, version: str, authentication: bool
 ) -> None:
-    """By a time while somebody writes, then by a revision from the backup that this
-    restore has left."""
+    """Restore to a time under load, then to a revision in that restore's backup."""
     new = project(version=version, backup={"dir": "store"})
     new.inv("deploy").ok()
     if authentication:
@@ -112,8 +109,7 @@ def test_exactly_as_it_was(
         number: content(new, NAMES[0], number)
         for number in range(planned - 3, planned + 4)
     }
-    # Each member has its own record of that second, and another one may give the
-    # snapshot now.
+    # Each member records times separately, and this run may choose a different one.
     revision = back_to(new.inv("restore", f"--at={moment}", "--yes").ok().stderr)
     for name in NAMES:
         assert content(new, name) == near[revision]
@@ -123,7 +119,7 @@ def test_exactly_as_it_was(
         max(times)
         < time.mktime(time.strptime(moment, "%Y-%m-%dT%H:%M:%SZ")) - time.timezone
     )
-    # or Patroni would never elect a new leader
+    # The lease must be able to expire, or Patroni would never elect a new leader.
     assert "granted with TTL(600s)" in new.etcdctl(
         NAMES[0], f"lease timetolive {lease}"
     )
@@ -136,7 +132,7 @@ def test_exactly_as_it_was(
 
 
 @pytest.mark.slow
-def test_from_a_backup_that_the_members_have_made(
+def test_restore_to_a_time_works_from_a_scheduled_backup(
     with_store: Project, hosts: Hosts
 ) -> None:
     kept.fill(with_store, "before")
@@ -155,18 +151,17 @@ def test_from_a_backup_that_the_members_have_made(
 
 
 def commands(project: Project, *flags: str) -> tuple[list[str], list[str]]:
-    """What `snapshot.changes` shows; and the commands that it ends with: restore-keys
-    and restore."""
+    """Return the output of `snapshot.changes` and the two commands it suggests."""
     project.inv("backup").ok()
     shown = project.inv("snapshot.changes", *flags).ok().lines
     return shown, [line.partition("inv ")[2] for line in shown[-2:]]
 
 
 @pytest.mark.slow
-def test_the_commands_shown_undo_one_mistake_after_the_other(
+def test_suggested_commands_undo_successive_mistakes(
     with_store: Project,
 ) -> None:
-    since = f"--since={kept.revision(with_store) + 1}"  # other tests have deleted more
+    since = f"--since={kept.revision(with_store) + 1}"  # skip earlier tests
     with Writer(with_store) as writer:
         for mark in ("config", "school"):
             kept.fill(with_store, mark, 100)

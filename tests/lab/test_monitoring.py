@@ -1,5 +1,4 @@
-"""`inv monitoring` and `inv export-metrics`, with Debian's Prometheus and
-node-exporter."""
+"""`inv monitoring` and `inv export-metrics` with Prometheus and node-exporter."""
 
 from __future__ import annotations
 
@@ -23,10 +22,9 @@ TRACES = (
 
 
 def every_panel_answers(cluster: Project, prometheus: Prometheus) -> bool:
-    """Whether each query of the dashboard has an answer, and not only the one that it
-    has in an idle cluster."""
+    """Return whether every dashboard query has data, ignoring its idle fallback."""
     cluster.etcdctl(NAMES[0], "put /monitored 1")
-    # a request that fails
+    # Produce a failed request.
     cluster.etcdctl(NAMES[0], "get /monitored --rev=1000000 2>&1 || true")
     panels = json.loads((paths.TEMPLATES / "monitoring/dashboard.json").read_text())[
         "panels"
@@ -39,7 +37,7 @@ def every_panel_answers(cluster: Project, prometheus: Prometheus) -> bool:
     return all(prometheus.query(query.partition(" or ")[0]) for query in others)
 
 
-def test_metrics_that_etcd_does_not_have(
+def test_extra_metrics_are_exported_and_removed(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
     cluster.inv("export-metrics").failed(3)
@@ -47,7 +45,7 @@ def test_metrics_that_etcd_does_not_have(
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
     assert phrase("nothing to do") in cluster.inv("export-metrics").ok().stdout
-    cluster.inv("upkeep").ok()  # makes a backup and tests it
+    cluster.inv("upkeep").ok()  # takes and tests a backup
     hosts.each("systemctl start etcdops-metrics.service")
     for text in hosts.each("cat /var/lib/prometheus/*/etcdops.prom").values():
         assert re.search(
@@ -65,12 +63,12 @@ def test_metrics_that_etcd_does_not_have(
 
 
 @pytest.mark.third_party
-def test_prometheus_reads_what_the_members_say_and_export(
+def test_prometheus_scrapes_etcd_and_the_exported_metrics(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
-    # so that a drill is due, also after another test's upkeep
+    # Make a test restore due, even if an earlier test has run upkeep.
     (cluster.folder / ".etcdops/upkeep-test.json").unlink(missing_ok=True)
     cluster.inv("upkeep").ok()
     hosts.each("systemctl start etcdops-metrics.service")
@@ -108,7 +106,7 @@ def test_prometheus_reads_what_the_members_say_and_export(
 
 @pytest.mark.third_party
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", NEW])  # the test above has 3.6
-def test_every_panel_has_an_answer(
+def test_every_dashboard_panel_has_data(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
 ) -> None:
     new = project(version=version)

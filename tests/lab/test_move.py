@@ -1,4 +1,4 @@
-"""move-member on real hosts: the address of one changes, and its data stays."""
+"""move-member on real hosts: a member changes its address and keeps its data."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ NEW = "198.18.40.113"
 
 @pytest.fixture
 def moving(project: NewProject, hosts: Hosts) -> Iterator[NewProject]:
-    """The hosts may have other addresses meanwhile; their keys are known there, too."""
+    """A project factory for hosts whose SSH keys are also known at new addresses."""
     known = (hosts.folder / "lab/known_hosts").read_text()
     lines = [
         line.replace("198.18.40.10", "198.18.40.11") for line in known.splitlines()
     ]
-    # One host has a further address, which no certificate names: etcd's connections
-    # must not leave from there.
+    # Remove etcd03's extra address. No certificate covers it, so etcd must not use it
+    # as a source address.
     hosts.sh("etcd03", f"ip address del {FURTHER}", check=False)
     file = hosts.folder / "known_there"
     file.write_text("\n".join([known, *lines, ""]))
@@ -74,7 +74,7 @@ def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_connections_from_a_further_address_are_found_first(
+def test_source_address_missing_from_the_certificate_is_refused(
     moving: NewProject, hosts: Hosts
 ) -> None:
     ours = moving()
@@ -90,11 +90,10 @@ def test_connections_from_a_further_address_are_found_first(
 
 
 @pytest.mark.slow
-def test_all_hosts_have_new_addresses(
+def test_recover_is_required_when_all_addresses_change(
     moving: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """No member finds another one, so recover makes the cluster again; whatever else is
-    tried names it."""
+    """No member can find its peers, so every other task must point to recover."""
     ours = moving(backup={"dir": str(tmp_path / "store")})
     ours.inv("put", "/kept", "yes").ok()
     for name in NAMES:  # as after a reboot: etcd cannot listen
@@ -117,7 +116,7 @@ def test_all_hosts_have_new_addresses(
 
 
 @pytest.mark.slow
-def test_new_address_is_in_config_yaml_already_and_the_member_was_down(
+def test_stopped_member_moves_to_the_address_in_config(
     moving: NewProject, hosts: Hosts
 ) -> None:
     ours = moving()
@@ -137,7 +136,7 @@ def test_new_address_is_in_config_yaml_already_and_the_member_was_down(
 @pytest.mark.parametrize(
     "names", [("etcd03",), ("etcd01", "etcd03")], ids=["one", "two"]
 )
-def test_member_without_which_there_is_no_quorum(
+def test_member_needed_for_quorum_can_move(
     moving: NewProject, hosts: Hosts, names: tuple[str, ...]
 ) -> None:
     ours = moving(members=section(*names))
@@ -161,7 +160,7 @@ def test_member_without_which_there_is_no_quorum(
     ],
     ids=["its files", "its start", "the others"],
 )
-def test_run_that_is_killed_is_finished_by_the_next_one(
+def test_killed_move_resumes(
     moving: NewProject, hosts: Hosts, where: str, program: str, when: str
 ) -> None:
     ours = moving()

@@ -1,5 +1,4 @@
-"""Names under which clients reach the members: in config.yaml, then in what the ports
-show, without a restart."""
+"""DNS names in config.yaml reach the served certificates without a restart."""
 
 from __future__ import annotations
 
@@ -57,7 +56,7 @@ def test_clients_may_use_the_names_of_config_yaml(cluster: Project) -> None:
         del cluster.config["pki"]
         cluster.write()
     cluster.inv("rotate-certs").ok()
-    # with no names in config.yaml, none is lost
+    # If config.yaml lists no names, a renewal keeps the existing ones.
     greet(cluster, "etcd02", "lb.example.net")
     assert cluster.hosts.each(PID) == before
     cluster.adopt()

@@ -1,4 +1,4 @@
-"""Hosts as near to RHEL 8 as Debian and conda-forge get.
+"""Hosts that approximate RHEL 8 with packages from Debian and conda-forge.
 
 | program   | RHEL 8 | here  |
 |-----------|--------|-------|
@@ -45,7 +45,7 @@ pytestmark = pytest.mark.third_party
 
 @pytest.fixture
 def near_rhel8(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """A project for two such hosts, on which only SSH is open."""
+    """A project for two such hosts, whose firewalls allow only SSH."""
     programs = conda_programs("near-rhel8", *PACKAGES)
     with hosts.more(5, ["bullseye"], [ENTERPRISE]):
         for name in BOTH:
@@ -65,7 +65,7 @@ def near_rhel8(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
         )
 
 
-def test_the_main_job_and_the_scripts_of_the_hosts(
+def test_main_job_and_host_scripts_work_with_old_tools(
     near_rhel8: Project, hosts: Hosts
 ) -> None:
     project = near_rhel8

@@ -1,5 +1,4 @@
-"""Ports and addresses of one's own: from the start, and changed while a client
-writes."""
+"""Custom ports and addresses, set initially or changed while a client writes."""
 
 from __future__ import annotations
 
@@ -15,14 +14,14 @@ LISTENS = "ss -H -l -t -n | grep -oE ':1?23[78][0-9]\\b' | sort -u | tr -d '\\n'
 
 
 def every_task_works(project: Project) -> None:
-    """Those that talk to etcd, from this machine and on the hosts."""
+    """Run the tasks that connect to etcd, from the control machine or a host."""
     project.inv("health").ok()
     project.inv("put", "k", "v").ok()
     assert project.inv("etcdctl", "--", "get", "k").ok().lines == ["k", "v"]
     project.inv("snapshot.schedule").ok()
     project.hosts.each("systemctl start etcdops-backup.service")
     findings = project.inv("doctor", "--json").json()["findings"]
-    # a busy disk is only a warning
+    # Ignore warnings, which a busy disk can cause.
     assert [finding for finding in findings if finding["level"] == "error"] == []
     project.inv("verify", "--", "-k", "test_ports or test_figures or test_served").ok()
     project.inv("backup").ok()
@@ -32,7 +31,7 @@ def every_task_works(project: Project) -> None:
 
 
 @pytest.mark.slow
-def test_other_ports_come_member_by_member(project: NewProject, hosts: Hosts) -> None:
+def test_ports_change_one_member_at_a_time(project: NewProject, hosts: Hosts) -> None:
     ours = project()
     ours.inv("deploy").ok()
     ours.inv("snapshot.schedule").ok()
@@ -61,8 +60,7 @@ def test_other_ports_come_member_by_member(project: NewProject, hosts: Hosts) ->
 
 @pytest.fixture
 def two_networks(hosts: Hosts) -> Iterator[Callable[[str], str]]:
-    """Hosts with an address in a second network, such as one for the members alone: the
-    address of a host there."""
+    """Add each host to a second network, and yield a lookup of its address there."""
     place = {name: f"198.18.41.{number}" for number, name in enumerate(NAMES, 11)}
     for name, address in place.items():
         hosts.sh(name, f"ip address add {address}/24 dev host0")
@@ -72,7 +70,7 @@ def two_networks(hosts: Hosts) -> Iterator[Callable[[str], str]]:
 
 
 @pytest.mark.slow
-def test_clients_and_members_in_two_networks(
+def test_peer_traffic_moves_to_a_second_network(
     project: NewProject, hosts: Hosts, two_networks: Callable[[str], str]
 ) -> None:
     ours = project()
@@ -101,7 +99,7 @@ def test_clients_and_members_in_two_networks(
 
 
 @pytest.mark.slow
-def test_a_cluster_by_names_on_other_ports(
+def test_cluster_works_with_dns_names_and_custom_ports(
     project: NewProject, hosts: Hosts, in_hosts_file: None
 ) -> None:
     ours = project()

@@ -1,4 +1,4 @@
-"""Green means that each member survives its next start, and takes the next write."""
+"""A healthy status means that every member can restart and accept the next write."""
 
 from __future__ import annotations
 
@@ -46,16 +46,18 @@ def put(cluster: Project, name: str, prefix: str, count: int) -> None:
         cluster.etcdctl(name, f"put {prefix}{number} it")
 
 
-def test_force_new_cluster_is_forgotten(cluster: Project, hosts: Hosts) -> None:
+def test_leftover_force_new_cluster_is_detected_and_repaired(
+    cluster: Project, hosts: Hosts
+) -> None:
     hosts.sh("etcd01", FORCE)
     nothing_restarts(cluster, "dangerous-setting")
-    # Its host reboots all the same, and the others take writes in the meantime.
+    # The host reboots anyway, and the other members accept writes in the meantime.
     hosts.sh("etcd01", "systemctl stop etcd")
     cluster.refuses(3, task=["start"], kind="dangerous-setting")
     put(cluster, "etcd02", "/only-there/", 5)
     hosts.each("systemctl stop etcd", OTHERS)
     hosts.sh("etcd01", "systemctl start etcd")
-    put(cluster, "etcd01", "/since/", 8)  # the revisions show nothing any more
+    put(cluster, "etcd01", "/since/", 8)  # hides the revision gap
 
     add = ["add-member", "etcd02", "--yes"]
     cluster.refuses(3, task=add, kind="dangerous-setting")
@@ -70,7 +72,9 @@ def test_force_new_cluster_is_forgotten(cluster: Project, hosts: Hosts) -> None:
     cluster.adopt()
 
 
-def test_logs_are_deleted(cluster: Project, hosts: Hosts) -> None:
+def test_deleted_wal_blocks_restarts_and_is_recoverable(
+    cluster: Project, hosts: Hosts
+) -> None:
     put(cluster, "etcd01", "/before/", 3)
     hosts.each(DELETE_LOG)
     nothing_restarts(cluster, "files-lost")
@@ -78,7 +82,7 @@ def test_logs_are_deleted(cluster: Project, hosts: Hosts) -> None:
 
     put(cluster, "etcd01", "/after/", 3)
     hosts.each(f"{DELETE_LOG}; systemctl restart etcd || true")
-    assert set(hosts.each(PIDS).values()) == {"0"}  # the guard
+    assert set(hosts.each(PIDS).values()) == {"0"}  # blocked by the start guard
     cluster.refuses(3, task=["start"], kind="wal-missing")
     assert follow(cluster) == ["recover"]
     for key in ("/before/2", "/after/2"):
@@ -136,11 +140,10 @@ def test_advice_repairs_a_noexec_mount(cluster: Project, hosts: Hosts) -> None:
     ],
     ids=["unknown cause", "execution denied"],
 )
-def test_what_no_task_cures(
+def test_start_failure_without_a_remedy_gives_other_advice(
     cluster: Project, hosts: Hosts, line: str, way_out: str
 ) -> None:
-    """Rules in a place where no task looks stand for a cause that nobody knows, and for
-    the host's security software."""
+    """An uninspected drop-in simulates an unknown cause, or security software."""
     name = "etcd02"
     rule = "/run/systemd/system/etcd.service.d/rule.conf"
     hosts.put(name, rule, f"[Service]\n{line}", 0o644)
@@ -154,10 +157,12 @@ def test_what_no_task_cures(
     cluster.inv("start").ok()
 
 
-def test_disks_and_quota(project: NewProject, hosts: Hosts, disks: None) -> None:
+def test_full_disk_frozen_disk_and_full_quota_are_reported(
+    project: NewProject, hosts: Hosts, disks: None
+) -> None:
     settings = {"quota-backend-bytes": 4 << 20}
     ours = project(cluster={"data_dir": "/disks/data", "settings": settings})
-    ours.config["members"][2]["data_dir"] = paths.STATE_DIR  # it has a disk there
+    ours.config["members"][2]["data_dir"] = paths.STATE_DIR  # a separate disk
     ours.write()
     ours.inv("deploy").ok()
     ours.inv("status").ok()
@@ -189,7 +194,7 @@ def test_disks_and_quota(project: NewProject, hosts: Hosts, disks: None) -> None
         hosts.eventually(lambda: ours.inv("status").code == 0)
     assert writer.lost() == {}
 
-    # etcd raises its alarm only when it refuses a write
+    # etcd raises NOSPACE only when it rejects a write, so status must warn first.
     for number in range(20):
         assert fill(hosts, f"/{number}", count=1, size=400_000) == 1
         if said := ours.inv("status").stderr:

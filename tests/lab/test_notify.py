@@ -1,5 +1,4 @@
-"""Notifications of upkeep and of scheduled backups, to a service for cron jobs and by a
-command, from real hosts."""
+"""Notifications from upkeep and scheduled backups, by URL and by command."""
 
 from __future__ import annotations
 
@@ -24,8 +23,7 @@ SAID = """it's "full": $(touch /root/ran) `id` Größe %s \\n; {"a": 1} &fail=1"
 
 @pytest.fixture
 def notifying(cluster: Project, hosts: Hosts, listener: Listener) -> Iterator[Project]:
-    """The shared cluster with a schedule, whose members call the listener and write
-    their mail to /root/mail."""
+    """The shared cluster, configured to notify the listener and write /root/mail."""
     cluster.config["notify"] = {
         "url": f"{listener.url}/{KEY}/{{job}}?create=1",
         "command": "cat >/root/mail",
@@ -43,8 +41,7 @@ def notifying(cluster: Project, hosts: Hosts, listener: Listener) -> Iterator[Pr
 
 
 def break_backups(hosts: Hosts) -> None:
-    """Let the next snapshot fail, with a text that no shell and no URL may take for its
-    own."""
+    """Make snapshots fail with text that is special to shells and URLs."""
     for name in NAMES:
         hosts.put(name, "/usr/local/lib/etcdops-test/said", SAID, 0o644)
         hosts.put(
@@ -56,7 +53,7 @@ def break_backups(hosts: Hosts) -> None:
         )
 
 
-def test_members_tell_how_their_backups_end(
+def test_scheduled_backups_report_success_and_failure(
     notifying: Project, hosts: Hosts, listener: Listener, tmp_path: Path
 ) -> None:
     add_program(hosts, "curl")
@@ -72,8 +69,8 @@ def test_members_tell_how_their_backups_end(
     assert NO_HTTP_CLIENT not in notifying.inv("snapshot.schedule").ok().stderr
 
     assert set(hosts.each(RUN).values()) == {"success"}
-    # One member makes the backup; two do if a period ends just then, or if one answers
-    # the others too late.
+    # Usually one member takes the backup. Two do at an interval boundary, or if one
+    # responds to the others too late.
     said = hosts.each(f"journalctl --unit={UNIT} --output=cat --lines=20")
     assert {call for call, _ in listener.calls} == {
         f"/{KEY}/backup/start?create=1",
@@ -93,7 +90,7 @@ def test_members_tell_how_their_backups_end(
         if call == f"/{KEY}/backup/fail?create=1"
     ]
     assert len(told) == len(failed) > 0
-    for name in failed:  # one, or two as above
+    for name in failed:  # one or two, as above
         (text,) = [text for text in told if f" failed on {name}:" in text]
         assert text.startswith(
             f"A scheduled backup of the etcd cluster test failed on {name}:\n"
@@ -107,7 +104,7 @@ def test_members_tell_how_their_backups_end(
 
 
 @pytest.mark.slow
-def test_service_that_never_answers_fails_no_backup(
+def test_unresponsive_service_does_not_fail_the_backup(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:
     done = schedule_only(notifying)
@@ -130,12 +127,12 @@ def test_service_that_never_answers_fails_no_backup(
     assert set(
         hosts.each(f"systemctl show --value --property=Result {UNIT}").values()
     ) == {"success"}
-    # on a busy machine, the leader may make one as well
+    # On a busy machine, the leader may also take a backup.
     assert ".json" in "".join(hosts.each("ls /var/backups/etcd").values())
 
 
 @pytest.mark.slow
-def test_upkeep_tells_how_it_ends(
+def test_upkeep_reports_success_and_failure(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:
     notifying.inv("upkeep").ok()

@@ -1,5 +1,4 @@
-"""restore and recover with a config.yaml that is older than the cluster: no second
-cluster comes up beside it."""
+"""restore and recover must not cause a split brain with a stale config.yaml."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ RESTORE, RECOVER = ("restore", "latest", "--yes"), ("recover", "--yes")
 
 
 @pytest.mark.slow
-def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
+def test_restore_and_recover_refuse_a_stale_config(ours: Project, five: Hosts) -> None:
     config = ours.folder / "config.yaml"
     old = config.read_text()
     for name, host in NEW_HOSTS.items():
@@ -31,8 +30,7 @@ def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
     config.write_text(json.dumps(plain))
     ours.refuses(3, task=RESTORE, kind="other-tls-mode")
 
-    # From before the other members were added; and the only one that it has does not
-    # run.
+    # This config predates the other members, and its only member is stopped.
     alone = json.loads(new)
     alone["members"] = alone["members"][:1]
     config.write_text(json.dumps(alone))
@@ -42,6 +40,6 @@ def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
         ours.refuses(3, *running, task=task, kind="not-in-config")
 
     config.write_text(old)
-    for host in NEW_HOSTS.values():  # a rack without power, which comes back
+    for host in NEW_HOSTS.values():  # a temporary power loss in one rack
         five.lab.off(host)
     ours.refuses(3, *moved, task=RECOVER, kind="other-address")

@@ -1,5 +1,4 @@
-"""One changing run at a time, its record, and how it ends when it is interrupted: on
-real hosts."""
+"""The cluster lock, the run record, and interrupted runs, on real hosts."""
 
 from __future__ import annotations
 
@@ -21,15 +20,14 @@ JOURNAL = "journalctl --quiet --output=cat --identifier=etcdops --since=-10min"
 
 @pytest.fixture
 def tidy(cluster: Project, hosts: Hosts) -> Iterator[None]:
-    """No program waits on any host afterwards; and what is held here is not over
-    before."""
+    """Allow time for held commands, and release them all after the test."""
     with cluster.changed("ssh", command_timeout=100):
         yield
     hosts.each("rm -f /run/etcdops-hold /usr/local/sbin/*")
 
 
 def looking(hosts: Hosts) -> Held:
-    """Whoever looks at etcd02 waits in the midst of it."""
+    """Block any run while it collects the host facts of etcd02."""
     return hosts.hold("etcd02", "sha256sum")
 
 
@@ -42,7 +40,7 @@ def first_to_end(runs: Sequence[Process]) -> Process:
 
 
 def followers(cluster: Project) -> list[str]:
-    """In the order in which they are restarted."""
+    """Return the followers in restart order."""
     rows = cluster.inv("status", "--json").ok().json()["members"]
     return [
         name for name, row in zip(NAMES, rows, strict=True) if row["role"] == "follower"
@@ -50,7 +48,7 @@ def followers(cluster: Project) -> list[str]:
 
 
 def records(cluster: Project) -> list[list[dict[str, Any]]]:
-    """All records, the newest last."""
+    """Return all run records, oldest first."""
     paths = sorted((cluster.folder / ".etcdops" / "runs").iterdir())
     return [
         [json.loads(line) for line in path.read_text().splitlines()] for path in paths
@@ -58,7 +56,7 @@ def records(cluster: Project) -> list[list[dict[str, Any]]]:
 
 
 def told(cluster: Project, words: str) -> None:
-    """Wait until the newest run has said so."""
+    """Wait until the newest run has recorded a message that contains ``words``."""
     cluster.hosts.eventually(
         lambda: any(words in entry.get("text", "") for entry in records(cluster)[-1]),
         60,
@@ -66,7 +64,7 @@ def told(cluster: Project, words: str) -> None:
 
 
 @pytest.mark.parametrize("rounds", [2, pytest.param(10, marks=pytest.mark.slow)])
-def test_of_two_that_begin_in_the_same_instant_one_goes_on(
+def test_only_one_of_two_simultaneous_runs_proceeds(
     cluster: Project, hosts: Hosts, tidy: None, rounds: int
 ) -> None:
     for _ in range(rounds):
@@ -81,7 +79,7 @@ def test_of_two_that_begin_in_the_same_instant_one_goes_on(
         first.end().ok()
 
 
-def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
+def test_lock_blocks_only_changes_and_expires_after_a_kill(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
     held = looking(hosts)
@@ -107,8 +105,7 @@ def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
         phrase("not known whether this finished")
         in cluster.inv("history", newest["run"]).ok().stdout
     )
-    # What it has left running on etcd02 is over before the next one begins, without a
-    # word about --break-lock.
+    # The next run waits for the command left on etcd02, and needs no --break-lock.
     again = cluster.start("install")
     told(cluster, f"{EARLIER_COMMAND}etcd02")
     held.release()
@@ -136,8 +133,10 @@ def test_upkeep_waits_until_another_run_has_ended(
     second.end().ok()
 
 
-def test_a_lock_that_is_broken(cluster: Project, hosts: Hosts, tidy: None) -> None:
-    """Not beneath a command; and the run that had it notices before its next one."""
+def test_breaking_the_lock_stops_its_holder(
+    cluster: Project, hosts: Hosts, tidy: None
+) -> None:
+    """A running command finishes first, and the holder stops before its next one."""
     first, *_ = followers(cluster)
     held = hosts.hold(first, "systemctl", when='[ "$1" = restart ]')
     run = cluster.start("restart")
@@ -151,10 +150,9 @@ def test_a_lock_that_is_broken(cluster: Project, hosts: Hosts, tidy: None) -> No
 
 
 @pytest.mark.slow
-def test_a_host_that_is_rebooted_beneath_a_run(
+def test_host_rebooted_during_a_run_is_locked_again(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
-    """It is locked again when the run comes back to it."""
     first, second = followers(cluster)
     held = hosts.hold(first, "systemctl", when='[ "$1" = restart ]')
     run = cluster.start("restart")
@@ -176,9 +174,9 @@ def test_a_host_that_is_rebooted_beneath_a_run(
 
 
 @pytest.mark.slow
-def test_no_secret_is_on_record(cluster: Project, hosts: Hosts) -> None:
-    """A password for sudo, and one of etcd's, go through runs that write, read and
-    fail."""
+def test_passwords_appear_in_no_record_or_journal(
+    cluster: Project, hosts: Hosts
+) -> None:
     word = "s3cret-of-etcd"
     cluster.env = {
         "ETCDOPS_SUDO_PASSWORD": SUDO_PASSWORD,
@@ -214,8 +212,7 @@ def test_no_secret_is_on_record(cluster: Project, hosts: Hosts) -> None:
 def test_ctrl_c_stops_between_two_members(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
-    """The one in its turn is healthy first; what is left is named, and the same command
-    again ends well."""
+    """The current member recovers, the rest are listed, and a rerun succeeds."""
     first, second = followers(cluster)
     (leader,) = {*NAMES} - {first, second}
     uptime = "systemctl show etcd --property=InvocationID"
@@ -242,8 +239,7 @@ def test_ctrl_c_stops_between_two_members(
 def test_a_second_ctrl_c_stops_at_once(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
-    """What it had begun on a host comes to its end there; the next run waits for
-    that."""
+    """The command on the host keeps running, and the next run waits for it."""
     first, *_ = followers(cluster)
     held = hosts.hold(first, "systemctl", when='[ "$1" = restart ]')
     run = cluster.start("restart")
@@ -265,11 +261,10 @@ def test_a_second_ctrl_c_stops_at_once(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["the connection ends", "the cable is cut for a while"])
-def test_a_connection_that_is_lost_in_the_middle_of_a_command(
+def test_run_continues_after_losing_a_connection(
     cluster: Project, hosts: Hosts, tidy: None, how: str
 ) -> None:
-    """Connected again, locked again, and once what had been begun is over it is done
-    again: the run goes on."""
+    """The run reconnects, locks again, waits for the command, and repeats it."""
     first, *_ = followers(cluster)
     held = hosts.hold(first, "systemctl", when='[ "$1" = restart ]')
     run = cluster.start("restart")
@@ -294,11 +289,9 @@ def test_a_connection_that_is_lost_in_the_middle_of_a_command(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("taken", [False, True])
-def test_a_controller_that_sleeps(
+def test_suspended_run_resumes_unless_its_lock_was_taken(
     cluster: Project, hosts: Hosts, tidy: None, taken: bool
 ) -> None:
-    """It goes on if nobody took the cluster meanwhile; else it stops before its next
-    change."""
     first, *_ = followers(cluster)
     held = hosts.hold(first, "systemctl", when='[ "$1" = restart ]')
     run = cluster.start("restart")

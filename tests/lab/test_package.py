@@ -1,5 +1,4 @@
-"""The installed package: a wheel, built from the source archive, in a fresh
-environment outside of the checkout."""
+"""A wheel built from the source archive and installed outside the checkout."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
 from tests.process import Done, Process
 
-# what most users have, and older than the one that tests may run with
+# The Python that most users have, which may be older than the one running the tests.
 DEBIAN_PYTHON = "/usr/bin/python3"
 
 
@@ -45,7 +44,7 @@ def files_in(top: Path, *folders: str) -> set[str]:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The source archive, unpacked."""
+    """The unpacked source archive."""
     folder = tmp_path_factory.mktemp("source")
     shutil.unpack_archive(build("sdist", ROOT, folder), folder)
     return folder / f"etcdops-{__version__}"
@@ -58,7 +57,7 @@ def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A virtual environment with what requirements.lock names, and etcdops."""
+    """A virtual environment with etcdops and the packages in requirements.lock."""
     venv = tmp_path_factory.mktemp("package") / "venv"
     is_new = (
         subprocess.run(
@@ -86,7 +85,7 @@ def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
         "--quiet",
         "--disable-pip-version-check",
     ]
-    # to compile all modules takes longer than what is run here
+    # Compiling every module would take longer than these tests.
     install += ["--no-deps", "--no-compile"]
     with namespaces.outside():
         subprocess.run(
@@ -117,14 +116,13 @@ def test_the_source_archive_works_as_a_checkout(source: Path, tmp_path: Path) ->
     with namespaces.outside():
         subprocess.run(["./inv", "gen-ca"], cwd=copy, check=True, timeout=300)
 
-    # An archive of a checkout that is in use has none of its secrets.
+    # An archive built from a checkout in use must contain none of its secrets.
     shutil.copy(copy / "pki/ca-key.pem", copy / "identity.txt")
     shutil.unpack_archive(build("sdist", copy, tmp_path / "dist"), tmp_path)
     assert files_in(tmp_path / source.name, ".") == files_in(source, ".")
 
 
-# All that its tasks may import, but for the checks of `verify`, which needs more
-# packages.
+# Imports every module except the checks of `verify`, which need an extra.
 EVERY_MODULE = """
 import importlib, pkgutil, etcdops
 for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
@@ -153,11 +151,11 @@ def test_a_link_to_the_manual_is_a_command(environment: Path, tmp_path: Path) ->
     assert etcdops("--version") == f"etcdops {__version__}\n"
 
 
-def test_it_deploys_and_backs_up(
+def test_installed_package_deploys_and_backs_up(
     environment: Path, hosts: Hosts, project: NewProject
 ) -> None:
     new = project()
-    # with uv, because this environment has no pip
+    # Put uv on the PATH, because this environment has no pip.
     path = f"{os.environ['PATH']}:{Path(sys.executable).parent}"
     env = {**new.environment, "PATH": path}
     del env["ETCDOPS_CONFIG"]
@@ -182,7 +180,7 @@ def test_it_deploys_and_backs_up(
     assert names == {"config.yaml", "pki", "backups", ".etcdops"}
 
 
-def test_a_project_with_tasks_of_its_own_has_them_beside(
+def test_tasks_can_be_added_to_another_invoke_collection(
     environment: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "tasks.py").write_text(

@@ -1,4 +1,4 @@
-"""Snapshots as other tools pack them come back into a real cluster."""
+"""Snapshots compressed by other tools can be restored into a real cluster."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from tests.lab import kept
 from tests.lab.conftest import NewProject
 
 
-def test_packed_snapshots_come_back(project: NewProject, tmp_path: Path) -> None:
+def test_zip_and_gzip_snapshots_are_restored(
+    project: NewProject, tmp_path: Path
+) -> None:
     ours = project()
     ours.inv("deploy").ok()
     kept.fill(ours, "before")

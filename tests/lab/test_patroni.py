@@ -1,5 +1,4 @@
-"""PostgreSQL under Patroni keeps its primary and takes every write while the etcd
-cluster below it changes."""
+"""PostgreSQL under Patroni keeps its primary and its writes while etcd changes."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ from tests.lab.under_patroni import has_run
 from tests.phrases import phrase
 from tests.process import Done
 
-LONG = 400  # seconds for two restarts of every member, on a machine that is busy
+LONG = 400  # seconds to restart every member twice on a busy machine
 CONFIRM = phrase("[yes/no]")
 IS_PRIMARY = phrase(" is the primary, and holds its lock")
 
@@ -101,7 +100,7 @@ MEMBER_TASKS = {*under_patroni.ROLLING.split()} - CA_TASKS - AUTH_TASKS
         pytest.param(VERSION, enable_authentication, AUTH_TASKS, id="auth-enable"),
     ],
 )
-def test_the_primary_stays(
+def test_primary_accepts_writes_during_rolling_changes(
     project: NewProject,
     hosts: Hosts,
     version: str,
@@ -123,7 +122,7 @@ def test_the_primary_stays(
 
 
 def goes_on(postgres: Postgres, task: str, since: int) -> Done:
-    """Run a task, during which the primary must take every write, and keep it."""
+    """Run a task, and assert that the primary accepted and kept every write."""
     done = postgres.project.start(*task.split()).end(LONG).ok()
     print(f"{task}: {done.seconds:.0f} s", done.stderr, done.stdout, sep="\n")
     postgres.has_lost_nothing(since)
@@ -131,7 +130,7 @@ def goes_on(postgres: Postgres, task: str, since: int) -> Done:
 
 
 def is_awaited(postgres: Postgres, task: str, since: int) -> Done:
-    """Like ``goes_on``, for a task that must end by saying that Patroni works."""
+    """Like ``goes_on``, for a task that must also confirm that Patroni works."""
     done = goes_on(postgres, task, since)
     assert f"{postgres.primary}{IS_PRIMARY}\n" in done.stdout
     return done
@@ -139,7 +138,7 @@ def is_awaited(postgres: Postgres, task: str, since: int) -> Done:
 
 @pytest.fixture
 def by_hand(project: NewProject, hosts: Hosts) -> Iterator[Project]:
-    """A cluster with plain http that was built without etcdops, and two hosts more."""
+    """A manually built cluster without TLS, and two additional hosts."""
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
         new = project(release=archives(hosts, OLD, VERSION))
@@ -151,9 +150,8 @@ def by_hand(project: NewProject, hosts: Hosts) -> Iterator[Project]:
 
 @pytest.mark.third_party
 @pytest.mark.timeout(2400)
-def test_from_a_cluster_by_hand_to_tls_and_back(by_hand: Project) -> None:
-    """Patroni also uses the URLs that the members advertise, which change on the
-    way."""
+def test_primary_survives_adoption_and_tls_changes(by_hand: Project) -> None:
+    """Patroni also uses the members' advertised URLs, which these tasks change."""
     plain = f"etcd3: {{hosts: '{','.join(f'{at}:2379' for at in guide.ALL)}'}}"
     postgres = Postgres(by_hand, "etcd04", "etcd05")
     postgres.install()
@@ -177,7 +175,7 @@ def test_from_a_cluster_by_hand_to_tls_and_back(by_hand: Project) -> None:
 
 
 def printed(done: Done, task: str) -> str:
-    """The ``task`` with the flags with which a run has advised it last."""
+    """Return the last ``task`` command that the run suggested, with its flags."""
     return str(re.findall(rf"inv ({task}(?: --[\w-]+)*)", done.stdout)[-1])
 
 
@@ -185,18 +183,20 @@ def printed(done: Done, task: str) -> str:
 def postgres(
     project: NewProject, hosts: Hosts, request: pytest.FixtureRequest, tmp_path: Path
 ) -> Iterator[Postgres]:
-    """With authentication, and with a backup from before the last switchover. The
-    replica is healthy, and its name is the leader's in that backup."""
+    """Patroni with etcd authentication, and a backup from before a switchover.
+
+    The replica is healthy, and the backup lists it as the leader.
+    """
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
-        # it may learn the key of a host at a new address
+        # Use a copy, because a run may add the key of a host at a new address.
         known_hosts = shutil.copy(hosts.folder / "lab/known_hosts", tmp_path)
         new = project(ssh={"known_hosts": known_hosts, "host_keys": "accept-new"})
         (new.folder / "early").mkdir()
         early = f"backup {new.folder}/early/"
         for task in ("deploy", early, "client.add patroni", "auth-enable --yes"):
             new.inv(*task.split()).ok()
-        new.inv("client.add", "patroni").ok()  # now with its password
+        new.inv("client.add", "patroni").ok()  # adds its password
         postgres = Postgres(new, "etcd04", "etcd05")
         postgres.install()
         if getattr(request, "param", "") == "4.1.5":
@@ -210,10 +210,10 @@ def postgres(
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_a_restore_costs_no_commit_and_no_write(
+def test_restore_loses_no_commit_and_fails_no_write(
     postgres: Postgres, hosts: Hosts
 ) -> None:
-    """Patroni has a newer password than the backup, and a token of the old cluster."""
+    """Patroni's password is newer than the backup, and its token becomes stale."""
     new = postgres.project
     postgres.let_replica_lag()
     new.refuses(
@@ -225,7 +225,7 @@ def test_a_restore_costs_no_commit_and_no_write(
     new.inv("client.renew", "patroni", "--password").ok()
     assert (postgres.folder / "password").read_text() != old_password
     postgres.log_in()
-    # it fails until Patroni has logged in with the new password
+    # This fails until Patroni has logged in with the new password.
     hosts.eventually(lambda: postgres.patronictl("resume") or not postgres.is_paused)
 
     new.inv("restore", "latest", "--as-it-is", "--yes").failed(3)
@@ -241,7 +241,7 @@ def test_a_restore_costs_no_commit_and_no_write(
 
 @contextmanager
 def slow_start(hosts: Hosts) -> Iterator[None]:
-    """etcd needs more than twice Patroni's retry_timeout to start."""
+    """Delay etcd's start by more than twice Patroni's retry_timeout."""
     folder = "/run/systemd/system/etcd.service.d"
     delay = r"[Service]\nExecStartPre=/bin/sleep 25\n"
     reload = "systemctl daemon-reload"
@@ -257,7 +257,7 @@ def slow_start(hosts: Hosts) -> Iterator[None]:
 def test_a_restore_fails_if_patroni_stays_paused(
     postgres: Postgres, hosts: Hosts
 ) -> None:
-    """Debian's 3.0.2 never logs in again once its retries have run out."""
+    """Debian's Patroni 3.0.2 never logs in again after exhausting its retries."""
     since = time.time_ns()
     postgres.project.inv("config", "cluster.start_timeout", "90").ok()
     with slow_start(hosts):
@@ -275,7 +275,9 @@ def test_a_restore_fails_if_patroni_stays_paused(
 @pytest.mark.third_party
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None:
+def test_restore_to_a_revision_keeps_patroni_paused(
+    postgres: Postgres, hosts: Hosts
+) -> None:
     new = postgres.project
     since = time.time_ns()
     backups = new.inv("snapshot.list", "--json").ok().json()["backups"]
@@ -299,8 +301,8 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
 @pytest.mark.third_party
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
-    """Authentication is on, up to the last tasks."""
+def test_repairs_fail_no_write(postgres: Postgres, hosts: Hosts) -> None:
+    """Authentication is enabled for all but the last tasks."""
     new = postgres.project
     since = time.time_ns()
     for task in ("put /service/demo/leader etcd04", "del /service/demo/leader"):
@@ -352,9 +354,12 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) -> None:
-    """First all hosts are new, and the primary has stepped down. Then the quorum is
-    lost while Patroni is paused, so that the primary stays one."""
+def test_losing_the_cluster_loses_no_commit(postgres: Postgres, hosts: Hosts) -> None:
+    """Lose all hosts, then lose the quorum.
+
+    The primary steps down in the first outage. In the second, Patroni is paused, so
+    the primary keeps its role.
+    """
     new = postgres.project
     postgres.let_replica_lag()
     since = time.time_ns()
@@ -384,8 +389,7 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
 def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -> None:
-    """After an outage, 3.0.2 asks for the members with its old token, and never logs in
-    again."""
+    """After an outage, Patroni 3.0.2 keeps its stale token and never logs in again."""
     postgres.let_replica_lag()
     since = time.time_ns()
     hosts.each(BARE)
@@ -403,14 +407,14 @@ def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -
 
 
 def after_outage(postgres: Postgres, *task: str) -> str:
-    """Bring etcd back by this task, and return what it prints."""
+    """Recover etcd with ``task``, and return its stderr."""
     done = postgres.project.start(*task, "--yes").end(LONG).ok()
     print(done.stderr, done.stdout)
     return done.stderr
 
 
 def has_primary_again(postgres: Postgres, printed: str) -> None:
-    """The printed commands make the node that they name the only primary."""
+    """Run the printed commands, and assert that their candidate is the only primary."""
     since = time.time_ns()
     (postgres.primary,) = re.findall(r"--candidate=(\w+)", printed)
     assert postgres.type_what_is_left(printed)[-2:] == ["failover", "resume"]
@@ -424,7 +428,7 @@ def has_primary_again(postgres: Postgres, printed: str) -> None:
 def test_the_replica_still_streams_after_an_outage(
     postgres: Postgres, hosts: Hosts
 ) -> None:
-    """First all hosts are lost. Then the quorum is, with synchronous replication."""
+    """Lose all hosts, then lose the quorum under synchronous replication."""
     hosts.each(BARE)
     hosts.eventually(postgres.is_read_only, 90)
     left = after_outage(postgres, "restore", "latest")
@@ -445,9 +449,10 @@ def test_the_replica_still_streams_after_an_outage(
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_a_node_has_stopped_during_an_outage(postgres: Postgres, hosts: Hosts) -> None:
-    """First PostgreSQL has stopped on the former primary, as after a power cut. Then
-    that node is lost for good."""
+def test_advice_restores_a_primary_after_a_node_stops(
+    postgres: Postgres, hosts: Hosts
+) -> None:
+    """The former primary first restarts as after a power cut, and then is lost."""
     stop = "systemctl kill --signal=KILL test-patroni"
     hosts.each(BARE)
     hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)

@@ -1,4 +1,4 @@
-"""An etcd that Debian's Podman runs."""
+"""etcd in a container of Debian's Podman."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ def in_podman(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
 
 
 @pytest.mark.third_party
-def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
+def test_podman_etcd_supports_backups_but_not_restart(
+    in_podman: Project, hosts: Hosts
+) -> None:
     ours = in_podman
     skeleton(ours)
     hosts.eventually(lambda: ours.inv("adopt", address(HOST), "--dry-run").code == 0)
@@ -36,7 +38,7 @@ def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
     ours.inv("compact", "--keep=0").ok()
     ours.inv("restore-keys", "/a", "--revision=2", "--yes").ok()
     assert ours.inv("get", "/a").ok().lines == ["precious"]
-    # without the release on this machine, the programs of the container do the drill
+    # Without a local release archive, the test restore uses the container's binaries.
     ours.env["XDG_CACHE_HOME"] = str(ours.folder / "empty-cache")
     config = ours.folder / "config.yaml"
     config.write_text(config.read_text().replace("archive: ", "archive: /none #"))

@@ -1,6 +1,6 @@
 """snapshot.rebuild without a base, after simulated power cuts (see power_cuts.py).
 
-With -s, each test prints its outcomes. docs/rebuild.md has those of a larger run.
+With -s, each test prints its outcomes. docs/rebuild.md has results of a larger run.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
 
 
 def outcome(recording: Recording, folder: Path, truth: State) -> str:
-    """Rebuild ``folder``/data, and check that the label of the result is honest."""
+    """Rebuild ``folder``/data, and classify the result and its label."""
     result = folder / "new.db"
     result.unlink(missing_ok=True)
     words = "snapshot.rebuild", "data", "new.db", f"--etcd={recording.etcd.programs}"

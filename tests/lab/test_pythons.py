@@ -1,5 +1,7 @@
-"""The control machine with another Python, with other versions of the dependencies, and
-with another processor. The packages come from PyPI and conda-forge."""
+"""Other Python versions, dependency versions and platforms for the control machine.
+
+The packages come from PyPI and conda-forge.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ pytestmark = pytest.mark.third_party
 
 @pytest.fixture
 def user(tmp_path: Path) -> Newcomer:
-    """Somebody whose home is a copy of this checkout."""
+    """A user whose home directory is a copy of this checkout."""
     return Newcomer(copy_project(tmp_path / "home"))
 
 
@@ -36,8 +38,7 @@ def python(version: str) -> Path:
 
 
 def install(user: Newcomer, version: str, resolution: str) -> dict[str, Version]:
-    """Install etcdops with all extras, and without the lock files. Returns the version
-    of each package."""
+    """Install etcdops with all extras, ignoring the lock files; return the versions."""
     user.types(
         f"uv venv --python={python(version)}\n"
         # With -r, the dependencies of etcdops count as direct ones.
@@ -58,8 +59,10 @@ def use_all_extras(project: Project, user: Newcomer, server: S3Server) -> None:
     project.inv("verify", "--", "-k", "test_service").ok()
 
 
-def test_the_newest_python(project: NewProject, user: Newcomer) -> None:
-    """./inv finds it first, and installs the lock file."""
+def test_main_job_works_with_the_newest_python(
+    project: NewProject, user: Newcomer
+) -> None:
+    """./inv finds this Python first on the PATH, and installs the lock file."""
     user.types(f"PATH={python(NEWEST).parent}:$PATH ./inv --version").ok()
     assert f"Python {NEWEST}." in user.types(".venv/bin/python --version").stdout
     new = project()
@@ -110,7 +113,7 @@ def test_main_job_works_at_the_dependency_bounds(
 def test_other_machines_need_no_compiler(
     user: Newcomer, platform: str, tag: str
 ) -> None:
-    """Each locked package has a wheel for them, with a hash that the lock knows."""
+    """Every locked package has a wheel for the platform, with a hash in the lock."""
     for version in (OLDEST, NEWEST):
         user.types(
             f"uv pip install --target={version} --python-version={version}"
