@@ -10,6 +10,7 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 BOOT = "cat /proc/sys/kernel/random/boot_id"
 NO_SSHD = "/etc/ssh/sshd_not_to_be_run"  # Debian's unit does not start while it exists
@@ -29,7 +30,7 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(BOOT)
-    command = "reboot", "--before=echo before >>/root/patched"
+    command = "reboot", "--json", "--before=echo before >>/root/patched"
     hosts.each("rm -f /root/patched")
 
     def rebooted() -> set[str]:
@@ -51,15 +52,16 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
         )
         done = cluster.inv(*command).ok()
     assert len(first) == 1
-    assert (
-        f"left: {', '.join(name for name in NAMES if name not in first)}" in done.stderr
-    )
-    assert done.lines[-1].startswith("2 hosts rebooted in ")
+    assert sorted(done.json()["rebooted"]) == sorted({*NAMES} - first)
+    assert phrase("has rebooted the others") in done.stderr
     assert rebooted() == {*NAMES}
     assert set(hosts.each("cat /root/patched").values()) == {"before"}
     assert writer.lost() == {}
     assert (
-        cluster.inv("reboot", "--if-needed").ok().lines[-1].startswith("nothing to do")
+        cluster.inv("reboot", "--if-needed")
+        .ok()
+        .lines[-1]
+        .startswith(phrase("nothing to do"))
     )
 
 
@@ -76,7 +78,7 @@ def test_sigterm_ends_the_wait_for_a_host_that_does_not_come_back(
     hosts.each(f"touch {NO_SSHD}")
     try:
         process = cluster.start("reboot")
-        hosts.eventually(lambda: "waiting: " in process.complaints)
+        hosts.eventually(lambda: phrase("waiting: ") in process.complaints)
         process.signal(signal.SIGTERM)
         process.end(30).failed(130)
     finally:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import random
+import re
 import shlex
 import shutil
 import subprocess
@@ -25,11 +27,15 @@ from tests.lab.plain_etcd import until
 from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import held_in, put
 from tests.lab.releases import unpack
+from tests.phrases import phrase
 
 OLDEST = "3.4.23"  # the last 3.4 release that is available as a package
-OWN = "from the database's "
-FIRST = "from the first entry of the WAL"
-UNPROVEN = "nothing verifies that this cluster was restored from"
+OWN = phrase("the database's ")
+FIRST = phrase("the first entry of the WAL")
+UNPROVEN = phrase("was restored from")
+NOTHING_LOST = phrase("nothing is lost")
+CONFIRMED = phrase("that the database still has")
+TORN = phrase("only partly written")
 # as nobody and without any capability, but with root's files
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
 Histories = Callable[[str], History]
@@ -67,9 +73,9 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
     before = contents(data)
     done = history.rebuild(tmp_path, f"--base={history.base}")
     # the random client repeats each put, so none proves the place of the base
-    assert FIRST in done.stdout
-    assert "that the database still has" in done.stdout
-    assert "nothing is lost" in done.stdout
+    assert FIRST in done.stdout.splitlines()[0]
+    assert CONFIRMED in done.stdout
+    assert NOTHING_LOST in done.stdout
     assert contents(data) == before
     assert (tmp_path / "new.db").stat().st_mode & 0o777 == 0o600
     etcd = dead.restored(done, history.etcd.programs, tmp_path)
@@ -77,19 +83,29 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
         assert keys_of(etcd) == (history.last, history.states[history.last])
         refused = inv(tmp_path, "snapshot.rebuild", "restored", "other.db")
     assert refused.returncode == 3
-    assert "a running etcd holds" in refused.stderr
+    assert phrase("a running etcd holds") in refused.stderr
 
 
 # the damage, the start, how many revisions are lost, and what is said
 CASES = [
-    ([dead.spoil_freelist, dead.lose_snap_files], FIRST, 0, "leads to the same keys"),
-    ([dead.zero_inside_a_value], FIRST, 0, "that the database still has"),
-    ([dead.change_a_value], FIRST, 0, "from the result in 1 record"),
-    ([dead.lose_last_record], FIRST, 0, "lead to different states"),
-    ([dead.cut_database], FIRST, 0, "latest commit is not used"),
-    ([dead.lose_database, dead.tear_wal], FIRST, 1, "only partly written"),
-    ([dead.damage_wal], OWN, 0, "the WAL has the entries"),
-    ([dead.zero_a_page, dead.damage_wal], FIRST, 13, "are lost: the WAL is damaged"),
+    (
+        [dead.spoil_freelist, dead.lose_snap_files],
+        FIRST,
+        0,
+        phrase("leads to the same keys"),
+    ),
+    ([dead.zero_inside_a_value], FIRST, 0, CONFIRMED),
+    ([dead.change_a_value], FIRST, 0, phrase("differs from the result in ") + "1 "),
+    ([dead.lose_last_record], FIRST, 0, phrase("lead to different states")),
+    ([dead.cut_database], FIRST, 0, phrase("latest commit") + phrase(" is not used")),
+    ([dead.lose_database, dead.tear_wal], FIRST, 1, TORN),
+    ([dead.damage_wal], OWN, 0, phrase("the WAL has the entries")),
+    (
+        [dead.zero_a_page, dead.damage_wal],
+        FIRST,
+        13,
+        phrase("are lost: ") + phrase("the WAL is damaged"),
+    ),
 ]
 
 
@@ -105,7 +121,7 @@ def test_each_kind_of_damage(
         for damage in damages:
             damage(data)
         done = history.rebuild(folder)
-        assert start in done.stdout
+        assert start in done.stdout.splitlines()[0]
         assert said in done.stdout + done.stderr
         assert named_revision(done) == history.last - lost
     etcd = dead.restored(done, history.etcd.programs, folder)
@@ -127,7 +143,7 @@ def test_random_damage_gives_a_true_state_or_a_refusal(
         flags = chance.choice([[], [f"--base={history.base}"]])
         done = history.rebuild(tmp_path, *flags)
         if not done.returncode and named_revision(done) < history.last:
-            assert "lost:" in done.stderr or "only partly written" in done.stderr
+            assert phrase("lost:") in done.stderr or TORN in done.stderr
         codes.append(done.returncode)
         shutil.rmtree(data)
     assert {*codes} <= {0, 3}
@@ -144,15 +160,19 @@ def test_a_snapshot_of_another_cluster_is_refused(
     twin = Etcd(history.etcd.programs, tmp_path / "twin")
     twin.peer = history.etcd.peer
     twin.flags[1:] = history.etcd.flags[1:]
-    for other, why in ((stranger, "other members"), (twin, "last write is not in")):
+    causes = {
+        stranger.data: phrase("has other members"),
+        twin.data: phrase("last write is not in"),
+    }
+    for other in (stranger, twin):
         with other.running():
             for number in range(20):
                 other.ask("kv/put", put(f"/other/{number}"))
             other.save(tmp_path / "other.db")
         done = history.rebuild(tmp_path, "--base=other.db")
         assert done.returncode == 3
-        assert "other.db (revision 21, entry " in done.stderr
-        assert why in done.stderr
+        assert "other.db" in done.stderr
+        assert causes[other.data] in done.stderr
 
 
 @pytest.mark.slow
@@ -191,7 +211,7 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
     subprocess.run(["tar", "czf", "data.tgz", "data"], cwd=tmp_path, check=True)
 
     changes = run("snapshot.changes", "data.tgz", "--base=base.db").stdout
-    assert "deleted 30 keys below /shop/" in changes
+    assert re.search(r"deleted 30 .*/shop/", changes)
     _, _, _, *words = shlex.split(changes.splitlines()[-1])
     run(*words)
     assert keys_in(tmp_path / f"revision-{before[0]}.db") == raised(before)
@@ -199,14 +219,15 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
     rebuild = "snapshot.rebuild", "--data=data/member"
     run(*rebuild, "--to=recent.db", f"--revision={recent[0]}")
     assert keys_in(tmp_path / "recent.db") == raised(recent)
-    for revision, why in ((before[0], "from before that"), (999, "reaches only")):
+    causes = {before[0]: phrase("from before that"), 999: phrase("reaches only")}
+    for revision, why in causes.items():
         assert (
             why in run(*rebuild, "--to=no.db", f"--revision={revision}", code=3).stderr
         )
     dead.lose_database(etcd.data)
-    assert "as --base" in run(*rebuild, "--to=no.db", code=3).stderr
+    assert phrase("no usable commit") in run(*rebuild, "--to=no.db", code=3).stderr
     said = run(*rebuild, "--to=no.db", "--base=too-old.db", code=3).stderr
-    assert "not continue from too-old.db (revision 2, entry " in said
+    assert phrase("does not continue from ") + "too-old.db" in said
 
 
 @pytest.mark.slow
@@ -220,7 +241,7 @@ def test_a_restored_cluster_does_not_begin_empty(
         etcd.ask("kv/put", put("/after"))
         revision, keys = keys_of(etcd)
     later = History(etcd, {revision: keys})
-    assert OWN in later.rebuild(tmp_path).stdout
+    assert OWN in later.rebuild(tmp_path).stdout.splitlines()[0]
     dead.lose_database(etcd.data)
     assert later.rebuild(tmp_path).returncode == 3
     assert UNPROVEN in later.rebuild(tmp_path, f"--base={history.base}").stderr
@@ -276,16 +297,18 @@ def test_the_base_is_the_snapshot_that_was_restored(
             write(etcd, "last", 1)
             truth = state_of(etcd)
         if bump:
-            assert OWN in truth.rebuild(tmp_path, "--base=old.db").stdout
+            assert (
+                OWN in truth.rebuild(tmp_path, "--base=old.db").stdout.splitlines()[0]
+            )
             dead.spoil_top_page(etcd.data)
             done = truth.rebuild(tmp_path, "--base=old.db")
-            assert "confirmed by" in done.stdout and UNPROVEN not in done.stderr
+            assert phrase("confirmed by") in done.stdout and UNPROVEN not in done.stderr
         dead.lose_database(etcd.data)
         done = truth.rebuild(tmp_path, "--base=old.db")
         assert named_revision(done) == truth.last
-        assert UNPROVEN in done.stderr and "nothing is lost" not in done.stdout
+        assert UNPROVEN in done.stderr and NOTHING_LOST not in done.stdout
         said = truth.rebuild(tmp_path, "--base=own.db").stdout
-        assert "from own.db" in said and "nothing is lost" in said
+        assert "own.db" in said.splitlines()[0] and NOTHING_LOST in said
 
     # a later snapshot was restored, or the revision was raised by another number
     restore(20 * can_bump, "old.db" if can_bump else "own.db")
@@ -294,7 +317,7 @@ def test_the_base_is_the_snapshot_that_was_restored(
     dead.lose_database(etcd.data)
     refused = truth.rebuild(tmp_path, "--base=old.db")
     assert refused.returncode == 3
-    assert "keep the data directory" in refused.stderr
+    assert phrase("keep the data directory") in refused.stderr
 
 
 @pytest.mark.slow
@@ -307,10 +330,12 @@ def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
         assert "code" not in etcd.ask("maintenance/alarm", alarm)
         truth = state_of(etcd)
     said = truth.rebuild(tmp_path).stderr
-    assert "the alarm NOSPACE" in said and "etcdctl alarm disarm" in said
+    assert "NOSPACE" in said and "etcdctl alarm disarm" in said
     cache = str(tmp_path / "cache")
-    done = inv(tmp_path, "snapshot.verify", "new.db", "--drill", XDG_CACHE_HOME=cache)
-    assert "a test restore on this machine works" in done.stdout
+    drill = "snapshot.verify", "new.db", "--drill", "--json"
+    done = inv(tmp_path, *drill, XDG_CACHE_HOME=cache)
+    assert done.returncode == 0
+    assert json.loads(done.stdout)["drill"]
 
 
 @pytest.mark.slow
@@ -326,7 +351,7 @@ def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
         etcd.ask("kv/put", put("/c"))
         truth = state_of(etcd)
     dead.lose_database(etcd.data)
-    assert FIRST in truth.rebuild(tmp_path, "--base=base.db").stdout
+    assert FIRST in truth.rebuild(tmp_path, "--base=base.db").stdout.splitlines()[0]
 
 
 @pytest.mark.slow
@@ -363,7 +388,7 @@ def test_users_an_upgrade_and_a_write_that_is_not_committed(
     dead.lose_database(etcd.data)
     dead.lose_last_commit(etcd.data, b"/new")
     done = History(etcd, {revision: keys}).rebuild(tmp_path)
-    assert f"--revision={revision - 1} leaves them out" in done.stderr
+    assert f"--revision={revision - 1} " in done.stderr
     assert held_in(tmp_path / "new.db") == held_in(tmp_path / "truth.db")
 
 

@@ -27,11 +27,14 @@ from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import put
 from tests.lab.releases import unpack
 from tests.namespaces import outside
+from tests.phrases import phrase
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 VERSIONS = ["3.4.23", OLD, VERSION, NEWEST["3.7"]]
 INDEX = b"consistent_index"
+LATEST = phrase("the database's latest commit")
+PREVIOUS = phrase("the database's previous commit")
 Recordings = Callable[[str], Recording]
 
 
@@ -102,11 +105,13 @@ def test_the_previous_commit_repairs_and_checks_the_latest(
     recording = recordings(version)
     data = recording.copy(-1, tmp_path / "data")
     said = rebuild(recording, data)
-    assert "confirmed: the database's latest commit" in said
-    assert "nothing is lost" in said and "is raised" not in said
+    assert phrase("confirmed: ") + LATEST in said
+    assert (
+        phrase("nothing is lost") in said and phrase("revision is raised") not in said
+    )
     copy_small_leaf_to(data, root_of(data, b"key"))
     said = rebuild(recording, data)
-    assert "from the database's previous commit" in said
+    assert phrase(", from ") + PREVIOUS in said
     assert result(data) == recording.state(-1)
 
 
@@ -122,8 +127,8 @@ def test_allow_damage_loses_only_the_lost_page_and_raises_the_revision(
     assert "--allow-damage" in rebuild(recording, data, code=3)
     etcd = f"--etcd={recording.etcd.programs}"
     done = inv(tmp_path, "snapshot.rebuild", "data", "new.db", etcd, "--allow-damage")
-    assert "(incomplete)" in done.stdout
-    assert "records between revisions 1 and" in done.stderr
+    assert phrase("(incomplete)") in done.stdout
+    assert phrase("between revisions ") + "1 " in done.stderr
     salvaged = result(data)
     assert len(salvaged.wrong_keys(truth)) <= lost
     assert (salvaged.leases, salvaged.users) == (truth.leases, truth.users)
@@ -164,7 +169,7 @@ def test_an_unfinished_commit_may_overwrite_the_previous_one(
     at, newer_at = (one.index(INDEX) + len(INDEX) for one in (page, newer))
     dead.overwrite(data / DATABASE, previous.root * PAGE + at, newer[newer_at:][:8])
     assert changes() == before
-    assert "from the database's latest commit" in rebuild(recording, data)
+    assert phrase(", from ") + LATEST in rebuild(recording, data)
     assert result(data) == recording.state(-1)
 
 
@@ -175,7 +180,7 @@ def test_changes_are_not_read_from_an_outdated_latest_commit(
     before = inv(data.parent, *words).stdout
     copy_small_leaf_to(data, root_of(data, b"key"), position=0)
     done = inv(data.parent, *words)
-    assert "Replay from the database's previous commit" in done.stderr
+    assert phrase("Replay from ") + PREVIOUS in done.stderr
     assert done.stdout == before
 
 
@@ -192,10 +197,10 @@ def put_keys_in_place_of_leases(data: Path) -> None:
 @pytest.mark.parametrize(
     ("damage", "cause"),
     [
-        (dead.lose_meta_pages, "both of its meta pages are damaged"),
-        (lose_root_of_keys, "is not used"),
-        (partial(lose_root_of_keys, position=20), "is not used"),
-        (put_keys_in_place_of_leases, "a page of its leases is damaged"),
+        (dead.lose_meta_pages, phrase("meta pages are damaged")),
+        (lose_root_of_keys, phrase("is not used")),
+        (partial(lose_root_of_keys, position=20), phrase("is not used")),
+        (put_keys_in_place_of_leases, phrase("a page of its ") + phrase("leases")),
     ],
 )
 def test_allow_damage_finds_keys_that_no_commit_leads_to(
@@ -203,7 +208,7 @@ def test_allow_damage_finds_keys_that_no_commit_leads_to(
 ) -> None:
     damage(data)
     assert cause in rebuild(recording, data, code=3)
-    assert "(incomplete)" in rebuild(recording, data, "--allow-damage")
+    assert phrase("(incomplete)") in rebuild(recording, data, "--allow-damage")
     assert result(data).values == recording.state(-1).values
     assert result(data).users == recording.state(-1).users
 
@@ -212,7 +217,7 @@ def test_keys_reads_a_database_without_meta_pages(data: Path) -> None:
     dead.lose_meta_pages(data)
     done = inv(data, "keys", f"--snapshot={DATABASE}", "--allow-damage")
     assert "/objects/" in done.stdout
-    assert "meta pages are damaged" in done.stderr
+    assert phrase("meta pages are damaged") in done.stderr
 
 
 def test_a_crash_of_etcd_is_reported_with_its_panic(
@@ -220,7 +225,7 @@ def test_a_crash_of_etcd_is_reported_with_its_panic(
 ) -> None:
     put_keys_in_place_of_leases(data)
     said = rebuild(recording, data, f"--base=data/{DATABASE}", code=3)
-    assert "panic: " in said and "free memory" not in said
+    assert "panic: " in said and phrase("free memory") not in said
 
 
 def test_without_a_database_the_wal_and_an_old_base_are_combined(
@@ -228,8 +233,8 @@ def test_without_a_database_the_wal_and_an_old_base_are_combined(
 ) -> None:
     dead.lose_database(data)
     said = rebuild(recording, data, "--allow-damage")
-    assert "only the keys in the WAL are known" in said
-    assert "authentication may be disabled" in said
+    assert phrase("the database could not be read") in said
+    assert phrase("authentication may be disabled") in said
     truth = recording.state(-1)
     # Without a key's record, a write that failed its condition looks successful.
     right = result(data).values.items() & truth.values.items()
@@ -261,12 +266,12 @@ def test_a_hole_in_the_wal_matters_only_after_the_start(
     zero_oldest_leaf(data)
     base = f"--base={recording.steps[0] / DATABASE}"
     dead.overwrite(dead.wal_in(data), 4 * PAGE, bytes(PAGE))
-    assert "it is damaged in 0000" in rebuild(recording, data, base)
+    assert phrase("it is damaged in ") + "0000" in rebuild(recording, data, base)
     assert result(data) == truth
 
     early = f"--base={recording.etcd.data.with_name('first.db')}"
     said = rebuild(recording, data, early)
-    assert "are lost" in said and "add --allow-damage" in said
+    assert phrase("are lost") in said and "--allow-damage" in said
     rebuild(recording, data, early, "--allow-damage")
     assert result(data).values == truth.values
 
@@ -278,7 +283,10 @@ def test_a_base_is_not_recommended_over_later_writes(
     shutil.rmtree(data / "member/wal")
     base = f"--base={recording.steps[0] / DATABASE}"
     said = rebuild(recording, data, base, code=3)
-    assert "the database has later writes" in said and "as it is" not in said
+    assert (
+        phrase("the database has later writes") in said
+        and phrase("restore it as it is") not in said
+    )
     rebuild(recording, data, base, "--allow-damage")
     assert result(data).values == recording.state(-1).values
 
@@ -290,7 +298,7 @@ def test_an_intact_database_from_before_the_wal_is_named_as_such(
     end = FolderWal.read([dead.wal_in(recording.steps[1])]).last
     dead.zero_wal_up_to(data, end)
     said = rebuild(recording, data, code=3)
-    assert "the database is intact" in said and "--allow-damage" in said
+    assert phrase("the database is intact") in said and "--allow-damage" in said
 
 
 def test_zeros_in_a_value_are_accepted_if_the_wal_has_them(
@@ -300,7 +308,7 @@ def test_zeros_in_a_value_are_accepted_if_the_wal_has_them(
     with etcd.running():
         etcd.ask("kv/put", put("/tar", "name" + "\0" * 10_000))
     said = rebuild(recording, data)
-    assert "zero bytes" not in said
+    assert phrase("zero bytes") not in said
     assert result(data) == State.of(data / DATABASE)
 
 
@@ -357,12 +365,12 @@ def test_etcd_is_found_without_a_network(
     too_old = unpack(OLD, tmp_path / "old")
     done = run(path=too_old)
     assert done.returncode == 1
-    assert f"download {url}" in done.stderr and "--etcd=FILE" in done.stderr
+    assert url in done.stderr and "--etcd" in done.stderr
     shutil.copy(recording.etcd.programs / "etcd", tmp_path)
     done = run("--etcd=./etcd")
     assert done.returncode == 2
-    assert "no etcdutl" in done.stderr and "releases/download" in done.stderr
-    assert f"written by etcd {VERSION}" in run(path=recording.etcd.programs).stdout
+    assert "etcdutl" in done.stderr and "releases/download" in done.stderr
+    assert VERSION in run(path=recording.etcd.programs).stdout.splitlines()[0]
     with outside():
         archive = go_modules.obtain_etcd(VERSION, print)
     etcd = dead.restored(run(f"--etcd={archive}"), recording.etcd.programs, tmp_path)
@@ -377,5 +385,5 @@ def test_an_unknown_version_is_not_guessed(
     dead.lose_database(data)
     dead.zero_wal_up_to(data, 20)
     said = rebuild(recording, data, "--allow-damage")
-    assert "the version of etcd that wrote this data is unknown" in said
+    assert phrase("that wrote this data is unknown") in said
     assert "3.7" not in said

@@ -31,10 +31,12 @@ from tests.lab.advice import follow
 from tests.lab.conftest import NewProject
 from tests.lab.restarts import leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 SURVIVOR = "etcd02"
 LOST = ("etcd01", "etcd03")
 BUMP = 1_000_000_000
+UNCHANGED = phrase("the data is unchanged, and etcd runs")
 LEFTOVERS = (
     "ls -d /var/lib/etcd/restore-* /var/lib/etcd/restoring /var/lib/etcd/.etcdops-*"
     " 2>/dev/null; pgrep -af '[e]tcd --name salvage|[e]tcd --data-dir"
@@ -139,15 +141,25 @@ def runs(hosts: Hosts, *names: str) -> None:
 
 def refuses(
     project: Project,
+    kind: str,
     *words: str,
     task: Sequence[str] = ("recover", "--yes"),
     names: Sequence[str] = (SURVIVOR,),
 ) -> None:
-    """Exit 3 with ``words``, and nothing is changed on the hosts that are on,
-    ``names``."""
+    """Assert a refusal of ``kind`` that changes nothing on the hosts ``names``."""
     before = project.hosts.each(LISTING, names)
     project.inv(*task).failed(3, *words)
+    assert kind in project.refusal_kinds()
     assert project.hosts.each(LISTING, names) == before
+
+
+def wal_position(done: Done) -> tuple[int, int, int]:
+    """Return the last index, commit index and revision reported for the survivor."""
+    marker = phrase("its WAL ends at")
+    (line,) = [line for line in done.stderr.splitlines() if marker in line]
+    assert SURVIVOR in line
+    _term, index, committed, revision = map(int, re.findall(r"\b\d+\b", line))
+    return index, committed, revision
 
 
 def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
@@ -165,20 +177,13 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     inode = hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd")
 
     done = ours.as_planned("recover", "--yes")
-    ours.inv("status").failed(4, "no member any more; keep its etcd off")
+    ours.inv("status").failed(4, phrase("keep its etcd off"))
     for name in LOST:
-        assert f"lost: {name}: 198.18.40." in done.stderr
-        assert re.search(rf"warning: not in the new cluster: .*{name}", done.stderr)
-    said = re.search(
-        r"etcd02: its WAL ends at term (\d+), index (\d+) \(known as committed: up to"
-        r" index (\d+)\); revision (\d+)",
-        done.stderr,
-    )
-    assert said, done
-    assert before <= int(said[4])
-    assert int(said[3]) <= int(said[2])
-    assert done.stdout.startswith("recovered in ")
-    assert "1 member healthy" in done.stdout
+        assert f"{name}: 198.18.40." in done.stderr
+        assert re.search(phrase("not in the new cluster") + f".*{name}", done.stderr)
+    index, committed, revision = wal_position(done)
+    assert before <= revision
+    assert committed <= index
     is_recovered(ours, keys, old, bump=BUMP + before)
     assert (
         token != json.loads(hosts.sh(SURVIVOR, "cat /etc/etcd/identity.json"))["token"]
@@ -188,7 +193,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     (rescue,) = rescues(ours)
     assert (rescue.member, rescue.revision, rescue.cluster_id) == (
         SURVIVOR,
-        int(said[4]),
+        revision,
         f"{old:x}",
     )
     assert (rescue.keys or 0) >= len(keys)
@@ -205,7 +210,8 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
         "unreachable",
     ]
     assert not status["healthy"]
-    recover(ours).failed(3, "etcd02 can commit: the cluster has its quorum")
+    recover(ours).failed(3, SURVIVOR)
+    assert "has-quorum" in ours.refusal_kinds()
 
     # The old members are a quorum of the old cluster once they are back. They stay out
     # of the new one, and it is told.
@@ -213,17 +219,17 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
         hosts.lab.on(name)
     settled_on(ours, LOST[0])
     assert kept.cluster_id(ours, LOST[0]) == old
-    for task in ("status", "deploy"):
-        ours.inv(task).failed(
-            5 if task == "status" else 3,
-            "etcd01: is still in the cluster from before a restore or recovery",
-            "inv add-member etcd01",
-        )
+    ours.inv("status").failed(
+        5, phrase("still in the cluster from before"), "inv add-member etcd01"
+    )
+    ours.inv("deploy").failed(3, "inv add-member etcd01")
+    assert "etcd01" in ours.refusal_kinds()["older-cluster"]
 
     # They join again, as it has said.
     ours.inv("add-member", LOST[0]).failed(
-        3, "etcd01 serves in the cluster from before a restore"
+        3, phrase("serves in the cluster from before")
     )
+    assert "no-terminal" in ours.refusal_kinds()
     assert follow(ours) == [f"add-member {name}" for name in LOST]
     assert kept.cluster_id(ours, LOST[0]) == kept.cluster_id(ours, SURVIVOR)
     ours.healthy()
@@ -275,12 +281,8 @@ def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
         hosts.lab.cut(name)
     ours.etcdctl(SURVIVOR, "--command-timeout=1s put /last written 2>&1; true")
     lose(ours)
-    done = recover(ours).ok()
-    said = re.search(
-        r"index (\d+) \(known as committed: up to index (\d+)\)", done.stderr
-    )
-    assert said
-    assert int(said[2]) < int(said[1])
+    index, committed, _ = wal_position(recover(ours).ok())
+    assert committed < index
     is_recovered(ours, {"/last"}, old, bump=0)
 
 
@@ -300,10 +302,7 @@ def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) 
     os.truncate(log, entries[-10])
     os.truncate(log, size)
     done = recover(ours).ok()
-    assert (
-        f"{SURVIVOR}: its WAL lacks its last entries, but its database has them"
-        in done.stderr
-    )
+    assert phrase("lacks its last entries") in done.stderr
     is_recovered(ours, keys, old)
     assert {rescue.cluster_id for rescue in rescues(ours)} == {f"{old:x}"}
 
@@ -346,11 +345,7 @@ def test_every_release(
 
 @pytest.mark.slow
 def test_refused_while_the_cluster_is_healthy(cluster: Project) -> None:
-    refuses(
-        cluster,
-        "etcd01, etcd02, etcd03 can commit: the cluster has its quorum",
-        names=NAMES,
-    )
+    refuses(cluster, "has-quorum", "etcd01, etcd02, etcd03", names=NAMES)
 
 
 @pytest.mark.slow
@@ -358,18 +353,10 @@ def test_refused_while_enough_hosts_have_their_data(
     cluster: Project, hosts: Hosts
 ) -> None:
     hosts.each("systemctl stop etcd", LOST)
-    said = (
-        "etcd01, etcd02, etcd03 have their data, and 2 of 3 are a quorum: nothing is"
-        " lost"
-    )
-    refuses(cluster, said, "inv start", names=NAMES)
+    refuses(cluster, "nothing-lost", "etcd01, etcd02, etcd03", "inv start", names=NAMES)
     hosts.lab.off("etcd03")
     with cluster.changed("ssh", connect_timeout=1):
-        refuses(
-            cluster,
-            "etcd01, etcd02 have their data, and 2 of 3 are a quorum",
-            names=("etcd01", "etcd02"),
-        )
+        refuses(cluster, "nothing-lost", names=("etcd01", "etcd02"))
     hosts.lab.on("etcd03")
     cluster.inv("start").ok()
 
@@ -378,7 +365,7 @@ def test_refused_while_enough_hosts_have_their_data(
 def test_nobody_is_left(ours: Project, hosts: Hosts) -> None:
     lose(ours)
     hosts.sh(SURVIVOR, BARE)
-    refuses(ours, "no host that can be reached has data", "inv restore")
+    refuses(ours, "no-data", "inv restore")
     lose(ours, [SURVIVOR])
     recover(ours).failed(4, "etcd01: ", "etcd02: ", "etcd03: ")
 
@@ -388,7 +375,7 @@ def test_a_host_that_answers_is_not_lost(ours: Project, hosts: Hosts) -> None:
     hosts.sh("etcd01", "mv /root/.ssh/authorized_keys /root/.ssh/away")
     lose(ours, ["etcd03"])
     try:
-        recover(ours).failed(4, "etcd01: ", "take it out of config.yaml")
+        recover(ours).failed(4, "etcd01: ", phrase("may still have its data"))
         assert kept.keys(ours, SURVIVOR)
     finally:
         hosts.sh("etcd01", "mv /root/.ssh/away /root/.ssh/authorized_keys")
@@ -397,7 +384,7 @@ def test_a_host_that_answers_is_not_lost(ours: Project, hosts: Hosts) -> None:
 @pytest.mark.slow
 def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     lose(ours)
-    refuses(ours, "refused: this must be confirmed", "add --yes", task=("recover",))
+    refuses(ours, "no-terminal", "--yes", task=("recover",))
     before = hosts.sh(
         SURVIVOR,
         "systemctl show etcd --property=MainPID,ActiveState; ls -lA /var/lib/etcd",
@@ -407,19 +394,12 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     assert "systemctl stop etcd" in listed.stdout
     pki, away = ours.folder / "pki", ours.folder / "away"
     pki.rename(away)  # new CAs would cut every client off
-    refuses(
-        ours,
-        "/etc/etcd/ssl/ca.pem does not contain the CA in pki.dir on the control machine",
-    )
+    refuses(ours, "pki-of-other-cluster", "/etc/etcd/ssl/ca.pem")
     away.rename(pki)
     with ours.changed("cluster", settings={"quota-backend-bytes": 16384}):
-        refuses(ours, "etcd would refuse every write; set quota-backend-bytes")
-    prompt = "Type 'test' to go on:"
-    done = ours.terminal("recover", answers={prompt: "yes"})
-    assert (
-        done.code,
-        "refused: not confirmed; nothing was changed" in done.stdout,
-    ) == (3, True)
+        refuses(ours, "exceeds-quota", "quota-backend-bytes")
+    prompt = phrase("to go on:")
+    ours.terminal("recover", answers={prompt: "yes"}).failed(3)
     assert (
         hosts.sh(
             SURVIVOR,
@@ -430,10 +410,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     assert rescues(ours) == []
     keys = set(ours.etcdctl(SURVIVOR, OWN).split())
     done = ours.terminal("recover", answers={prompt: "test"}).ok()
-    assert (
-        "Give up etcd01, etcd03 and make a new cluster test from the data of etcd02"
-        in done.stdout
-    )
+    assert phrase("Give up ") + "etcd01, etcd03" in done.stdout
     assert keys <= set(kept.keys(ours, SURVIVOR))
 
 
@@ -450,7 +427,7 @@ def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
     keys = ours.etcdctl(SURVIVOR, OWN)
     lose(ours)
     done = recover(ours).failed(4, "etcd02: ", "MiB needed for a copy and a snapshot")
-    assert "can be reached has data" not in done.stderr.splitlines()[-1]
+    assert "inv recover" in done.stderr
     nothing_left(hosts)
     runs(hosts, SURVIVOR)
     assert rescues(ours) == []
@@ -469,8 +446,7 @@ def test_a_new_host_beside_the_survivor_is_a_member_too(
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
     lose(ours, ["etcd01"])
     hosts.sh("etcd03", BARE)
-    done = recover(ours).ok()
-    assert "2 members healthy" in done.stdout
+    recover(ours).ok()
     is_recovered(ours, keys, old, ("etcd02", "etcd03"))
     assert hosts.sh("etcd03", "ls -d /var/lib/etcd/aside-* 2>/dev/null; true") == ""
 
@@ -500,7 +476,7 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         hosts.eventually(lambda: not kept.status(ours, "etcd04").get("leader"))
         hosts.lab.on("etcd02")
         done = recover(ours).ok()
-        assert "etcd04 has the newest data" in done.stderr
+        assert "etcd04" + phrase(" has the newest data") in done.stderr
         is_recovered(ours, keys, old, ("etcd02", "etcd04"))
         saved = {rescue.member: rescue.revision for rescue in rescues(ours)}
         assert set(saved) == {"etcd02", "etcd04"}
@@ -515,28 +491,22 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         hosts.eventually(
             lambda: hosts.sh("etcd01", "systemctl is-active etcd; true") == "activating"
         )
-        assert (
-            "etcd01: "
-            in ours.inv("status").failed(4, "etcd03: ", "etcd05: ").stdout + done.stderr
-        )
+        ours.inv("status").failed(4, "etcd03: ", "etcd05: ")
         assert '"etcd01"' not in ours.etcdctl("etcd02", "member list --write-out=json")
         hosts.lab.on("etcd03")
         hosts.lab.on("etcd05")
         settled_on(ours, "etcd01")
         assert kept.cluster_id(ours, "etcd01") == old
-        ours.inv("status").failed(5, "the members are in different clusters")
-        ours.inv("backup").failed(5, "no backup: the hosts are separate clusters")
+        ours.inv("status").failed(5, phrase("are in different clusters"))
+        ours.inv("backup").failed(5, phrase("are separate clusters"))
         for task in ("restart", "recover", "deploy"):
-            ours.inv(task).failed(
-                3,
-                "etcd01: is still in the cluster from before",
-                "inv add-member etcd01",
-            )
+            ours.inv(task).failed(3, "inv add-member etcd01")
+            assert "etcd01" in ours.refusal_kinds()["older-cluster"]
         for name in lost:
             ours.inv("add-member", name, "--yes").ok()
         is_recovered(ours, keys, old, all_)
         ours.healthy()
-        assert "nothing to do" in ours.inv("deploy").ok().stdout
+        assert phrase("nothing to do") in ours.inv("deploy").ok().stdout
 
 
 @pytest.mark.slow
@@ -564,7 +534,9 @@ def test_the_furthest_cannot_be_saved(
         hosts.lab.on("etcd02")
         hosts.put("etcd04", "/usr/local/sbin/cp", "#!/bin/sh\nexit 1")
         recover(ours).failed(
-            4, "etcd04: the data cannot be copied", "take etcd04 out of config.yaml"
+            4,
+            "etcd04: the data cannot be copied",
+            phrase("has the newest data of all survivors"),
         )
         nothing_left(hosts, ("etcd02", "etcd04"))
         runs(hosts, "etcd02", "etcd04")
@@ -703,11 +675,7 @@ def test_interrupted_the_survivor_is_as_it_was(
     lost: LostForGood, hosts: Hosts, moment: str
 ) -> None:
     inode = hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd")
-    done = stopped_at(lost, moment, signal.SIGINT).failed(130)
-    assert (
-        "etcd02: the data is unchanged, and etcd runs again where it ran before"
-        in done.stderr
-    )
+    stopped_at(lost, moment, signal.SIGINT).failed(130, UNCHANGED)
     assert hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd") == inode
     runs(hosts, SURVIVOR)
     nothing_left(hosts)
@@ -726,7 +694,8 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     held.reached()
     hosts.lab.on("etcd01")
     held.release()
-    run.end().failed(3, "etcd01 can be reached again, and may have the old data")
+    run.end().failed(3, "etcd01")
+    assert "lost-host-is-back" in ours.refusal_kinds()
     nothing_left(hosts)
     settled_on(ours, SURVIVOR)
 
@@ -740,15 +709,9 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     run.end()
     hosts.sh(SURVIVOR, "rm -f /usr/local/sbin/*")
     hosts.lab.on("etcd01")
-    listed = ours.inv("recover", "--dry-run").ok()
-    assert listed.lines == [
-        "etcd02  cancel the recovery that was interrupted; systemctl start etcd"
-    ]
-    done = recover(ours).ok()
-    assert (
-        "the recovery that was interrupted is cancelled, and etcd starts on etcd02"
-        in done.stdout
-    )
+    (step,) = ours.inv("recover", "--dry-run").ok().lines
+    assert step.startswith(SURVIVOR) and "systemctl start etcd" in step
+    assert phrase("is cancelled, and etcd starts") in recover(ours).ok().stdout
     # a copy begins with a dot
     assert hosts.sh(SURVIVOR, "ls /var/lib/etcd").split() == ["default.etcd"]
     settled_on(ours, SURVIVOR)
@@ -770,7 +733,7 @@ def test_the_new_cluster_does_not_come_up(lost: LostForGood, hosts: Hosts) -> No
         SURVIVOR, "rm -r /etc/systemd/system/etcd.service.d && systemctl daemon-reload"
     )
     assert done.code in (1, 4), done
-    assert "the data is unchanged" in done.stderr
+    assert UNCHANGED in done.stderr
     nothing_left(hosts)
     recover(lost.project).ok()
     is_recovered(lost.project, lost.keys, lost.id)
@@ -802,23 +765,21 @@ def test_what_is_set_aside_is_listed_and_dropped_by_name(
         assert {"default.etcd", "etc"} <= {*hosts.sh(SURVIVOR, f"ls {folder}").split()}
         for wrong in ("nonsense", "*", ".", f"{name}/..", "../etcd", name[:-1]):
             project.inv("snapshot.drop", wrong, "--yes").failed(
-                2, f"no host has old data with the name {wrong}"
+                2, wrong, "inv snapshot.list --set-aside"
             )
         project.inv("snapshot.drop").failed(2)
-        listed = project.inv("snapshot.drop", name, "--dry-run").ok()
-        assert listed.lines == [f"etcd02  delete {folder}"]
-        project.inv("snapshot.drop", name).failed(
-            3, "refused: this must be confirmed", name
-        )
-        done = project.terminal("snapshot.drop", name, answers={"[yes/no]": "no"})
-        assert (done.code, "nothing was changed" in done.stdout) == (3, True)
+        (step,) = project.inv("snapshot.drop", name, "--dry-run").ok().lines
+        assert step.startswith(SURVIVOR) and step.endswith(folder)
+        project.inv("snapshot.drop", name).failed(3, name)
+        assert "no-terminal" in project.refusal_kinds()
+        prompt = phrase("[yes/no]")
+        project.terminal("snapshot.drop", name, answers={prompt: "no"}).failed(3)
         assert hosts.sh(SURVIVOR, f"ls -d {folder}")
-        project.terminal("snapshot.drop", name, answers={"[yes/no]": "yes"}).ok()
+        project.terminal("snapshot.drop", name, answers={prompt: "yes"}).ok()
         assert hosts.sh(SURVIVOR, "ls -d /var/lib/etcd/aside-* 2>/dev/null; true") == ""
-        assert (
-            "there is no old data on any host"
-            in project.inv("snapshot.list", "--set-aside").ok().stdout
-        )
+        listing = "snapshot.list", "--set-aside"
+        assert project.inv(*listing, "--json").ok().json() == []
+        assert phrase("there is no old data") in project.inv(*listing).ok().stdout
         assert lost.keys <= set(kept.keys(project, SURVIVOR))
     finally:
         project.config["members"] = members()

@@ -12,6 +12,7 @@ import pytest
 from tests.hosts import Hosts, Project
 from tests.lab import kept
 from tests.lab.findings import calm
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -58,19 +59,20 @@ def test_the_hosts_differ(hosts: Hosts, three: list[dict[str, Any]]) -> None:
 
 def test_every_host_is_as_it_should_be(mixed: Project) -> None:
     mixed.inv("deploy").ok()
-    assert mixed.inv("deploy", "--dry-run").ok().lines[-1].startswith("nothing to do")
+    assert (
+        mixed.inv("deploy", "--dry-run")
+        .ok()
+        .lines[-1]
+        .startswith(phrase("nothing to do"))
+    )
     mixed.healthy()
     assert " passed" in mixed.start("verify").end(600).ok().stdout
 
 
 def test_restart_backup_and_restore(mixed: Project) -> None:
     kept.fill(mixed, "before", name=NAMES[0])
-    assert (
-        mixed.inv("restart")
-        .ok()
-        .lines[-1]
-        .startswith("3 members restarted and healthy")
-    )
+    restarted = mixed.inv("restart", "--json").ok().json()["restarted"]
+    assert sorted(restarted) == list(NAMES)
     mixed.inv("backup").ok()
     mixed.inv("snapshot.verify", "latest", "--drill").ok()
     kept.fill(mixed, "after", name=NAMES[0])
@@ -112,8 +114,7 @@ def test_a_setting_that_etcd_refuses_is_told_at_once(mixed: Project) -> None:
         mixed.changed("ssh", command_timeout=600),
     ):
         mixed.inv("deploy").failed(
-            4,
-            f"{NAMES[0]}: etcd did not start: panic: unrecognized level",
+            4, f"error: {NAMES[0]}: ", "panic: unrecognized level"
         )
     mixed.inv("deploy").ok()
 
@@ -137,7 +138,7 @@ def test_a_process_that_systemd_has_just_made_is_waited_for(
     hosts.sh(name, ": >/run/never")
     hosts.eventually(lambda: hosts.sh(name, EXE, check=False).endswith("/etcd"))
     held.release()
-    assert run.end().ok().lines[-1].startswith("nothing to do")
+    assert run.end().ok().lines[-1].startswith(phrase("nothing to do"))
     hosts.sh(
         name,
         f"rm {drop_in} /run/never /usr/local/sbin/sleep; systemctl daemon-reload;"
@@ -155,5 +156,5 @@ def test_a_process_that_ends_while_it_is_looked_at_is_none(
     held.reached()
     hosts.sh(name, "systemctl stop etcd")
     held.release()
-    assert run.end().ok().lines[-1].startswith("nothing to do")
+    assert run.end().ok().lines[-1].startswith(phrase("nothing to do"))
     hosts.sh(name, "rm /usr/local/sbin/tr; systemctl start etcd")

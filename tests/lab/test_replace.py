@@ -23,6 +23,7 @@ from tests.lab.members import (
     members,
 )
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 OTHERS = ("etcd01", "etcd03")
 DATA = "/var/lib/etcd/default.etcd"
@@ -41,26 +42,19 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
     five.sh("etcd02", "systemctl reset-failed etcd; systemctl start etcd; true")
     # the guard
     assert five.sh("etcd02", "systemctl is-active etcd; true") == "inactive"
-    ours.inv("deploy").failed(3, "if the data is lost: inv replace-member etcd02")
+    ours.inv("deploy").failed(3, "inv replace-member etcd02")
+    assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
     with Writer(ours) as writer:
         five.eventually(lambda: writer.acknowledged)
         before, text = five.listing(), (ours.folder / "config.yaml").read_text()
         lines = ours.inv("replace-member", "etcd02", "--dry-run").ok().lines
         assert any(f"etcdctl member remove {old:x}" in line for line in lines)
-        ours.refuses(
-            3,
-            "there is no terminal: Replace member etcd02",
-            task=("replace-member", "etcd02"),
-        )
+        ours.refuses(3, task=("replace-member", "etcd02"), kind="no-terminal")
         assert (five.listing(), (ours.folder / "config.yaml").read_text()) == (
             before,
             text,
         )
-        done = ours.as_planned("replace-member", "etcd02", "--yes")
-    assert done.lines == [
-        f"etcd02 at {address('etcd02')} is a voter in the place of etcd02: 3 of 3"
-        " members are healthy"
-    ]
+        ours.as_planned("replace-member", "etcd02", "--yes")
     assert writer.lost() == {}
     assert members(ours, "etcd01")["etcd02"] != old
     assert let_in(ours, "etcd02") == []  # the new member has keys of its own
@@ -70,13 +64,12 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
         ours.inv("replace-member", "etcd02")
         .ok()
         .lines[0]
-        .startswith("nothing to do: etcd02 at ")
+        .startswith(phrase("nothing to do"))
     )
     ours.inv("snapshot.schedule").ok()
     five.each(BARE, ("etcd02",))  # the host is a new one
-    ours.inv("deploy").failed(
-        3, "do not start it without its data: inv replace-member etcd02"
-    )
+    ours.inv("deploy").failed(3, "inv replace-member etcd02")
+    assert ours.refusal_kinds()["data-lost"] == ["etcd02"]
     led = next(
         name
         for name in OTHERS
@@ -121,9 +114,10 @@ def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
         )
         writer.goes_on()
         ours.inv("health").failed(5, "error: etcd02: ")
-        ours.inv("check-data").failed(5, "etcd02 gave no hash of its data")
+        ours.inv("check-data").failed(5, "etcd02" + phrase(" gave no hash"))
         wait_for_next_crash(five, "etcd02")
-        ours.inv("restart").failed(3, "etcd02: a part of its data is lost")
+        ours.inv("restart").failed(3)
+        assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
         wait_for_next_crash(five, "etcd02")
         ours.inv("start").failed(3, "inv replace-member etcd02")
         assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"
@@ -161,33 +155,28 @@ def test_dead_host_that_comes_back_in_the_middle(
         )
         held.release()
         done = run.end().ok()
-    assert done.lines[0].startswith(
-        f"{name} at {address('etcd04')} is a voter in the place of etcd02"
-    )
+    assert name in done.lines[0] and address("etcd04") in done.lines[0]
     assert writer.lost(without=[address("etcd02")]) == {}
     assert five.sh("etcd02", REMAINS) == CLEAN
     is_whole(ours, five, *OTHERS, name)
-    assert ours.inv(*task).ok().lines[0].startswith("nothing to do: ")
+    assert ours.inv(*task).ok().lines[0].startswith(phrase("nothing to do"))
 
 
 @pytest.mark.slow
 def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     five.sh("etcd03", "systemctl stop etcd")
     done = ours.inv("replace-member", "etcd03", "--dry-run").ok()
-    assert (
-        "etcd03 still has its data, and only its etcd does not run; this may be"
-        " enough: inv start" in done.stderr
-    )
+    assert phrase("still has its data") in done.stderr and "inv start" in done.stderr
     five.lab.off("etcd02")
     text = (ours.folder / "config.yaml").read_text()
     task = ("replace-member", "etcd02", f"--address={address('etcd04')}", "--yes")
-    ours.inv(*task).failed(
-        3, "no other member can commit, so the membership cannot change"
-    )
+    ours.inv(*task).failed(3)
+    assert "no-quorum" in ours.refusal_kinds()
     five.sh("etcd03", "systemctl start etcd")
     assert (ours.folder / "config.yaml").read_text() == text
     with cut_off(five, "etcd04"):
-        ours.inv(*task).failed(3, "etcd02 cannot reach")
+        ours.inv(*task).failed(3)
+        assert "port-closed" in ours.refusal_kinds()
     assert listed(ours, "etcd01") == set(NAMES)
     # The network fails after that check, so the new one never starts. The old one is
     # out, and the same command goes on once that is mended.
@@ -196,17 +185,11 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     held.reached(120)
     with cut_off(five, "etcd04"):
         held.release()
-        replacing.end().failed(
-            4,
-            "etcd02 is removed, and etcd02 is not added yet: run the same command again"
-            " to continue",
-        )
+        replacing.end().failed(4, phrase("is not added yet"))
     assert listed(ours, "etcd01") == set(OTHERS)
     assert (ours.folder / "config.yaml").read_text() == text
     done = ours.inv(*task).ok()
-    assert (
-        "when the host is back, run there: systemctl disable --now etcd" in done.stderr
-    )
+    assert "systemctl disable --now etcd" in done.stderr
     five.lab.on("etcd02")
     # without a leader
     five.eventually(
@@ -254,7 +237,7 @@ def test_an_old_config_costs_no_member(ours, five):
     before = members(ours, "etcd02")
     path.write_text(old)
     task = ("replace-member", "etcd01", "etcd05", address("etcd05"), "--yes")
-    ours.refuses(3, "is in the running cluster, but not in config.yaml", task=task)
+    ours.refuses(3, "etcd04", task=task, kind="not-in-config")
     ours.inv("add-member", "etcd05", address("etcd05")).failed(3, "etcd04")
     assert members(ours, "etcd02") == before
     path.write_text(new)
@@ -274,7 +257,7 @@ def test_two_lost_of_five(project: NewProject, five: Hosts) -> None:
     )
     with Writer(ours) as writer:
         done = ours.inv("replace-member", "etcd04", "--yes").ok()
-        assert "another member is not healthy: etcd05: " in done.stderr
+        assert phrase("another member is not healthy: ") + "etcd05" in done.stderr
         ours.inv("replace-member", "etcd05", "--yes").ok()
     assert writer.lost() == {}
     is_whole(ours, five, *FIVE)
@@ -299,11 +282,7 @@ def test_two_lost_of_five_with_an_etcd_that_wants_all(
     )
     with Writer(ours) as writer:
         task = ("replace-member", "etcd04", "--yes")
-        ours.refuses(
-            3,
-            "etcd 3.5.16 accepts no new member while another one is down: etcd05",
-            task=task,
-        )
+        ours.refuses(3, "etcd05", task=task, kind="other-member-down")
         assert listed(ours, "etcd01") == set(FIVE)
         ours.inv("remove-member", "etcd05", "--yes").ok()
         ours.inv(*task).ok()

@@ -16,6 +16,7 @@ from tests.lab.kubernetes_client import KubernetesClient
 from tests.lab.moments import back_to, record
 from tests.lab.releases import archives
 from tests.lab.scheduled_backups import one, schedule_only
+from tests.phrases import phrase
 
 MANY = 12  # moments that are compared
 
@@ -47,7 +48,7 @@ def check_all(project: Project, api: KubernetesClient) -> None:
         }
     revision = min(api.moments)
     done = project.inv("restore", f"--revision={revision}", "--yes").ok()
-    assert "warning" not in done.stderr
+    assert phrase("warning") not in done.stderr
     expected = [pair for pair in api.moments[revision] if "lease" not in pair]
     for name in NAMES:
         assert lasting(project, name) == expected

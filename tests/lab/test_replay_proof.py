@@ -18,10 +18,12 @@ from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
 from tests.lab.random_requests import Etcd, coded
 from tests.lab.recorded import put, txn
+from tests.phrases import phrase
 from tests.process import Done, Process
 
 pytestmark = pytest.mark.slow
-CONFIRMED = "confirmed by the cluster's own HashKV up to revision"
+CONFIRMED = phrase("confirmed by ") + phrase("the cluster's own HashKV")
+TAKES_OVER = phrase("etcd itself takes over")
 LEFTOVERS = """
 ls -d /var/tmp/.etcdops-replay* /var/lib/etcd/.etcdops-replay* /opt/.etcdops-replay*
 grep -las 'name.repla[y]' /proc/[0-9]*/cmdline || :
@@ -78,11 +80,11 @@ def test_a_rule_that_has_changed_in_a_patch_release(
     etcd.ask("kv/txn", txn(put=put("/balance", "80")) | {"compare": [unchanged]})
     archive(archived)
     drill = archived.inv("snapshot.verify", "latest", "--drill").ok().stderr
-    assert f"with etcd {VERSION} on this machine" in drill
+    assert phrase(f"etcd {VERSION} on ") + phrase("this machine") in drill
     assert CONFIRMED in drill
 
     archived.env["XDG_CACHE_HOME"] = str(archived.folder / "config.yaml")
-    on_host = f"with etcd {VERSION} on etcd0"
+    on_host = phrase(f"etcd {VERSION} on ") + "etcd0"
     assert on_host in archived.inv("restore", "latest", "--dry-run").ok().stderr
     assert not any(hosts.each(LEFTOVERS).values())
     killed = archived.start("restore", "latest", "--dry-run")
@@ -94,13 +96,13 @@ def test_a_rule_that_has_changed_in_a_patch_release(
 
     hosts.bare()
     changes = archived.inv("snapshot.changes", "--since=1h").ok()
-    assert "etcd itself takes over" in changes.stderr
-    assert "it is not shown who has made the changes" in changes.stderr
+    assert TAKES_OVER in changes.stderr
+    assert phrase("it is not shown who") in changes.stderr
     assert "/balance" in changes.stdout and "/x" not in changes.stdout
     said = archived.inv("restore", "latest", "--yes").ok().stderr
     print(said)
     assert on_host in said
-    assert f"{CONFIRMED} {int(revision) + 1} (20" in said
+    assert re.search(rf"{CONFIRMED}\D+{int(revision) + 1} \(20", said)
     assert kept.keys(archived) == {"/balance": "80"}
     assert not any(hosts.each(LEFTOVERS).values())
 
@@ -115,12 +117,13 @@ def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> No
     archived.inv("snapshot.verify", "latest", "--drill").failed(3, "HashKV")
     hosts.bare()
     refused = archived.inv("restore", "latest", "--yes")
-    refused.failed(3, "the last point that held")
+    refused.failed(3)
+    assert "data-differs" in archived.refusal_kinds()
     print(refused.stderr)
     back, knowingly = map(
         shlex.split, re.findall(r"inv (restore[^;\n]*)", refused.stderr)
     )
-    assert "may be wrong" in archived.inv(*knowingly).ok().stderr
+    assert phrase("the result may be wrong") in archived.inv(*knowingly).ok().stderr
     assert kept.keys(archived) == {"/balance": "not-right", "/last": "1"}
     hosts.bare()
     assert CONFIRMED in archived.inv(*back, "--yes").ok().stderr
@@ -138,12 +141,13 @@ def test_the_archive_proves_roles_and_the_wal_of_hosts(
     archive(archived)
     hosts.each("systemctl stop etcd")
     said = archived.inv("restore", then, "--dry-run").ok().stderr
-    assert "read the WAL of etcd0" in said
+    assert phrase("read the WAL of ") + "etcd0" in said
     assert CONFIRMED in said
 
     falsify(archived, b"writer", b"reader")
     refused = archived.inv("restore", "latest", "--dry-run")
-    refused.failed(3, "their auth revision is 2, not 3")
+    refused.failed(3, phrase("their auth revision is ") + "2")
+    assert "data-differs" in archived.refusal_kinds()
 
 
 def test_a_restore_that_was_interrupted_knows_its_data_again(archived: Project) -> None:
@@ -156,10 +160,14 @@ def test_a_restore_that_was_interrupted_knows_its_data_again(archived: Project) 
     for target in ("latest", after_role):
         restores.killed(archived, target, "setting aside")
         archived.etcdctl(NAMES[0], "put /since 1")
-        assert "is complete now" in archived.inv("restore", target, "--yes").ok().stdout
+        assert (
+            phrase("is complete now")
+            in archived.inv("restore", target, "--yes").ok().stdout
+        )
         assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
     restores.killed(archived, after_role, "setting aside")
-    archived.inv("restore", before_role, "--yes").failed(3, "is another snapshot")
+    archived.inv("restore", before_role, "--yes").failed(3)
+    assert "other-snapshot" in archived.refusal_kinds()
 
 
 def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:
@@ -175,10 +183,10 @@ def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:
     new.etcdctl(NAMES[0], "del /balance")
     new.etcdctl(NAMES[0], "put /other 1")
     new.inv("compact", "--keep=0").ok()
-    assert "takes over" not in wrong("snapshot.changes", "--since=1").stderr
+    assert TAKES_OVER not in wrong("snapshot.changes", "--since=1").stderr
     wrong("restore-keys", "/balance", then, "--yes")
     assert kept.keys(new)["/balance"] == "80"
     new.inv("compact", "--keep=0").ok()
-    assert "takes over" in wrong("snapshot.changes", "--since=1").stderr
+    assert TAKES_OVER in wrong("snapshot.changes", "--since=1").stderr
     wrong("restore", then, "--yes")
     assert kept.keys(new) == {"/balance": "80"}

@@ -12,6 +12,7 @@ from tests.hosts import Hosts, Project
 from tests.lab.certificates import issued, shown
 from tests.lab.conftest import NewProject
 from tests.lab.gateway import Gateway
+from tests.phrases import phrase
 
 SIGN = (
     "openssl x509 -req -in {} -CA {} -CAkey {} -days 300 -copy_extensions copyall"
@@ -64,10 +65,8 @@ def test_a_company_signs_the_certificates(
     new.inv("distribute").ok()
     hosts.eventually(lambda: shown(new) == issued(new) != before)
     new.healthy()
-    assert new.inv("deploy").ok().lines[0].startswith("nothing to do")
-    new.inv("client.add", "shop", "--prefix=/shop/").failed(
-        2, "ca-key.pem: the CA's key is missing"
-    )
+    assert new.inv("deploy").ok().lines[0].startswith(phrase("nothing to do"))
+    new.inv("client.add", "shop", "--prefix=/shop/").failed(2, "ca-key.pem")
     folder = pki / "clients/shop"
     folder.mkdir(parents=True)
     request = (

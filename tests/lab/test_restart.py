@@ -11,6 +11,7 @@ from tests.hosts import NAMES, Hosts, Project
 from tests.lab.outages import without
 from tests.lab.restarts import CANARY, PROCESS, leader, left, one_at_a_time, watched
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 
@@ -32,7 +33,7 @@ def test_restart_under_writes_loses_and_fails_none(
         done = cluster.inv("restart", "--canary", "--json")
     watched(done)
     assert done.json()["restarted"][-1] == led
-    assert "canary: " in done.stderr
+    assert phrase("canary: ") in done.stderr
     assert not set(hosts.each(PROCESS).items()) & set(before.items())
     one_at_a_time(hosts, led)
     assert leader(cluster) != led  # it has handed over, and nobody gives the lead back
@@ -52,9 +53,9 @@ def test_restart_without_a_canary_writes_nothing(
         )
 
     before = revision()
-    done = cluster.inv("restart").ok()
-    assert "canary" not in done.stderr
-    assert done.lines[-1].startswith("3 members restarted and healthy in ")
+    document = cluster.inv("restart", "--json").ok().json()
+    assert document["canary"] is None
+    assert sorted(document["restarted"]) == list(NAMES)
     assert revision() == before
 
 
@@ -64,15 +65,13 @@ def test_restart_stops_between_two_members_when_writes_waited_too_long(
 ) -> None:
     before = hosts.each(PROCESS)
     done = cluster.inv("restart", "--canary", "--max-gap=0.001").failed(
-        5, "longer than --max-gap=0.001"
+        5, phrase("longer than --max-gap")
     )
     assert "inv restart --canary --max-gap=0.001" in done.stderr
     # it was too long before the first one, with a limit as low as that
     assert hosts.each(PROCESS) == before
     assert left(cluster) == (0, 0)
-    cluster.inv("restart", "--canary", "--max-gap=0").failed(
-        2, "--max-gap must be a number of seconds above 0"
-    )
+    cluster.inv("restart", "--canary", "--max-gap=0").failed(2, "--max-gap")
 
 
 @pytest.mark.slow
@@ -86,11 +85,7 @@ def test_restart_stops_between_two_members_when_a_lock_is_lost(
     held.reached()
     revoke_canary_lease(cluster)
     held.release()
-    run.end().failed(
-        5,
-        "stopped: a lock was lost (etcdserver: requested lease not found)",
-        "then inv restart --canary",
-    )
+    run.end().failed(5, "etcdserver: requested lease not found", "inv restart --canary")
     assert [
         name for name, process in hosts.each(PROCESS).items() if process != before[name]
     ] == [first]
@@ -112,9 +107,8 @@ def test_canary_that_cannot_write_is_a_refusal(cluster: Project, hosts: Hosts) -
             f'#!/bin/sh\n{full}\nexec /usr/local/bin/etcdctl "$@"',
         )
     try:
-        cluster.inv("restart", "--canary").failed(
-            3, "the canary cannot write (no room for you)", "--no-canary"
-        )
+        cluster.inv("restart", "--canary").failed(3, "no room for you", "--no-canary")
+        assert "canary-cannot-write" in cluster.refusal_kinds()
     finally:
         hosts.each("rm /usr/local/sbin/etcdctl")
     assert hosts.each(PROCESS) == before
@@ -162,5 +156,5 @@ def test_the_canary_loses_its_lease_and_no_write(
     held.release()
     said = run.end().stderr
     hosts.sh("etcd02", "rm /usr/local/sbin/timeout")
-    assert "a lock was lost" in said
-    assert "LOST" not in said
+    assert phrase("a lock was lost") in said
+    assert phrase(" LOST") not in said

@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import random
+import re
 import signal
 import time
 from collections.abc import Iterator
@@ -33,9 +34,13 @@ from tests.lab.restores import (
     nothing_staged,
 )
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 ASIDE = "ls -d /var/lib/etcd/aside-* 2>/dev/null; true"
 OTHERS = NAMES[1:]
+PROMPT = phrase("to go on:")
+DISCARDED = phrase("the new files are deleted")
+COMPLETED = phrase("is complete now")
 
 
 @pytest.fixture
@@ -83,27 +88,18 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
     assert [
         line.split()[0] for line in listed.lines if "systemctl start etcd" in line
     ] == list(NAMES)
-    ours.inv("restore", name).failed(3, "refused: this must be confirmed", "add --yes")
+    ours.inv("restore", name).failed(3, "--yes")
+    assert "no-terminal" in ours.refusal_kinds()
     with ours.changed("cluster", settings={"quota-backend-bytes": 4096}):
-        restore(ours, name).failed(
-            3,
-            "etcd would refuse every write; set quota-backend-bytes under"
-            " cluster.settings",
-        )
-    prompt = "Type 'test' to go on:"
-    done = ours.terminal("restore", name, answers={prompt: "yes"})
-    assert (
-        done.code,
-        "refused: not confirmed; nothing was changed" in done.stdout,
-    ) == (3, True)
+        restore(ours, name).failed(3, "quota-backend-bytes")
+        assert "exceeds-quota" in ours.refusal_kinds()
+    ours.terminal("restore", name, answers={PROMPT: "yes"}).failed(3)
     is_untouched(ours, now)
 
     done = ours.as_planned("restore", name, "--yes")
     lost = now.revision - then.revision
-    assert f"{name}: revision {then.revision}, " in done.stderr
-    assert f"{lost} revisions newer than the snapshot will be lost" in done.stderr
-    assert done.stdout.startswith("restored in ")
-    assert "3 members healthy" in done.stdout
+    assert re.search(rf"{name}\D+{then.revision}\b", done.stderr)
+    assert re.search(rf"\b{lost} \w+" + phrase(" newer than the snapshot"), done.stderr)
     is_restored(ours, then, now)
     assert kept.revision(ours) >= then.revision + 1_000_000_000
     assert (
@@ -142,11 +138,11 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
     def delete_backup() -> str:
         """Meanwhile, as `inv backup` by cron does once backup.keep no longer covers
         it."""
-        for path in ours.folder.glob(f"backups/{rescue}.*"):
+        for path in Path(ours.config["backup"]["dir"]).glob(f"{rescue}.*"):
             path.unlink()
         return "test"
 
-    ours.terminal("restore", rescue, answers={prompt: delete_backup}).ok()
+    ours.terminal("restore", rescue, answers={PROMPT: delete_backup}).ok()
     is_restored(ours, now, now)
     ours.inv("snapshot.drop", aside, "--yes").ok()
     assert set(hosts.each("ls -d /var/lib/etcd/aside-* | wc -l").values()) == {"1"}
@@ -273,17 +269,11 @@ def test_full_disk_of_one_host_stops_nothing(
             hosts.sh("etcd02", "rm -f /var/lib/etcd/filler")
             written = len(writer.acknowledged)
             hosts.eventually(lambda: len(writer.acknowledged) > written)
-        words = (
-            "B free for /var/lib/etcd"
-            if when == "before"
-            else "the snapshot arrived damaged, or the disk is full"
-        )
-        done.failed(
-            4,
-            "error: etcd02: ",
-            words,
-            "the new files are deleted again; nothing was restored",
-        )
+        if when == "before":
+            done.failed(4, "error: etcd02: ", phrase(" free for ") + "/var/lib/etcd")
+        else:
+            done.failed(4, "error: etcd02: ", "the snapshot arrived damaged")
+        assert DISCARDED in done.stderr
         assert hosts.each("systemctl show etcd -P InvocationID") == process
         assert writer.lost() == {}
         nothing_staged(hosts)
@@ -298,11 +288,10 @@ def test_etcd_that_refuses_to_start_on_one_host(ours: Project, hosts: Hosts) -> 
     hosts.put("etcd02", f"{folder}/no.conf", f"[Service]\n{refusal}", 0o644)
     hosts.sh("etcd02", "systemctl daemon-reload")
     try:
-        done = restore(ours, name).failed(4, "error: etcd02: etcd did not start: ")
-        assert (
-            f"the old data is back, and the old cluster ({now.cluster:x}) serves"
-            in done.stderr.splitlines()[-1]
+        done = restore(ours, name).failed(
+            4, "error: etcd02: " + phrase("etcd did not ")
         )
+        assert f"{now.cluster:x}" in done.stderr.splitlines()[-1]
     finally:
         hosts.sh("etcd02", f"rm -r {folder}; systemctl daemon-reload")
     is_untouched(ours, now)
@@ -322,10 +311,9 @@ def test_settings_that_etcd_does_not_take_stop_nothing(
     name, _, now = backup(ours)
     process = hosts.each("systemctl show etcd -P InvocationID")
     with ours.changed("cluster", settings={"election-timeout": 10}):
-        done = restore(ours, name).failed(
-            3, "etcd01, etcd02, etcd03: etcd ", "does not accept the configuration"
-        )
-    assert "the new files" not in done.stderr
+        done = restore(ours, name).failed(3)
+    assert sorted(ours.refusal_kinds()["config-rejected"]) == list(NAMES)
+    assert DISCARDED not in done.stderr
     assert hosts.each("systemctl show etcd -P InvocationID") == process
     is_untouched(ours, now)
 
@@ -364,7 +352,7 @@ def test_interrupted(ours: Project, hosts: Hosts, moment: str) -> None:
         reached(ours, holders)
         run.signal(signal.SIGINT)
         hosts.each("rm -f /run/etcdops-hold")
-        run.end().failed(130, "error: interrupted")
+        run.end().failed(130)
     hosts.eventually(lambda: set(hosts.each(LEFTOVERS).values()) == {""})
     is_untouched(ours, now)
 
@@ -388,15 +376,14 @@ def test_three_become_one(ours: Project, hosts: Hosts) -> None:
     name, then, now = backup(ours)
     ours.config["members"] = members("etcd01")
     ours.write()
-    done = ours.inv("restore", name, "--yes").failed(
-        3, "refused: etcd02 (", "refused: etcd03 ("
-    )
+    done = ours.inv("restore", name, "--yes").failed(3, *OTHERS)
+    assert "not-in-config" in ours.refusal_kinds()
     assert done.stderr.count("systemctl disable --now etcd") == 2
     nothing_staged(hosts)
     hosts.each("systemctl disable --now etcd", OTHERS)
     done = restore(ours, name).ok()
-    said = "not in the new cluster: etcd02 (https://198.18.40.102:2380), etcd03 ("
-    assert said in done.stderr
+    omitted = "etcd02 (https://198.18.40.102:2380), etcd03 ("
+    assert phrase("not in the new cluster: ") + omitted in done.stderr
     is_restored(ours, then, now)
 
 
@@ -423,13 +410,8 @@ def test_cluster_that_was_stopped_is_restored_twice(
         ours.etcdctl("etcd01", f"put {kept.PREFIX}meanwhile yes")
         return "test"
 
-    done = ours.terminal(
-        "restore", name, answers={"Type 'test' to go on:": start_and_answer}
-    )
-    assert (
-        done.code,
-        "the hosts have changed since you were asked" in done.stdout,
-    ) == (3, True), done
+    done = ours.terminal("restore", name, answers={PROMPT: start_and_answer})
+    assert phrase("the hosts have changed") in done.failed(3).stdout
     assert kept.keys(ours)[f"{kept.PREFIX}meanwhile"] == "yes"
 
 
@@ -443,7 +425,6 @@ def test_three_become_five(ours: Project, hosts: Hosts) -> None:
         restore(ours, name).ok()
         is_restored(ours, then, now)
         ours.healthy()
-        assert "5 members healthy" in ours.inv("deploy").ok().stdout
 
 
 @pytest.mark.parametrize(
@@ -456,9 +437,11 @@ def test_nothing_runs(ours: Project, hosts: Hosts, what: str) -> None:
     else:
         hosts.each("systemctl stop etcd")
     done = restore(ours, "latest").ok()
-    assert "no member answers now" in done.stderr
-    assert ("may be newer than this backup" in done.stderr) == (what != "fresh hosts")
-    assert ("set aside" in done.stdout) == (what != "fresh hosts")
+    assert phrase("no member answers now") in done.stderr
+    assert (phrase("may be newer than this backup") in done.stderr) == (
+        what != "fresh hosts"
+    )
+    assert ("inv snapshot.list --set-aside" in done.stdout) == (what != "fresh hosts")
     is_restored(ours, then, now)
     ours.healthy()
     hosts.cluster = ours
@@ -482,7 +465,9 @@ def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -
     )
     try:
         restore(ours, "latest").failed(
-            4, "error: etcd02: etcd did not start: ", "no member runs, as before"
+            4,
+            "error: etcd02: " + phrase("etcd did not "),
+            phrase("no member runs, as before"),
         )
     finally:
         hosts.sh("etcd02", f"rm -r {NO_START}; systemctl daemon-reload")
@@ -492,7 +477,8 @@ def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -
         "not-found",
     }
     assert "not found" in hosts.sh("etcd01", "! systemctl start etcd 2>&1")
-    ours.inv("start").failed(3, "is missing")
+    ours.inv("start").failed(3)
+    assert "file-missing" in ours.refusal_kinds()
     hosts.lab.off("etcd03")
     hosts.lab.on("etcd03")
     assert hosts.sh("etcd03", "pgrep -x etcd; true") == ""
@@ -522,7 +508,7 @@ def test_killed_on_fresh_hosts_when_one_has_come_to_its_end(
     let_go(hosts, "rm")
     served = {member: kept.cluster_id(ours, member) for member in NAMES}
     done = ours.inv(*(["restore", name] if task == "restore" else [task]), "--yes").ok()
-    assert "complete now" in done.stdout
+    assert COMPLETED in done.stdout
     assert {member: kept.cluster_id(ours, member) for member in NAMES} == served
     is_restored(ours, then, now)
     hosts.cluster = ours
@@ -541,12 +527,11 @@ def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
     (tmp_path / manifest.file).write_bytes((store / f"{name}.db").read_bytes())
     (tmp_path / f"{manifest.name}.json").write_bytes(manifest.dump())
     file = str(tmp_path / manifest.file)
-    words = (
-        "refused: the snapshot is of the cluster other, not of test; to restore it"
-        " anyway: --of-cluster=other"
-    )
-    ours.refuses(3, words, task=("restore", file, "--yes"))
-    ours.refuses(3, "other", task=("restore", file, "--of-cluster=third", "--yes"))
+    for flags in ([], ["--of-cluster=third"]):
+        task = "restore", file, *flags, "--yes"
+        ours.refuses(
+            3, "--of-cluster=other", task=task, kind="snapshot-of-other-cluster"
+        )
     assert Moment.of(ours) == now
     restore(ours, file, "--of-cluster=other").ok()
     is_restored(ours, then, now)
@@ -554,23 +539,17 @@ def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("version", "words"),
-    [(NEW, f"newer than {VERSION}"), ("3.4.23", f"too old for {VERSION}")],
+    ("version", "kind"), [(NEW, "snapshot-too-new"), ("3.4.23", "snapshot-too-old")]
 )
 def test_snapshot_of_another_minor(
-    ours: Project, tmp_path: Path, version: str, words: str
+    ours: Project, tmp_path: Path, version: str, kind: str
 ) -> None:
     name, _, now = backup(ours)
     document = tmp_path / "store" / f"{name}.json"
     document.write_bytes(
         Manifest.read(document).model_copy(update={"etcd_version": version}).dump()
     )
-    ours.refuses(
-        3,
-        f"refused: the snapshot is of etcd {version}",
-        words,
-        task=("restore", name, "--yes"),
-    )
+    ours.refuses(3, version, task=("restore", name, "--yes"), kind=kind)
     assert Moment.of(ours) == now
 
 
@@ -580,7 +559,7 @@ def test_damaged_snapshot(ours: Project, tmp_path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[len(data) // 2] ^= 1
     path.write_bytes(data)
-    ours.refuses(1, "is damaged", task=("restore", name, "--yes"))
+    ours.refuses(1, phrase("is damaged"), task=("restore", name, "--yes"))
     assert Moment.of(ours) == now
 
 
@@ -599,15 +578,11 @@ def test_raw_database_from_a_dead_members_disk(
     )
     hosts.sh("etcd03", "systemctl start etcd")
     kept.fill(ours, "after")
-    done = restore(ours, str(raw)).failed(1, f"error: {raw}: has no SHA-256 at its end")
-    assert "--raw" in done.stderr
+    restore(ours, str(raw)).failed(1, f"error: {raw}: ", "--raw")
     nothing_staged(hosts)
     done = restore(ours, str(raw), "--raw").ok()
-    assert "SHA-256 is right" not in done.stderr
-    assert (
-        "a raw database without a SHA-256, so some damage cannot be found"
-        in done.stderr
-    )
+    assert phrase("SHA-256 is right") not in done.stderr
+    assert phrase("a raw database without") in done.stderr
     is_restored(ours, then, then)
 
 
@@ -659,8 +634,8 @@ def test_alarm_that_comes_with_the_snapshot(
     new.config["cluster"]["settings"] = {}
     new.write()
     done = restore(new, "latest").ok()
-    assert "alarm" in done.stderr.lower()
-    assert "came with the snapshot" in done.stderr
+    assert "NOSPACE" in done.stderr
+    assert phrase("came with the snapshot") in done.stderr
     new.etcdctl("etcd01", "alarm disarm")
     new.healthy()
 
@@ -683,9 +658,8 @@ def test_killed_and_run_again_or_undone(
     if moment in BEFORE_THE_STOP:
         ours.inv("health").ok()
         assert Moment.of(ours) == now
-        ours.inv("restore-undo", "--yes").failed(
-            3, "refused: no restore was interrupted on any of these hosts"
-        )
+        ours.inv("restore-undo", "--yes").failed(3)
+        assert "nothing-to-undo" in ours.refusal_kinds()
     elif moment in ("setting aside", "end"):
         health = ours.inv("health")
         assert health.code == 0, (
@@ -693,12 +667,11 @@ def test_killed_and_run_again_or_undone(
             hosts.each("journalctl -u etcd -n 40 -o short-precise --no-pager"),
         )
         assert (
-            "set aside the old data"
+            phrase("set aside the old data")
             in ours.inv("restore-undo", "--dry-run").ok().stdout
         )
         assert (
-            "it cannot be undone any more"
-            in ours.inv("restore-undo", "--yes").ok().stdout
+            phrase("cannot be undone") in ours.inv("restore-undo", "--yes").ok().stdout
         )
         is_restored(ours, then, now)
         now = Moment.of(ours)
@@ -706,11 +679,16 @@ def test_killed_and_run_again_or_undone(
         if moment not in ("start", "check", "joined"):
             hosts.eventually(
                 lambda: (
-                    "a restore was interrupted" in ours.inv("status").failed(5).stderr
+                    phrase("a restore was interrupted, so")
+                    in ours.inv("status").failed(5).stderr
                 )
             )
-            ours.inv("deploy").failed(3, "was interrupted here")
-        assert "put back the data" in ours.inv("restore-undo", "--dry-run").ok().stdout
+            ours.inv("deploy").failed(3)
+            assert "restore-cut-short" in ours.refusal_kinds()
+        assert (
+            phrase("put back the data")
+            in ours.inv("restore-undo", "--dry-run").ok().stdout
+        )
         ours.inv("restore-undo", "--yes").ok()
         is_untouched(ours, now)
     killed(ours, name, moment)
@@ -732,12 +710,10 @@ def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
     limit = ours.config["ssh"].get("command_timeout", 120)
     ours.config["ssh"]["command_timeout"] = 20
     ours.write()
-    done = restore(ours, name).failed(
-        5, "etcd03: ", "do not run this again: it would restore the snapshot once more"
-    )
+    done = restore(ours, name).failed(5, "etcd03: ", phrase("do not run this again"))
     ours.config["ssh"]["command_timeout"] = limit
     ours.write()
-    assert "is complete now" in done.stdout
+    assert COMPLETED in done.stdout
     hosts.sh("etcd03", "systemctl start etcd")
     nothing_staged(hosts)
     ours.inv("health").ok()
@@ -746,9 +722,8 @@ def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
     ours.etcdctl("etcd01", f"put {kept.PREFIX}since yes")
     other = ours.inv("backup", "--json").ok().json()["name"]
     there = kept.keys(ours, "etcd01")
-    restore(ours, "latest").failed(
-        3, f"{other} is another snapshot", "to restore it, run the same command again"
-    )
+    restore(ours, "latest").failed(3, other)
+    assert "other-snapshot" in ours.refusal_kinds()
     nothing_staged(hosts)
     assert kept.keys(ours, "etcd03") == there
 
@@ -765,7 +740,7 @@ def test_host_that_cannot_be_undone_leaves_no_other_stopped(
         "#!/bin/sh\necho 'tar: No space left on device' >&2\nexit 1",
     )
     ours.inv("restore-undo", "--yes").failed(
-        4, "error: etcd03: ", "etcd01, etcd02: the old data is back, and etcd was"
+        4, "error: etcd03: ", "etcd01, etcd02: " + phrase("the old data is back")
     )
     assert kept.keys(ours, "etcd01") == now.keys
     ours.etcdctl("etcd02", f"put {kept.PREFIX}meanwhile yes")

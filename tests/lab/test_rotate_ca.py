@@ -16,12 +16,19 @@ from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
 from tests.hosts import NAMES, NEW, Held, Hosts, Project
 from tests.lab.certificates import SSL, expire, issued, shown
 from tests.lab.conftest import NewProject
+from tests.lab.findings import findings
 from tests.lab.members import killed_at
 from tests.lab.restarts import THIEF, leader
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
-GO_ON = "continue with: inv rotate-ca"
+GO_ON = phrase("continue with: inv rotate-ca")
+NOTHING_TO_DO = phrase("nothing to do")
+# The prompts before each stage.
+START_PROMPT = phrase("needs the new ca.pem before")
+LEAVES_PROMPT = phrase("must trust both CAs")
+RETIRE_PROMPT = phrase("must use a certificate of the new CA")
 LONG = 400  # seconds for two restarts of every member, on a machine that is busy
 
 
@@ -102,17 +109,15 @@ def ended(project: Project) -> None:
     two_cas(project)
     project.healthy()
     assert project.inv("status", "--json").ok().json()["ca_rotation"] is None
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
+    assert project.inv("deploy").ok().stdout.startswith(NOTHING_TO_DO)
 
 
 def stage(project: Project) -> str:
     """What status says of it, on both its faces; doctor says the same."""
     rotation = project.inv("status", "--json").json()["ca_rotation"]
     text = project.inv("status").stdout
-    assert (
-        f"rotation of the CAs, stage {rotation['number']} of 3" in text
-        and GO_ON in text
-    )
+    assert phrase("rotation of the CAs, stage ") + str(rotation["number"]) in text
+    assert GO_ON in text
     told = [
         finding
         for finding in project.inv("doctor", "--json").json()["findings"]
@@ -136,11 +141,10 @@ def test_new_cas_while_clients_write(
     before = Pki(cluster, tmp_path / "before")
     assert before.knocks(cluster) == {""}
     lines = cluster.inv("rotate-ca", "--dry-run").ok().lines
-    assert next(line for line in lines if line.startswith("stage ")).startswith(
-        "stage 1 of 3"
-    )
+    stages = [line.split()[1] for line in lines if line.startswith(phrase("stage "))]
+    assert stages == ["1", "2", "3"]
     cluster.refuses(
-        3, "there is no terminal", "--yes waits for no client", task=("rotate-ca",)
+        3, phrase("waits for no client"), task=("rotate-ca",), kind="no-terminal"
     )
     led = leader(cluster)
     with Writer(cluster, fresh=True) as writer:
@@ -159,14 +163,10 @@ def test_new_cas_while_clients_write(
         f" {set(writer.failures)}"
     )
     assert writer.lost() == {}
-    assert done.stderr.index(f"Restart {led}") > max(
-        done.stderr.index(f"Restart {name}") for name in {*NAMES} - {led}
+    assert done.stderr.index(phrase(f"Restart {led}")) > max(
+        done.stderr.index(phrase(f"Restart {name}")) for name in {*NAMES} - {led}
     )
-    for words in (
-        "must trust both CAs",
-        "must use a certificate of the new CA",
-        "clients no longer need the old CA",
-    ):
+    for words in (LEAVES_PROMPT, RETIRE_PROMPT, phrase("no longer need the old CA")):
         assert words in done.stderr
     ended(cluster)
     assert before.knocks(cluster) == {"not trusted"}
@@ -191,21 +191,15 @@ def test_one_brought_ca_is_followed_by_two(project: NewProject, hosts: Hosts) ->
         (pki / f"{stem}.pem").write_bytes(ca.certificate_pem)
         (pki / f"{stem}-key.pem").write_bytes(ca.key_pem or b"")
     new.inv("deploy").ok()
-    assert "one CA signs for clients and members" in new.inv("doctor").stdout
+    assert phrase("one CA signs") in new.inv("doctor").stdout
     for stem in ("ca", "peer-ca"):
         (pki / f"{stem}-key.pem").rename(new.folder / stem)
-    answers = {
-        "needs the new ca.pem before the second stage": "yes",
-        "which has both; for the applications": "no",
-    }
+    answers = {START_PROMPT: "yes", LEAVES_PROMPT: "no"}
     asked = new.terminal("rotate-ca", answers=answers)
     assert asked.code == 3
     assert stage(new) == "trust"
-    assert new.inv("deploy").ok().stdout.startswith("nothing to do in ")
-    answers = {
-        "which has both; for the applications": "yes",
-        "must use a certificate of the new CA": "no",
-    }
+    assert new.inv("deploy").ok().stdout.startswith(NOTHING_TO_DO)
+    answers = {LEAVES_PROMPT: "yes", RETIRE_PROMPT: "no"}
     assert new.terminal("rotate-ca", answers=answers).code == 3
     assert stage(new) == "leaves"
     new.inv("backup").ok()
@@ -244,19 +238,10 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
     folder = tmp_path / "other"
     shutil.copytree(new.folder, folder, ignore=shutil.ignore_patterns("other"))
     other = Project(hosts, folder)
-    answers = {
-        "needs the new ca.pem before": "yes",
-        "which has both; for the applications": "yes",
-        "must use a certificate of the new CA": "no",
-    }
+    answers = {START_PROMPT: "yes", LEAVES_PROMPT: "yes", RETIRE_PROMPT: "no"}
     assert new.terminal("rotate-ca", answers=answers, seconds=LONG).code == 3
     for words in CHANGES:
-        other.refuses(
-            3,
-            "ca.pem with a newer copy of pki.dir",
-            "use the newest copy",
-            task=words.split(),
-        )
+        other.refuses(3, task=words.split(), kind="older-pki")
     first = f"/proc/{hosts.pid(NAMES[0])}/root{SSL}"
     hosts.sh(NAMES[0], f"rm {SSL}/*-key.pem")
     for path in (
@@ -274,17 +259,13 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
     hosts.sh(NAMES[0], SET_BACK)
     hosts.eventually(lambda: new.inv("health").code == 5)
     for task in ("start", "distribute", "rotate-certs", "rotate-ca"):
-        new.refuses(
-            3,
-            "etcd01: is down, and has the CAs of an older copy",
-            "inv deploy",
-            task=[task],
-        )
-    assert "and start it: inv deploy" in new.inv("doctor").stdout
+        new.refuses(3, "inv deploy", task=[task])
+        assert new.refusal_kinds()["member-has-older-cas"] == ["etcd01"]
+    assert phrase("and start it: inv deploy") in new.inv("doctor").stdout
     new.inv("deploy").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
     ended(new)
-    other.refuses(3, "does not contain the CA in pki.dir", "use the newest copy")
+    other.refuses(3, "#if-pki-is-lost", kind="pki-of-other-cluster")
 
 
 @pytest.mark.slow
@@ -299,13 +280,9 @@ def test_a_lost_pki_folder_is_made_again_from_the_hosts(
     new.inv("client.add", "blog", "--prefix=/blog/").ok()
     new.inv("client.revoke", "blog", "--yes").ok()
     pki.rename(new.folder / "lost")
-    assert (
-        "without pki/ca.pem and pki/peer-ca.pem this cluster gets no new certificates"
-        in new.inv("doctor").stdout
-    )
-    new.refuses(
-        3, "if it is lost: docs/certificates.md#if-pki-is-lost", task=["rotate-ca"]
-    )
+    found = findings(new.inv("doctor", "--json"), "pki", "error")
+    assert any("pki/ca.pem" in text and "pki/peer-ca.pem" in text for _, text in found)
+    new.refuses(3, "docs/certificates.md#if-pki-is-lost", task=["rotate-ca"])
     for name in NAMES:
         shutil.copytree(f"/proc/{hosts.pid(name)}/root{SSL}", pki / "members" / name)
     for name in (
@@ -340,7 +317,7 @@ def test_cas_that_have_ended_are_followed_by_new_ones(
             )
     expire(cluster, then)
     hosts.eventually(lambda: cluster.inv("health").code == 5)
-    cluster.inv("distribute").failed(2, "the CA expired on", "inv rotate-ca")
+    cluster.inv("distribute").failed(2, phrase("expired on"), "inv rotate-ca")
     assert "etcd01  " in cluster.inv("rotate-ca", "--dry-run").ok().stdout
     killed(cluster, hosts.hold("etcd02", "timeout", when=RESTART), "timeout")
     cluster.start("rotate-ca", "--yes").end(LONG).ok()
@@ -360,15 +337,12 @@ def test_member_that_does_not_come_back_stops_the_run(
     hosts.sh(first, f"systemctl stop etcd; {THIEF}")
     held.release()
     failed = run.end().failed(
-        4,
-        first,
-        "port 2380, which etcd needs, is taken",
-        f"{second}, {led} not changed",
+        4, first, "test-thief.service", phrase(f"{second}, {led} not changed")
     )
     assert "inv rotate-ca --yes" in failed.stderr
-    assert "canary: " in failed.stderr
+    assert phrase("canary: ") in failed.stderr
     assert sum(row["healthy"] for row in cluster.inv("health", "--json").json()) == 2
-    cluster.inv("rotate-ca", "--yes").failed(3)
+    cluster.inv("rotate-ca", "--yes").failed(3, first)
     hosts.sh(first, "systemctl stop test-thief; rm /usr/local/sbin/timeout")
     cluster.inv("start").ok()
     assert stage(cluster) == "trust"

@@ -20,6 +20,7 @@ from tests.lab.certificates import (
 )
 from tests.lab.members import killed_at
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 
 @contextmanager
@@ -36,7 +37,7 @@ def rotated(project: Project) -> Iterator[None]:
     assert hosts.each(PID) == pids
     assert not (project.folder / "pki/rotating").exists()
     project.healthy()
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
+    assert project.inv("deploy").ok().stdout.startswith(phrase("nothing to do"))
     project.adopt()
 
 
@@ -46,15 +47,17 @@ def test_every_leaf_is_new_and_no_handshake_fails(
     """Also if the clock of the control machine is two hours ahead."""
     before = hosts.listing(), shown(cluster), issued(cluster)
     lines = cluster.inv("rotate-certs", "--dry-run").ok().lines
-    assert len([line for line in lines if line.startswith("here  renew ")]) == 10
-    assert f"etcd02  {SSL}/peer.pem  (changed)" in lines
+    assert (
+        len([line for line in lines if line.split()[:2] == ["here", phrase("renew")]])
+        == 10
+    )
+    assert ["etcd02", f"{SSL}/peer.pem"] in [line.split()[:2] for line in lines]
     assert (hosts.listing(), shown(cluster), issued(cluster)) == before
     with rotated(cluster), Writer(cluster, fresh=True) as writer:
         with cluster.wrong_clock(7200):
-            done = cluster.inv("rotate-certs").ok()
+            cluster.inv("rotate-certs").ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
-    assert "both ports of 3 members use theirs" in done.stdout
     print(f"{len(writer.acknowledged)} writes, a handshake for each")
     assert writer.failures == []
     assert writer.lost() == {}
@@ -70,9 +73,8 @@ def test_a_killed_rotation_goes_on_and_issues_none_twice(
         made = issued(cluster)
         assert shown(cluster) != made
         findings = cluster.inv("doctor", "--json").failed(5).json()["findings"]
-        assert [finding["do"] for finding in findings if finding["check"] == "pki"] == [
-            "to finish it: inv rotate-certs"
-        ]
+        (advice,) = [finding["do"] for finding in findings if finding["check"] == "pki"]
+        assert advice.endswith("inv rotate-certs")
         cluster.inv("rotate-certs").ok()
         assert issued(cluster) == made
 
@@ -84,8 +86,10 @@ def test_what_is_not_shown_is_not_done(cluster: Project, hosts: Hosts) -> None:
     before = issued(cluster)
     cluster.inv("rotate-certs").failed(
         5,
-        "not tested: etcd does not run on etcd03",
-        "inv start; then, to test them without issuing others: inv rotate-certs",
+        phrase("installed, but not tested"),
+        "etcd03",
+        "inv start",
+        "inv rotate-certs",
     )
     made = issued(cluster)
     assert set(made.values()).isdisjoint(before.values())

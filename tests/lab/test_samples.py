@@ -23,6 +23,7 @@ from tests.lab import kept, podman
 from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.gateway import Gateway
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
@@ -112,7 +113,7 @@ def test_a_value_comes_from_the_kept_log(old: Project, sample: Path) -> None:
 
 @each_sample("missing_writes")
 def test_missing_writes_come_back(old: Project) -> None:
-    said = old.inv("status").failed(5, "writes are missing").stderr
+    said = old.inv("status").failed(5, phrase("writes are missing")).stderr
     (name,) = re.findall(r"inv restore (prod-[\w-]+)", said)
     old.inv("restore", name, "--yes").ok()
     assert kept.keys(old) == {"/shop/name": "helios"}
@@ -130,4 +131,5 @@ def test_a_container_stays_adopted(
         assert desk.inv("get", "/shop/name").ok().lines == ["helios"]
         desk.inv("backup").ok()
         desk.inv("snapshot.schedule").ok()
-        desk.inv("restart").failed(3, "Podman runs this etcd")
+        desk.inv("restart").failed(3, "Podman")
+        assert "managed-elsewhere" in desk.refusal_kinds()

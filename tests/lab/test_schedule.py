@@ -28,6 +28,7 @@ from tests.lab.scheduled_backups import (
     said,
     schedule_only,
 )
+from tests.phrases import phrase
 
 TRACES = (
     "ls -d /usr/local/lib/etcdops/backup /etc/systemd/system/etcdops-backup.*"
@@ -38,6 +39,7 @@ INSTALLED = (
     " is-active etcdops-backup.timer"
 )
 DROP_IN = f"/run/systemd/system/{UNIT}.d/turn.conf"
+NOTHING_TO_DO = phrase("nothing to do")
 
 
 def turns(hosts: Hosts, number: int) -> None:
@@ -130,14 +132,14 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     listed = new.inv("snapshot.schedule", "--dry-run").ok()
     assert set(hosts.each(TRACES).values()) == {""}
     done = new.inv("snapshot.schedule").ok()
-    assert done.stdout.startswith("done: a backup every 6 h, the next at ")
+    assert "6 h" in done.stdout and NOTHING_TO_DO not in done.stdout
     assert listed.stdout.count("systemctl restart etcdops-backup.timer") == 3
-    assert "the first backup" in listed.stdout
+    assert "systemctl start etcdops-backup" in listed.stdout
     ((_, first),) = backups(hosts)
     assert first in done.stderr
-    assert new.inv("snapshot.schedule", "--dry-run").ok().lines == ["nothing to do"]
+    assert new.inv("snapshot.schedule", "--dry-run").ok().lines == [NOTHING_TO_DO]
     before = hosts.listing()
-    assert new.inv("snapshot.schedule").ok().stdout.startswith("nothing to do: ")
+    assert new.inv("snapshot.schedule").ok().stdout.startswith(NOTHING_TO_DO)
     assert hosts.listing() == before
     settled(new)
     sandboxed(hosts)
@@ -149,13 +151,10 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
         'date -u -d "$(systemctl show -P NextElapseUSecRealtime'
         " etcdops-backup.timer)\" '+%F %H:%M UTC'"
     )
-    assert {f"{moment};" in done.stdout for moment in elapses.values()} == {True}, (
-        elapses
-    )
+    assert {moment in done.stdout for moment in elapses.values()} == {True}, elapses
     assert [name for _, name in backups(hosts)] == [first]
     hosts.each(f"rm -f {DIR}/*")
-    status = new.inv("status").ok()
-    assert "backup: no scheduled one yet, one is due every 6 h" in status.lines
+    assert phrase("no scheduled one") in new.inv("status").ok().stdout
 
     new.inv("put", "/key", "value").ok()
     made = []
@@ -171,10 +170,7 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     }
     assert (row["every_s"], row["overdue"], row["reasons"]) == (21600, False, [])
     assert row["revision"] >= 2
-    assert (
-        f"ago on {row['member']}, revision {row['revision']}"
-        in new.inv("status").ok().stdout
-    )
+    assert phrase(" ago on ") + row["member"] in new.inv("status").ok().stdout
 
     modes = hosts.sh(made[0], f"stat -c '%a %U' {DIR} {DIR}/*")
     assert modes.splitlines() == ["700 etcd", "600 etcd", "600 etcd"]
@@ -196,8 +192,8 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
 
 
 def test_bare_hosts(project: NewProject) -> None:
-    project().refuses(3, "does not exist yet", task=("snapshot.schedule",))
-    assert project().inv("snapshot.unschedule").ok().lines == ["nothing to do"]
+    project().refuses(3, task=("snapshot.schedule",), kind="not-deployed")
+    assert project().inv("snapshot.unschedule").ok().lines == [NOTHING_TO_DO]
 
 
 @pytest.mark.slow
@@ -328,16 +324,11 @@ def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     assert (made, results[name]) == (set(), "exit-code")
     assert f"backup failed: no room in {DIR}: 8." in said(hosts, name)
     assert hosts.sh(name, f"ls -A {DIR}") == ""
-    reason = (
-        f"{name}: its last scheduled backup failed; for the cause, on the host:"
-        " journalctl -u etcdops-backup"
-    )
-    status = scheduled.inv("status", "--json").failed(5, reason).json()
-    assert (
-        status["healthy"],
-        status["backup"]["overdue"],
-        status["backup"]["reasons"],
-    ) == (True, False, [reason])
+    advice = "journalctl -u etcdops-backup"
+    status = scheduled.inv("status", "--json").failed(5, advice).json()
+    assert (status["healthy"], status["backup"]["overdue"]) == (True, False)
+    (reason,) = status["backup"]["reasons"]
+    assert reason.startswith(f"{name}: ") and reason.endswith(advice)
     turns(hosts, 1 + next(number for number in range(3) if turn(hosts, number) == name))
     hosts.each(f"rm -f {DIR}/*")  # one of the same second would have the same name
     assert one(hosts) != name
@@ -378,22 +369,16 @@ def test_status_tells_a_backup_that_is_too_old(
     )
     scheduled.inv("status").ok()  # it was scheduled a moment ago
     hosts.each("touch -d '1 day ago' /etc/systemd/system/etcdops-backup.*")
-    done = scheduled.inv("status", "--json").failed(
-        5, " d old, and one is due every 6 h"
-    )
+    done = scheduled.inv("status", "--json").failed(5)
     assert done.json()["backup"]["overdue"]
-    assert f" d ago on {name}, revision " in scheduled.inv("status").failed(5).stdout
+    assert " d" + phrase(" ago on ") + name in scheduled.inv("status").failed(5).stdout
     one(hosts)
     scheduled.inv("status").ok()
     hosts.sh(name, "systemctl stop etcdops-backup.timer")
-    scheduled.inv("status").failed(
-        5,
-        f"{name}: the timer of its scheduled backups does not run; inv"
-        " snapshot.schedule",
-    )
+    scheduled.inv("status").failed(5, f"{name}: ", "inv snapshot.schedule")
     done = scheduled.inv("snapshot.schedule").ok()
-    assert [line.split() for line in done.stderr.splitlines()[2:]] == [
-        [name, "systemctl", "restart", "etcdops-backup.timer", "(does", "not", "run)"]
+    assert [line.split()[:4] for line in done.stderr.splitlines()[2:]] == [
+        [name, "systemctl", "restart", "etcdops-backup.timer"]
     ]
     scheduled.inv("status").ok()
 
@@ -406,11 +391,8 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
         assert hosts.each(INSTALLED) != before
         settled(scheduled)
         scheduled.inv("snapshot.schedule").ok()  # the first backup in the new folder
-        assert (
-            scheduled.inv("snapshot.schedule")
-            .ok()
-            .stdout.startswith("nothing to do: a backup every 15 min")
-        )
+        summary = scheduled.inv("snapshot.schedule").ok().stdout
+        assert summary.startswith(NOTHING_TO_DO) and "15 min" in summary
         # its own instant may come just now, and would be a fifth
         hosts.each(f"systemctl stop etcdops-backup.timer {UNIT}; rm -rf {DIR}-2/*")
         made = set()
@@ -436,12 +418,12 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_unschedule(cluster: Project, hosts: Hosts) -> None:
-    assert cluster.inv("snapshot.unschedule").ok().lines == ["nothing to do"]
+    assert cluster.inv("snapshot.unschedule").ok().lines == [NOTHING_TO_DO]
     cluster.inv("snapshot.schedule").ok()
     kept = backups(hosts)
     assert kept
     listed = cluster.inv("snapshot.unschedule", "--dry-run").ok()
-    assert listed.stdout.count("remove /") == 4 * 3
+    assert listed.stdout.count(phrase("remove ") + "/") == 4 * 3
     assert set(hosts.each("systemctl is-active etcdops-backup.timer").values()) == {
         "active"
     }
@@ -451,6 +433,6 @@ def test_unschedule(cluster: Project, hosts: Hosts) -> None:
         hosts.each("systemctl list-units --all 'etcdops-backup.*' --no-legend").values()
     )
     assert backups(hosts) == kept
-    assert cluster.inv("snapshot.unschedule").ok().lines == ["nothing to do"]
+    assert cluster.inv("snapshot.unschedule").ok().lines == [NOTHING_TO_DO]
     assert cluster.inv("status", "--json").ok().json()["backup"] is None
     hosts.each(f"rm -rf {DIR}")

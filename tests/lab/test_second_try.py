@@ -20,6 +20,7 @@ from tests.examples import example_with
 from tests.hosts import VERSION, Hosts, Project, install, members
 from tests.lab.conftest import NewProject
 from tests.lab.operators_host import HOME, INV, OPERATOR, install_on_operators_host
+from tests.phrases import phrase
 from tests.stores.conftest import age
 from tests.unit import registry
 
@@ -100,7 +101,7 @@ def test_the_printed_commands_do_the_jobs(
         hosts.sh("etcd01", "systemctl stop etcd")
         assert cluster.inv("upkeep").code
     (message,) = messages
-    assert message.startswith("upkeep of the etcd cluster test")
+    assert message.startswith("upkeep" + phrase(" of the etcd cluster ") + "test")
     assert "\n" in message
 
 
@@ -124,7 +125,7 @@ def test_unschedule_says_how_to_stop_the_rest(
         hosts.sh(OPERATOR, f"printf %s {shlex.quote(config)} >{file}")
         inv("upkeep.schedule")
         said = inv("snapshot.unschedule")
-        assert "the WAL archiver goes on" in said
+        assert "--unset backup.continuous" in said
         assert active() == ["log", "upkeep"]
         both, *only_archiver = re.findall(r"inv -f '[^']*' ([^;\n]*)", said)
         for words in only_archiver:
@@ -133,4 +134,4 @@ def test_unschedule_says_how_to_stop_the_rest(
         assert both in inv("snapshot.unschedule")
         inv(both)
         assert active() == []
-        assert "goes on" not in inv("snapshot.unschedule")
+        assert "upkeep.unschedule" not in inv("snapshot.unschedule")

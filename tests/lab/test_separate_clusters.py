@@ -12,10 +12,11 @@ from tests.lab.advice import follow
 from tests.lab.archiver import ArchiverProcess, deployed
 from tests.lab.by_hand import force_new_cluster, restore_without_flags
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
-SEPARATE = "the hosts are separate clusters"
+SEPARATE = phrase("the hosts are separate clusters")
 
 
 def write_to_each(project: Project, names: Sequence[str] = NAMES) -> None:
@@ -36,7 +37,10 @@ def test_restored_by_hand_on_every_host(project: NewProject) -> None:
     new.inv("snapshot.schedule").ok()
     restore_without_flags(new)
     write_to_each(new)
-    revisions = "etcd01 at revision 2, etcd02 at revision 3, etcd03 at revision 2"
+    parts = zip(NAMES, (2, 3, 2), strict=True)
+    revisions = ", ".join(
+        phrase(f"{name} at revision {number}") for name, number in parts
+    )
     for task in ("health", "backup", "upkeep", "status", "members", "check-data"):
         new.inv(task).failed(5, SEPARATE, revisions)
     assert not [*new.folder.rglob("*.db")]

@@ -12,6 +12,7 @@ from tests.lab import guide
 from tests.lab.alarms import fill
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 METRICS = "listen-metrics-urls"
@@ -47,11 +48,11 @@ def test_what_would_not_work_is_refused_and_hand_edits_are_shown(
     print(said)
     assert "max-txn-ops=1024" in said
     assert "MemoryMax=3G" in said
-    keep, _ = re.findall(r"to keep it: \S*inv (config .*)", said)
+    keep, _ = re.findall(r"inv (config cluster\..*)", said)
     ours.inv(*shlex.split(keep)).ok()
     said = ours.inv("deploy").ok().stderr
     assert "max-txn-ops=1024" not in said
-    assert said.index("MemoryMax=3G") < said.index("==> Change")
+    assert said.index("MemoryMax=3G") < said.index("==> " + phrase("Change"))
     running = "tr '\\0' '\\n' </proc/$(systemctl show -P MainPID etcd)/environ"
     kept = hosts.each(f"{running} | grep TXN")
     assert kept == dict.fromkeys(NAMES, "ETCD_MAX_TXN_OPS=1024")

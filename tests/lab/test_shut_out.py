@@ -23,11 +23,13 @@ from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings, states
 from tests.lab.members import address
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.slow
 
 REQUEST = b"GET /version HTTP/1.0\r\n\r\n"
 SHOP = Application(name="shop", prefix="/shop/")
+LEFT = phrase("left to you: ")
 
 
 def ask(tls: ssl.SSLContext | None) -> str:
@@ -65,7 +67,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
 ) -> None:
     ours = project(members=members()[:2], pki={"leaf_lifetime": "2h"})
     old_authorities(ours.folder / "pki")
-    assert "2 survive none" in ours.inv("deploy").ok().stderr
+    assert phrase("survive none") in ours.inv("deploy").ok().stderr
     for task in ("client.add shop /shop/", "monitoring", "upkeep"):
         ours.inv(*task.split()).ok()
     # The tests of the ports, by upkeep and by doctor itself, do not count.
@@ -82,7 +84,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
     folder = ours.folder / "pki/clients/shop"
     shop = client(folder)
     for _ in range(2):
-        ours.inv("upkeep").failed(5, "left to you: clients, prometheus")
+        ours.inv("upkeep").failed(5, LEFT + "clients, prometheus")
     advice = ours.inv("status").failed(5).stderr
     for command in re.findall(r"inv (client.renew shop|monitoring);", advice):
         ours.inv(*shlex.split(command)).ok()
@@ -101,14 +103,14 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
     doctor = ours.inv("doctor", "--json").failed(5)
     print(*findings(doctor, "rejected"), sep="\n")
     for level, cures in (
-        ("warning", ["https://", "has old files"]),
-        ("note", ["it has none", "does not accept the member's"]),
+        ("warning", ["https://", phrase("has old files")]),
+        ("note", [phrase("it has none"), phrase("does not accept the member's")]),
     ):
         said = [words for _, words in findings(doctor, "rejected", level)]
-        assert all(f"from {own}," in words for words in said)
+        assert all(re.search(rf"{re.escape(own)}\b", words) for words in said)
         assert all(cure in "".join(said) for cure in cures)
-    ours.inv("upkeep").failed(5, "left to you: clients")
-    ours.inv("status").failed(5, own, "has expired")
+    ours.inv("upkeep").failed(5, LEFT + "clients")
+    ours.inv("status").failed(5, own, phrase("has expired"))
 
 
 def test_settings_without_effect(project: NewProject) -> None:
@@ -127,7 +129,7 @@ def test_settings_without_effect(project: NewProject) -> None:
     unused |= {"cluster.unit.Service.MemoryMaks", "cluster.unit.Service.Nice"}
 
     def reported(text: str) -> set[str]:
-        return {*re.findall(r"([\w.]+) has no effect", text)}
+        return {*re.findall(r"([\w.]+)" + phrase(" has no effect"), text)}
 
     assert reported(ours.inv("deploy").ok().stderr) == {*unused, "backup.schedule"}
     ours.inv("snapshot.schedule").ok()

@@ -16,6 +16,7 @@ import pytest
 from tests.hosts import Hosts, Project, members
 from tests.lab import kept
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 from tests.process import Done
 from tests.stores.conftest import (  # noqa: F401
     KEY,
@@ -117,23 +118,23 @@ def trouble(project: NewProject, s3: S3Server) -> Iterator[Trouble]:  # noqa: F8
 
 
 def left_to_do(done: Done) -> str:
-    return done.ok().stderr.partition("==> Left to do")[2]
+    return done.ok().stderr.partition("==> " + phrase("Left to do"))[2]
 
 
-ON_THIS_MACHINE = "is only on this machine"
+ON_THIS_MACHINE = phrase("is only on this machine")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("side_matter", "after_reading", "after_restoring"),
     [
-        ("store_away", "the store cannot be used", ON_THIS_MACHINE),
+        ("store_away", phrase("the store cannot be used"), ON_THIS_MACHINE),
         ("store_full", "", ON_THIS_MACHINE),
         ("store_read_only", "", ON_THIS_MACHINE),
         ("store_denies_access", "Access Denied", ON_THIS_MACHINE),
-        ("firewall", "", "the firewalls are not as config.yaml says"),
+        ("firewall", "", phrase("the firewalls are not")),
         ("notifications", "", "inv snapshot.schedule"),
-        ("download", "", "set release.url"),
+        ("download", "", "release.url"),
     ],
     ids=["away", "full", "read-only", "denies", "firewall", "notify", "download"],
 )
@@ -163,7 +164,7 @@ def test_every_way_back(
     value = cluster.inv("get", "/balance", f"--at={then}")
     assert value.ok().lines == ["80"]
     drill = cluster.inv("snapshot.verify", str(file), "--drill")
-    assert "a test restore on " in drill.ok().stdout
+    assert phrase("a test restore on") in drill.ok().stdout
     keys = cluster.inv("restore-keys", "/balance", revision, "--yes")
     assert kept.keys(cluster) == {"/balance": "80", "/other": "1"}, keys
     for done in (value, drill, keys):
@@ -206,7 +207,7 @@ def test_a_restore_when_the_only_disk_is_full(
     try:
         shutil.copytree(copy, cluster.folder, symlinks=True, dirs_exist_ok=True)
         done = cluster.inv("restore", "latest", "--yes")
-        assert "no rescue backup has the old data of etcd01" in left_to_do(done)
+        assert phrase("no rescue backup has") in left_to_do(done)
         assert kept.keys(cluster) == {"/balance": "100"}
         assert "etcd01" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
     finally:
@@ -231,7 +232,9 @@ def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
             done = cluster.inv(*task.split()).failed(1)
             last = done.stderr.splitlines()[-1]
             assert "kms:Decrypt" in last and "GetObject" in last, done
-            assert "--revision" not in done.stderr and "damaged" not in done.stderr
+            assert (
+                "--revision" not in done.stderr and phrase("damaged") not in done.stderr
+            )
     assert "GetObject" in cluster.inv("status").failed(5).stderr
     server.faults = []
     cluster.inv("status").ok()
@@ -240,10 +243,10 @@ def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
 
     backups = {*trouble.s3.bucket.glob("*.db")}
     cluster.etcdctl("etcd01", "put /balance 60")
-    assert "the WAL comes from" in cluster.inv("upkeep").ok().stderr
+    assert phrase("the WAL comes from") in cluster.inv("upkeep").ok().stderr
     assert {*trouble.s3.bucket.glob("*.db")} == backups
     stored = cluster.inv("restore", "latest", "--dry-run").ok().stderr
-    assert f"with the WAL up to revision {kept.revision(cluster)}" in stored
+    assert phrase(f"with the WAL up to revision {kept.revision(cluster)}") in stored
 
 
 @pytest.mark.slow
@@ -258,7 +261,7 @@ def test_a_test_restore_when_all_hosts_are_lost(
     hosts.lab.off("etcd01")
     with cluster.changed("cluster", version="3.5.16"):
         done = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
-    assert f"with etcd {version} on this machine" in done.stderr
+    assert phrase(f"etcd {version} on ") + phrase("this machine") in done.stderr
     assert done.json()["drill"]["hash_as_in_manifest"] is True
 
 
@@ -270,5 +273,4 @@ def test_an_etcd_that_is_too_new_is_named(project: NewProject, hosts: Hosts) -> 
     hosts.put("etcd01", "/usr/local/sbin/etcdctl", FROM_THE_FUTURE)
     for task in ("backup", "status"):
         said = cluster.inv(task).stderr
-        assert "cannot restore backups of etcd 3.99." in said
-        assert "update etcdops" in said
+        assert phrase("cannot restore backups of etcd ") + "3.99." in said

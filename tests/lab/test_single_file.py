@@ -23,6 +23,7 @@ from tests.hosts import VERSION, Hosts, Project
 from tests.lab import single_file
 from tests.lab.notifications import Listener
 from tests.lab.single_file import NAME, Node, other_version
+from tests.phrases import phrase
 from tests.process import Done
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import BUCKET, KEY, SECRET, S3Server, age
@@ -121,7 +122,7 @@ def test_rescue_then_deploy_backup_and_restore(
     # Without a key, adopt fails, and must not seem to have succeeded.
     done = node.types(f"mkdir try; cd try; {etcdops} adopt {ADDRESS}")
     assert done.code != 0
-    assert "adopted" not in done.stdout + done.stderr
+    assert phrase("adopted") not in done.stdout + done.stderr
 
     deploy_on_itself(node)
     keys = age(tmp_path)
@@ -162,7 +163,7 @@ def test_units_run_and_the_archiver_restarts_after_an_update(
 ) -> None:
     deploy_on_itself(node)
     configure(node, backup={"continuous": {"keep": "7d", "every": "2s"}})
-    assert "a service archives the WAL" in inv(node, "upkeep.schedule").ok().stdout
+    assert phrase("a service archives") in inv(node, "upkeep.schedule").ok().stdout
     node.types(
         "systemctl start $(systemctl show -P Unit 'etcdops-upkeep-*.timer')"
     ).ok()

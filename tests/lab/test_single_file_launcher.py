@@ -16,6 +16,7 @@ from etcdops.paths import ROOT
 from tests.hosts import Hosts
 from tests.lab import single_file
 from tests.lab.single_file import NAME, VERSION_LINE, Node, other_version, payload_of
+from tests.phrases import phrase
 
 pytestmark = pytest.mark.third_party
 
@@ -119,10 +120,10 @@ def test_hints_and_project_script_work_from_a_noexec_mount(node: Node) -> None:
     node.types("cp /usr/local/bin/etcdops /srv/disk/rescue; mkdir /srv/prod").ok()
     start = "cd /srv/prod; PATH=/usr/bin:/bin"
     init = "sh /srv/disk/rescue init"
-    node.types(f"{start}; sh /srv/disk/rescue status").failed(2, f"; {init} writes")
+    node.types(f"{start}; sh /srv/disk/rescue status").failed(2, init)
     node.types(f"{start}; {init}").ok()
     assert_runs(node, f"{start}; ./inv")
-    node.types(f"{start}; ./inv upkeep.schedule").failed(2, "on a noexec mount")
+    node.types(f"{start}; ./inv upkeep.schedule").failed(2, phrase("on a noexec mount"))
 
 
 def test_first_run_ignores_search_paths_and_does_not_read_stdin(node: Node) -> None:
@@ -312,7 +313,9 @@ def test_path_in_tmp_is_not_trusted_once_the_file_is_gone(node: Node) -> None:
     node.types(script).ok()
     inv = "PATH=/usr/bin:/bin /srv/prod/inv"
     assert_runs(node, inv)
-    node.types(f"{inv} upkeep.schedule").failed(2, "cannot schedule /tmp/etcdops-copy")
+    node.types(f"{inv} upkeep.schedule").failed(
+        2, phrase("cannot schedule ") + "/tmp/etcdops-copy"
+    )
 
     node.types("rm /tmp/etcdops-copy").ok()
     node.types("cp /usr/bin/true /tmp/etcdops-copy", "ops").ok()
