@@ -18,6 +18,7 @@ NO_SSHD = "/etc/ssh/sshd_not_to_be_run"  # Debian's unit does not start while it
 
 def answers(address: str) -> bool:
     """Whether this host's sshd takes connections."""
+    # The connection fails until the host has booted.
     with (
         contextlib.suppress(OSError),
         socket.create_connection((address, 22), timeout=1),

@@ -136,7 +136,7 @@ def test_random_damage_gives_a_true_state_or_a_refusal(
     first = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
     codes = []
     for seed in range(first, first + 20):
-        print(f"seed {seed}")
+        print(f"ETCDOPS_DAMAGE_SEED={seed}")
         chance = random.Random(seed)
         data = history.copy(tmp_path)
         dead.damage_at_random(data, chance)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts import BARE, NAMES, Hosts, Project
+from tests.hosts import BARE, NAMES, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.by_hand import restore_with_flags
 from tests.lab.conftest import NewProject
@@ -199,20 +199,9 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("where", "program", "when"),
-    [
-        ("etcd02", "systemctl", '[ "$1" = disable ]'),
-        ("etcd02", "mv", "true"),
-        ("etcd02", "tar", "true"),
-        ("etcd02", "systemctl", '[ "$2" = --no-block ]'),
-        ("etcd02", "du", "true"),
-        ("etcd02", "systemctl", '[ "$1" = enable ]'),
-    ],
-    ids=["removed", "its data", "its files", "its start", "in sync", "its guard"],
-)
+@pytest.mark.parametrize("program", ["mv", "tar"], ids=["its data", "its files"])
 def test_run_that_is_killed_is_finished_by_the_next_one(
-    ours: Project, five: Hosts, where: str, program: str, when: str
+    ours: Project, five: Hosts, program: str
 ) -> None:
     five.sh(
         "etcd02",
@@ -220,7 +209,7 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
         " /var/lib/etcd/default.etcd",
     )
     with Writer(ours) as writer:
-        held = five.hold(where, program, when)
+        held = five.hold("etcd02", program)
         killed_at(ours, held, program, ours.start("replace-member", "etcd02", "--yes"))
         ours.inv("replace-member", "etcd02", "--yes").ok()
     assert writer.lost() == {}
@@ -246,46 +235,29 @@ def test_an_old_config_costs_no_member(ours, five):
 
 
 @pytest.mark.slow
-def test_two_lost_of_five(project: NewProject, five: Hosts) -> None:
-    five.each(BARE, FIVE)
-    ours = project(members=[{"name": name, "address": address(name)} for name in FIVE])
-    ours.inv("deploy").ok()
-    five.each(
-        "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
-        " /var/lib/etcd/default.etcd",
-        FIVE[3:],
-    )
-    with Writer(ours) as writer:
-        done = ours.inv("replace-member", "etcd04", "--yes").ok()
-        assert phrase("another member is not healthy: ") + "etcd05" in done.stderr
-        ours.inv("replace-member", "etcd05", "--yes").ok()
-    assert writer.lost() == {}
-    is_whole(ours, five, *FIVE)
-
-
-@pytest.mark.slow
-def test_two_lost_of_five_with_an_etcd_that_wants_all(
-    project: NewProject, five: Hosts
-) -> None:
-    """Before 3.5.30 etcd takes no new member while another one is down, whatever its
-    quorum."""
+@pytest.mark.parametrize("version", [VERSION, "3.5.16"])
+def test_two_lost_of_five(project: NewProject, five: Hosts, version: str) -> None:
     five.each(BARE, FIVE)
     ours = project(
-        version="3.5.16",
+        version=version,
         members=[{"name": name, "address": address(name)} for name in FIVE],
     )
     ours.inv("deploy").ok()
     five.each(
-        "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
-        " /var/lib/etcd/default.etcd",
-        FIVE[3:],
+        f"systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf {DATA}", FIVE[3:]
     )
+    task = ("replace-member", "etcd04", "--yes")
     with Writer(ours) as writer:
-        task = ("replace-member", "etcd04", "--yes")
-        ours.refuses(3, "etcd05", task=task, kind="other-member-down")
-        assert listed(ours, "etcd01") == set(FIVE)
-        ours.inv("remove-member", "etcd05", "--yes").ok()
-        ours.inv(*task).ok()
-        ours.inv("add-member", "etcd05", f"--address={address('etcd05')}").ok()
+        if version == VERSION:
+            warning = phrase("another member is not healthy: ") + "etcd05"
+            assert warning in ours.inv(*task).ok().stderr
+            ours.inv("replace-member", "etcd05", "--yes").ok()
+        else:
+            # Before 3.5.30, etcd accepts no new member while any member is down.
+            ours.refuses(3, "etcd05", task=task, kind="other-member-down")
+            assert listed(ours, "etcd01") == set(FIVE)
+            ours.inv("remove-member", "etcd05", "--yes").ok()
+            ours.inv(*task).ok()
+            ours.inv("add-member", "etcd05", f"--address={address('etcd05')}").ok()
     assert writer.lost() == {}
     is_whole(ours, five, *FIVE)

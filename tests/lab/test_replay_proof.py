@@ -150,24 +150,26 @@ def test_the_archive_proves_roles_and_the_wal_of_hosts(
     assert "data-differs" in archived.refusal_kinds()
 
 
-def test_a_restore_that_was_interrupted_knows_its_data_again(archived: Project) -> None:
+@pytest.mark.parametrize("point", ["latest", "time"])
+def test_a_restore_that_was_interrupted_knows_its_data_again(
+    archived: Project, point: str
+) -> None:
     """etcd writes other bytes each time. Two points may differ only in a role."""
     archived.etcdctl(NAMES[0], "put /balance 90")
     before_role = f"--revision={kept.revision(archived)}"
     archived.etcdctl(NAMES[0], "role add reader")
     with ArchiverProcess(archived) as archiver:
         after_role = f"--at={archiver.catches_up():%Y-%m-%dT%H:%M:%SZ}"
-    for target in ("latest", after_role):
-        restores.killed(archived, target, "setting aside")
-        archived.etcdctl(NAMES[0], "put /since 1")
-        assert (
-            phrase("is complete now")
-            in archived.inv("restore", target, "--yes").ok().stdout
-        )
-        assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
-    restores.killed(archived, after_role, "setting aside")
-    archived.inv("restore", before_role, "--yes").failed(3)
-    assert "other-snapshot" in archived.refusal_kinds()
+    target = after_role if point == "time" else "latest"
+    restores.killed(archived, target, "setting aside")
+    archived.etcdctl(NAMES[0], "put /since 1")
+    done = archived.inv("restore", target, "--yes").ok()
+    assert phrase("is complete now") in done.stdout
+    assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
+    if point == "time":
+        restores.killed(archived, after_role, "setting aside")
+        archived.inv("restore", before_role, "--yes").failed(3)
+        assert "other-snapshot" in archived.refusal_kinds()
 
 
 def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:

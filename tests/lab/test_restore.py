@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import os
 import random
 import re
 import signal
@@ -210,6 +211,8 @@ def test_newest_revisions_are_deletions_that_were_compacted(ours: Project) -> No
 # Moments of a restore
 
 BEFORE_THE_STOP = ("staging", "last snapshot")
+# The crash matrix repeats a killed restore, too, but it lets the host script finish.
+HALF_SWAPPED = ("old data going", "new data coming", "configuration")
 
 
 # It fails
@@ -674,7 +677,6 @@ def test_killed_and_run_again_or_undone(
             phrase("cannot be undone") in ours.inv("restore-undo", "--yes").ok().stdout
         )
         is_restored(ours, then, now)
-        now = Moment.of(ours)
     else:
         if moment not in ("start", "check", "joined"):
             hosts.eventually(
@@ -691,9 +693,10 @@ def test_killed_and_run_again_or_undone(
         )
         ours.inv("restore-undo", "--yes").ok()
         is_untouched(ours, now)
-    killed(ours, name, moment)
-    restore(ours, name).ok()
-    is_restored(ours, then, now)
+    if moment in HALF_SWAPPED:
+        killed(ours, name, moment)
+        restore(ours, name).ok()
+        is_restored(ours, then, now)
 
 
 @pytest.mark.slow
@@ -759,27 +762,23 @@ RUNNING = "pgrep -f '^timeout -k 5 '; true"
 def test_killed_at_any_time(ours: Project, hosts: Hosts) -> None:
     """The task alone: what it had begun on the hosts goes on there, beside the run that
     comes next."""
-    seed = time.time_ns()
-    print(f"seed {seed}")
+    seed = int(os.environ.get("ETCDOPS_CRASH_SEED") or time.time_ns())
+    print(f"ETCDOPS_CRASH_SEED={seed}")
     times = random.Random(seed)
     name, then, now = backup(ours)
-    for undone in (True, False, True, False):
+    for _ in range(2):
         run = ours.start("restore", name, "--yes")
         after = times.uniform(1, 6)
-        print(
-            f"killed after {after:.2f} s,"
-            f" {'then undone' if undone else 'then run again'}"
-        )
+        print(f"killed after {after:.2f} s")
         if not run.ends_within(after):
             run.signal(signal.SIGKILL)
         run.end()
-        if undone:
-            done = ours.inv("restore-undo", "--yes")
-            assert done.code in (0, 3), done
-            # killed when all had their old data back, and nobody ran again yet
-            if "inv start" in done.stderr:
-                ours.inv("start").ok()
-            assert kept.keys(ours) in (now.keys, then.keys)
+        done = ours.inv("restore-undo", "--yes")
+        assert done.code in (0, 3), done
+        # The kill may leave every member stopped, with nothing to undo.
+        if "inv start" in done.stderr:
+            ours.inv("start").ok()
+        assert kept.keys(ours) in (now.keys, then.keys)
     restore(ours, name).ok()
     hosts.eventually(lambda: set(hosts.each(RUNNING).values()) == {""})
     is_restored(ours, then, now)

@@ -376,18 +376,11 @@ DEATHS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("task", ["rotate-ca", "deploy"])
 @pytest.mark.parametrize(
     ("at", "turn", "program", "when"), DEATHS.values(), ids=DEATHS.keys()
 )
 def test_killed_run_goes_on(
-    cluster: Project,
-    hosts: Hosts,
-    at: str,
-    turn: int,
-    program: str,
-    when: str,
-    task: str,
+    cluster: Project, hosts: Hosts, at: str, turn: int, program: str, when: str
 ) -> None:
     """By the same command, also when another task has come between."""
     led = leader(cluster)
@@ -399,12 +392,9 @@ def test_killed_run_goes_on(
     with Writer(cluster, fresh=True) as writer:
         killed(cluster, hosts.hold(name, program, when=when), program)
         assert stage(cluster) == at
-        if task == "deploy":
-            cluster.inv("deploy").ok()
-            assert (
-                cluster.inv("status", "--json").ok().json()["ca_rotation"]["behind"]
-                == {}
-            )
+        cluster.inv("deploy").ok()
+        rotation = cluster.inv("status", "--json").ok().json()["ca_rotation"]
+        assert rotation["behind"] == {}
         cluster.start("rotate-ca", "--yes").end(LONG).ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)

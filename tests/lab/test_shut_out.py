@@ -37,6 +37,7 @@ def ask(tls: ssl.SSLContext | None) -> str:
     with socket.create_connection((address("etcd01"), 2379), timeout=10) as plain:
         own = str(plain.getsockname()[0])
         name = address("etcd01")
+        # Most of these connections are meant to be rejected.
         with (
             suppress(OSError),
             tls.wrap_socket(plain, server_hostname=name) if tls else plain as stream,
