@@ -1,4 +1,4 @@
-"""The monthly reboot of real hosts, while clients write."""
+"""Rolling reboots of real hosts."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ BOOT = "cat /proc/sys/kernel/random/boot_id"
 NO_SSHD = "/etc/ssh/sshd_not_to_be_run"  # Debian's unit does not start while it exists
 
 
-def answers(address: str) -> bool:
-    """Whether this host's sshd takes connections."""
+def accepts_ssh(address: str) -> bool:
+    """Return whether the host accepts connections on the SSH port."""
     # The connection fails until the host has booted.
     with (
         contextlib.suppress(OSError),
@@ -27,7 +27,7 @@ def answers(address: str) -> bool:
     return False
 
 
-def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
+def test_killed_reboot_resumes_with_remaining_hosts_and_loses_no_write(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(BOOT)
@@ -35,7 +35,7 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
     hosts.each("rm -f /root/patched")
 
     def rebooted() -> set[str]:
-        # one that goes down at this moment does not answer
+        # A host that is shutting down does not respond.
         now = {
             name: hosts.sh(name, BOOT, check=False) for name in NAMES if hosts.pid(name)
         }
@@ -47,9 +47,9 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
         process.signal(signal.SIGKILL)
         process.end()
         first = rebooted()
-        # the next run connects to it, and its sshd starts last
+        # The next run needs sshd, which starts last.
         hosts.eventually(
-            lambda: all(answers(member["address"]) for member in members())
+            lambda: all(accepts_ssh(member["address"]) for member in members())
         )
         done = cluster.inv(*command).ok()
     assert len(first) == 1
@@ -67,11 +67,11 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
 
 
 @pytest.mark.slow
-def test_sigterm_ends_the_wait_for_a_host_that_does_not_come_back(
+def test_sigterm_stops_waiting_for_an_unreachable_host(
     cluster: Project, hosts: Hosts
 ) -> None:
     def start_sshd(name: str) -> str:
-        """'' while the host is booting."""
+        """Start sshd, or return '' while the host is booting."""
         start = f"rm -f {NO_SSHD} && systemctl start ssh.service && echo started"
         return hosts.sh(name, start, check=False) if hosts.pid(name) else ""
 

@@ -1,4 +1,4 @@
-"""snapshot.rebuild with the damaged folders of a real etcd on loopback."""
+"""snapshot.rebuild on damaged data directories of a real etcd on loopback."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ UNPROVEN = phrase("was restored from")
 NOTHING_LOST = phrase("nothing is lost")
 CONFIRMED = phrase("that the database still has")
 TORN = phrase("only partly written")
-# as nobody and without any capability, but with root's files
+# Run as nobody, without capabilities, but as the owner of root's files.
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
 Histories = Callable[[str], History]
 
@@ -67,12 +67,15 @@ def raised(state: tuple[int, dead.Keys]) -> tuple[int, dead.Keys]:
     return revision + BUMP, keys
 
 
-def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -> None:
+def test_damaged_data_directory_is_rebuilt_into_a_snapshot(
+    history: History, tmp_path: Path
+) -> None:
     data = history.copy(tmp_path)
     dead.zero_a_page(data)
     before = contents(data)
     done = history.rebuild(tmp_path, f"--base={history.base}")
-    # the random client repeats each put, so none proves the place of the base
+    # The random client repeats each put, so no put identifies the base's position in
+    # the WAL.
     assert FIRST in done.stdout.splitlines()[0]
     assert CONFIRMED in done.stdout
     assert NOTHING_LOST in done.stdout
@@ -86,7 +89,7 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
     assert phrase("a running etcd holds") in refused.stderr
 
 
-# the damage, the start, how many revisions are lost, and what is said
+# Damage, starting point, number of lost revisions, and expected message.
 CASES = [
     (
         [dead.spoil_freelist, dead.lose_snap_files],
@@ -111,7 +114,7 @@ CASES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, NEWEST["3.7"]])
-def test_each_kind_of_damage(
+def test_each_kind_of_damage_is_rebuilt_and_reported(
     histories: Histories, tmp_path: Path, version: str
 ) -> None:
     history = histories(version)
@@ -156,7 +159,7 @@ def test_a_snapshot_of_another_cluster_is_refused(
 ) -> None:
     dead.lose_database(history.copy(tmp_path))
     stranger = Etcd(history.etcd.programs, tmp_path / "stranger")
-    # as a cluster that was set up again: its member gets the same id
+    # A cluster that is set up again with the same flags gets the same member ID.
     twin = Etcd(history.etcd.programs, tmp_path / "twin")
     twin.peer = history.etcd.peer
     twin.flags[1:] = history.etcd.flags[1:]
@@ -176,8 +179,8 @@ def test_a_snapshot_of_another_cluster_is_refused(
 
 
 @pytest.mark.slow
-def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> None:
-    """As in a cluster that has run for days. Its etcd comes from the cache."""
+def test_deletion_is_undone_after_the_first_wal_file_is_purged(tmp_path: Path) -> None:
+    """The WAL resembles that of a long-running cluster; etcd comes from the cache."""
     programs = unpack(OLD, tmp_path / "cache/etcdops/programs")
     etcd = Etcd(programs, tmp_path / "data")
 
@@ -194,7 +197,7 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
         etcd.ask("kv/put", put("/filler"))
         etcd.save(tmp_path / "too-old.db")
         for _ in range(66):
-            # it is logged, but not stored
+            # The lease does not exist, so the put reaches the WAL but not the database.
             etcd.ask("kv/put", put("/filler", "x" * 1_000_000, lease=7))
         etcd.ask("kv/put", put("/filler"))
         etcd.save(tmp_path / "base.db")
@@ -231,7 +234,7 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-def test_a_restored_cluster_does_not_begin_empty(
+def test_wal_of_a_restored_cluster_is_not_replayed_from_empty(
     history: History, tmp_path: Path
 ) -> None:
     etcd = Etcd(history.etcd.programs, tmp_path / "data")
@@ -248,7 +251,7 @@ def test_a_restored_cluster_does_not_begin_empty(
 
 
 def write(etcd: Etcd, folder: str, count: int) -> None:
-    """As Kubernetes does: each key is created, and changed if nobody else has."""
+    """Create each key and update it conditionally, as Kubernetes does."""
     for number in range(count):
         key = f"/{folder}/{number}"
         created = etcd.ask("kv/put", put(key, "new"))["header"]["revision"]
@@ -271,10 +274,10 @@ def state_of(etcd: Etcd) -> History:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [OLDEST, VERSION])
-def test_the_base_is_the_snapshot_that_was_restored(
+def test_restored_snapshot_serves_as_an_unconfirmed_base(
     tmp_path: Path, version: str
 ) -> None:
-    """With the same name and URL, so members and entries have the same numbers."""
+    """Restores keep the name and URL, so member IDs and entry numbers repeat."""
     etcd = Etcd(unpack(version, tmp_path / "release"), tmp_path / "data")
     with etcd.running():
         write(etcd, "old", 5)
@@ -288,7 +291,7 @@ def test_the_base_is_the_snapshot_that_was_restored(
         words = [tool, "snapshot", "restore", file, *etcd.flags, *flags]
         subprocess.run(words, cwd=tmp_path, check=True, timeout=60)
 
-    # the WAL is longer than the snapshot's last entry, or shorter
+    # The WAL first extends past the snapshot's last entry, then stops before it.
     for bump, count in ((0, 25), (1_000_000_000 * can_bump, 2)):
         restore(bump)
         with etcd.running():
@@ -310,7 +313,7 @@ def test_the_base_is_the_snapshot_that_was_restored(
         said = truth.rebuild(tmp_path, "--base=own.db").stdout
         assert "own.db" in said.splitlines()[0] and NOTHING_LOST in said
 
-    # a later snapshot was restored, or the revision was raised by another number
+    # The cluster was restored from a later snapshot, or with a different bump.
     restore(20 * can_bump, "old.db" if can_bump else "own.db")
     with etcd.running():
         write(etcd, "new", 25)
@@ -321,7 +324,7 @@ def test_the_base_is_the_snapshot_that_was_restored(
 
 
 @pytest.mark.slow
-def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
+def test_alarm_is_reported_and_the_result_passes_a_test_restore(tmp_path: Path) -> None:
     programs = unpack(OLD, tmp_path / "cache/etcdops/programs")
     etcd = Etcd(programs, tmp_path / "data")
     with etcd.running():
@@ -340,7 +343,7 @@ def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
-    """It looks as if an alarm had kept the writes before it out of the base."""
+    """The disarm suggests that an alarm kept earlier writes out of the base."""
     etcd = Etcd(unpack(OLDEST, tmp_path / "release"), tmp_path / "data")
     with etcd.running():
         member = etcd.ask("kv/put", put("/a"))["header"]["member_id"]
@@ -355,7 +358,7 @@ def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_closed_folder_is_named_as_that(tmp_path: Path) -> None:
+def test_unreadable_directory_reports_permission_denied(tmp_path: Path) -> None:
     (tmp_path / "data/member/snap").mkdir(parents=True)
     (tmp_path / "data").chmod(0)
     for words in (
@@ -370,7 +373,7 @@ def test_a_closed_folder_is_named_as_that(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_users_an_upgrade_and_a_write_that_is_not_committed(
+def test_rebuild_replays_auth_an_upgrade_and_an_uncommitted_write(
     history: History, tmp_path: Path
 ) -> None:
     etcd = Etcd(unpack(OLD, tmp_path / "old"), tmp_path / "data")
@@ -393,17 +396,17 @@ def test_users_an_upgrade_and_a_write_that_is_not_committed(
 
 
 @pytest.mark.slow
-def test_an_ordinary_user_with_the_folder_of_one_of_three(
+def test_unprivileged_user_rebuilds_from_the_wal_of_a_follower(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """The host of a follower has lost its power, and its database."""
+    """Simulate a follower that lost power and its database."""
     cluster = project()
     cluster.inv("deploy").ok()
     kept.fill(cluster, "before")
     cluster.inv("move-leader", "etcd01").ok()
     kept.fill(cluster, "after")
     keys = kept.keys(cluster)
-    cluster.etcdctl("etcd03", "get /any")  # it answers when it has every write
+    cluster.etcdctl("etcd03", "get /any")  # a linearizable read waits for all writes
     hosts.sh("etcd03", "systemctl kill --signal=STOP etcd")
     pack = "tar -czC /var/lib/etcd --exclude=db default.etcd"
     (tmp_path / "data.tgz").write_bytes(stored.run(hosts, "etcd03", pack))

@@ -162,7 +162,7 @@ def test_an_unfinished_commit_may_overwrite_the_previous_one(
     before = changes()
     with Database(data / DATABASE) as db:
         latest, previous = db.commits()
-    # The list of buckets now has a later entry number, but leads to the old keys.
+    # The list of buckets gets a later entry number, but still points to the old keys.
     pages = (data / DATABASE).read_bytes()
     page = pages[previous.root * PAGE :][:PAGE]
     newer = pages[latest.root * PAGE :][:PAGE]
@@ -203,7 +203,7 @@ def put_keys_in_place_of_leases(data: Path) -> None:
         (put_keys_in_place_of_leases, phrase("a page of its ") + phrase("leases")),
     ],
 )
-def test_allow_damage_finds_keys_that_no_commit_leads_to(
+def test_allow_damage_finds_keys_that_no_commit_references(
     recording: Recording, data: Path, damage, cause: str
 ) -> None:
     damage(data)
@@ -291,7 +291,7 @@ def test_a_base_is_not_recommended_over_later_writes(
     assert result(data).values == recording.state(-1).values
 
 
-def test_an_intact_database_from_before_the_wal_is_named_as_such(
+def test_database_older_than_the_wal_is_reported_as_intact(
     recording: Recording, data: Path
 ) -> None:
     shutil.copy(recording.steps[0] / DATABASE, data / DATABASE)

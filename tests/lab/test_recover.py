@@ -1,5 +1,4 @@
-"""recover on real members: hosts lost for good, a new cluster of what the others hold,
-and hosts that come back."""
+"""The recover task: build a new cluster from the survivors of a lost quorum."""
 
 from __future__ import annotations
 
@@ -42,13 +41,13 @@ LEFTOVERS = (
     " 2>/dev/null; pgrep -af '[e]tcd --name salvage|[e]tcd --data-dir"
     " /var/lib/etcd/.etcdops'; true"
 )
-# of the member itself: it answers without a quorum
+# A serializable read, which works without a quorum.
 OWN = "--consistency=s get --prefix --keys-only /kept/"
 
 
 @pytest.fixture
 def ours(project: NewProject, tmp_path: Path) -> Project:
-    """A cluster of the test's own, with a store of its own, and something in it."""
+    """Deploy a cluster with a private store and some keys."""
     return deployed(
         project(backup={"dir": str(tmp_path / "store")}, ssh={"connect_timeout": 1})
     )
@@ -61,7 +60,7 @@ def deployed(new: Project) -> Project:
 
 
 def lose(project: Project, names: Sequence[str] = LOST) -> None:
-    """The power of these hosts off, one after the other."""
+    """Power off the hosts, one at a time."""
     for name in names:
         project.hosts.lab.off(name)
 
@@ -71,7 +70,7 @@ def recover(project: Project, *words: str) -> Done:
 
 
 def rescues(project: Project) -> list[Manifest]:
-    """What recover has saved, newest first."""
+    """Return the manifests of the rescue backups, newest first."""
     rows = project.inv("snapshot.list", "--json").ok().json()["backups"]
     store = Path(project.config["backup"]["dir"])
     manifests = [Manifest.read(store / f"{row['name']}.json") for row in rows]
@@ -79,7 +78,7 @@ def rescues(project: Project) -> list[Manifest]:
 
 
 def nothing_left(hosts: Hosts, names: Sequence[str] = (SURVIVOR,)) -> None:
-    """No trace of a recovery, but for what it has set aside."""
+    """Wait until a recovery has left nothing but the data that it set aside."""
     leftovers: dict[str, str] = {}
     try:
         hosts.eventually(
@@ -100,8 +99,10 @@ def is_recovered(
     *,
     bump: int = BUMP,
 ) -> None:
-    """A cluster of just ``names``, another than ``old``, with all of ``keys``; nothing
-    is left of the way there."""
+    """Assert that exactly ``names`` form a new cluster that has all ``keys``.
+
+    ``old`` is the ID of the previous cluster.
+    """
     ids = {kept.cluster_id(project, name) for name in names}
     assert len(ids) == 1
     assert ids != {old}
@@ -121,8 +122,8 @@ def is_recovered(
     nothing_left(project.hosts, names)
 
 
-def settled_on(project: Project, name: str) -> None:
-    """``name`` can commit, again."""
+def wait_for_quorum(project: Project, name: str) -> None:
+    """Wait until the member ``name`` can commit."""
     project.hosts.eventually(
         lambda: (
             "is healthy"
@@ -131,9 +132,8 @@ def settled_on(project: Project, name: str) -> None:
     )
 
 
-def runs(hosts: Hosts, *names: str) -> None:
-    """etcd does, on each of them; it answers nobody there, since it was started without
-    a quorum."""
+def wait_for_etcd(hosts: Hosts, *names: str) -> None:
+    """Wait for an etcd process on each host; without a quorum it does not respond."""
     hosts.eventually(
         lambda: "0" not in hosts.each("systemctl show etcd -P MainPID", names).values()
     )
@@ -162,14 +162,16 @@ def wal_position(done: Done) -> tuple[int, int, int]:
     return index, committed, revision
 
 
-def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
+def test_cluster_is_recovered_from_one_survivor_of_three(
+    ours: Project, hosts: Hosts
+) -> None:
     old = kept.cluster_id(ours)
     token = json.loads(hosts.sh(SURVIVOR, "cat /etc/etcd/identity.json"))["token"]
     with Writer(ours, patience=1) as writer:
         hosts.eventually(lambda: len(writer.acknowledged) > 30)
         hosts.lab.off("etcd01")
         seen = len(writer.acknowledged)
-        # the survivor has what was before
+        # Further acknowledgments show that the survivor has all earlier writes.
         hosts.eventually(lambda: len(writer.acknowledged) > seen + 2)
         hosts.lab.off("etcd03")
     keys = set(writer.acknowledged) | {f"{kept.PREFIX}first/{n:03d}" for n in range(30)}
@@ -189,7 +191,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
         token != json.loads(hosts.sh(SURVIVOR, "cat /etc/etcd/identity.json"))["token"]
     )
 
-    # What it was lies beside it, and in the store.
+    # The old data is kept both on the host and in the store.
     (rescue,) = rescues(ours)
     assert (rescue.member, rescue.revision, rescue.cluster_id) == (
         SURVIVOR,
@@ -202,7 +204,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     assert hosts.sh(SURVIVOR, f"stat -c %i {aside}/default.etcd") == inode
     ours.inv("snapshot.verify", rescue.name, "--drill").ok()
 
-    # It says who is missing, and there is nothing to recover any more.
+    # status reports the missing hosts, and another recovery is refused.
     status = ours.inv("status", "--json").failed(4, "etcd01: ", "etcd03: ").json()
     assert [row["role"] for row in status["members"]] == [
         "unreachable",
@@ -213,11 +215,11 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     recover(ours).failed(3, SURVIVOR)
     assert "has-quorum" in ours.refusal_kinds()
 
-    # The old members are a quorum of the old cluster once they are back. They stay out
-    # of the new one, and it is told.
+    # The returning members form a quorum of the old cluster. They stay out of the new
+    # one, and status and deploy report them.
     for name in LOST:
         hosts.lab.on(name)
-    settled_on(ours, LOST[0])
+    wait_for_quorum(ours, LOST[0])
     assert kept.cluster_id(ours, LOST[0]) == old
     ours.inv("status").failed(
         5, phrase("still in the cluster from before"), "inv add-member etcd01"
@@ -225,7 +227,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     ours.inv("deploy").failed(3, "inv add-member etcd01")
     assert "etcd01" in ours.refusal_kinds()["older-cluster"]
 
-    # They join again, as it has said.
+    # They rejoin through the recommended commands.
     ours.inv("add-member", LOST[0]).failed(
         3, phrase("serves in the cluster from before")
     )
@@ -236,7 +238,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_in_the_write_ahead_log_alone_is_not_lost(
+def test_writes_only_in_the_wal_are_recovered(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
@@ -262,11 +264,10 @@ def test_what_is_in_the_write_ahead_log_alone_is_not_lost(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.4.23", VERSION])
-def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
+def test_entries_not_known_to_be_committed_are_recovered(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
 ) -> None:
-    """The last entries of a WAL may have been acknowledged by those that are lost: it
-    is told with the next."""
+    """The lost members may have acknowledged the last entries of the WAL."""
     ours = deployed(
         project(
             version=version,
@@ -287,10 +288,10 @@ def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
 
 
 @pytest.mark.slow
-def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) -> None:
-    """A power cut may take more from the WAL than from the database."""
+def test_writes_only_in_the_database_are_recovered(ours: Project, hosts: Hosts) -> None:
+    """A power loss can leave the database ahead of the WAL."""
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
-    hosts.sh(SURVIVOR, "sleep 1")  # until etcd has committed its database
+    hosts.sh(SURVIVOR, "sleep 1")  # let etcd commit its batch to the database
     lose(ours)
     hosts.sh(SURVIVOR, "systemctl kill --signal=KILL etcd; systemctl stop etcd")
     (log,) = Path(
@@ -316,7 +317,7 @@ def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) 
         (NEW, True),
     ],
 )
-def test_every_release(
+def test_recover_works_with_every_release(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str, tls: bool
 ) -> None:
     ours = deployed(
@@ -340,7 +341,7 @@ def test_every_release(
     ours.healthy()
 
 
-# Refused, and nothing is changed
+# Refusals
 
 
 @pytest.mark.slow
@@ -362,7 +363,7 @@ def test_refused_while_enough_hosts_have_their_data(
 
 
 @pytest.mark.slow
-def test_nobody_is_left(ours: Project, hosts: Hosts) -> None:
+def test_recover_fails_without_a_survivor(ours: Project, hosts: Hosts) -> None:
     lose(ours)
     hosts.sh(SURVIVOR, BARE)
     refuses(ours, "no-data", "inv restore")
@@ -370,8 +371,10 @@ def test_nobody_is_left(ours: Project, hosts: Hosts) -> None:
     recover(ours).failed(4, "etcd01: ", "etcd02: ", "etcd03: ")
 
 
-def test_a_host_that_answers_is_not_lost(ours: Project, hosts: Hosts) -> None:
-    """Where SSH lets nobody in, etcd may well run: a quorum, even."""
+def test_host_that_rejects_the_login_is_not_considered_lost(
+    ours: Project, hosts: Hosts
+) -> None:
+    """Its etcd may still be running, and may even be part of a quorum."""
     hosts.sh("etcd01", "mv /root/.ssh/authorized_keys /root/.ssh/away")
     lose(ours, ["etcd03"])
     try:
@@ -382,7 +385,9 @@ def test_a_host_that_answers_is_not_lost(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
+def test_recover_changes_nothing_until_checked_and_confirmed(
+    ours: Project, hosts: Hosts
+) -> None:
     lose(ours)
     refuses(ours, "no-terminal", "--yes", task=("recover",))
     before = hosts.sh(
@@ -393,7 +398,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     assert {line.split()[0] for line in listed.lines} == {"here", "etcd02"}
     assert "systemctl stop etcd" in listed.stdout
     pki, away = ours.folder / "pki", ours.folder / "away"
-    pki.rename(away)  # new CAs would cut every client off
+    pki.rename(away)  # new CAs would lock out every client
     refuses(ours, "pki-of-other-cluster", "/etc/etcd/ssl/ca.pem")
     away.rename(pki)
     with ours.changed("cluster", settings={"quota-backend-bytes": 16384}):
@@ -415,7 +420,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
+def test_full_disk_leaves_the_survivor_unchanged(ours: Project, hosts: Hosts) -> None:
     hosts.sh(
         SURVIVOR,
         "systemctl stop etcd && mv /var/lib/etcd /var/lib/etcd-was && mkdir -m 700"
@@ -429,20 +434,18 @@ def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
     done = recover(ours).failed(4, "etcd02: ", "MiB needed for a copy and a snapshot")
     assert "inv recover" in done.stderr
     nothing_left(hosts)
-    runs(hosts, SURVIVOR)
+    wait_for_etcd(hosts, SURVIVOR)
     assert rescues(ours) == []
-    hosts.lab.on("etcd01")  # and it had better: the others come back
-    settled_on(ours, SURVIVOR)
+    hosts.lab.on("etcd01")  # restores the old cluster's quorum
+    wait_for_quorum(ours, SURVIVOR)
     assert ours.etcdctl(SURVIVOR, OWN) == keys
 
 
-# More than one host is there
+# Several reachable hosts
 
 
 @pytest.mark.slow
-def test_a_new_host_beside_the_survivor_is_a_member_too(
-    ours: Project, hosts: Hosts
-) -> None:
+def test_empty_host_joins_the_recovered_cluster(ours: Project, hosts: Hosts) -> None:
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
     lose(ours, ["etcd01"])
     hosts.sh("etcd03", BARE)
@@ -452,11 +455,10 @@ def test_a_new_host_beside_the_survivor_is_a_member_too(
 
 
 @pytest.mark.slow
-def test_three_of_five_hosts_are_lost_and_come_back(
+def test_newest_survivor_is_used_and_three_lost_hosts_rejoin(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """The furthest of two survivors; then the old cluster beside the new one, and the
-    documented way out."""
+    """The lost hosts return as a second cluster, then rejoin as documented."""
     with hosts.more(5) as five:
         ours = deployed(
             project(
@@ -468,11 +470,11 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         old, all_ = kept.cluster_id(ours), [member["name"] for member in five]
         lost = ["etcd01", "etcd03", "etcd05"]
         hosts.lab.off("etcd02")
-        settled_on(ours, "etcd04")
+        wait_for_quorum(ours, "etcd04")
         kept.fill(ours, "last", name="etcd04")
         keys = set(kept.keys(ours, "etcd04"))
         lose(ours, lost)
-        # it would send them to etcd02
+        # As long as etcd04 is the leader, it would replicate its writes to etcd02.
         hosts.eventually(lambda: not kept.status(ours, "etcd04").get("leader"))
         hosts.lab.on("etcd02")
         done = recover(ours).ok()
@@ -487,7 +489,7 @@ def test_three_of_five_hosts_are_lost_and_come_back(
             ).values()
         ) == {"1"}
 
-        hosts.lab.on("etcd01")  # alone it waits
+        hosts.lab.on("etcd01")  # has no quorum on its own
         hosts.eventually(
             lambda: hosts.sh("etcd01", "systemctl is-active etcd; true") == "activating"
         )
@@ -495,7 +497,7 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         assert '"etcd01"' not in ours.etcdctl("etcd02", "member list --write-out=json")
         hosts.lab.on("etcd03")
         hosts.lab.on("etcd05")
-        settled_on(ours, "etcd01")
+        wait_for_quorum(ours, "etcd01")
         assert kept.cluster_id(ours, "etcd01") == old
         ours.inv("status").failed(5, phrase("are in different clusters"))
         ours.inv("backup").failed(5, phrase("are separate clusters"))
@@ -510,11 +512,10 @@ def test_three_of_five_hosts_are_lost_and_come_back(
 
 
 @pytest.mark.slow
-def test_the_furthest_cannot_be_saved(
+def test_recover_fails_if_the_newest_survivor_cannot_be_saved(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """Another survivor, which is behind, is no substitute that is taken without a
-    word."""
+    """A survivor with older data is used only if the operator chooses it."""
     with hosts.more(5) as five:
         ours = deployed(
             project(
@@ -526,10 +527,10 @@ def test_the_furthest_cannot_be_saved(
         old = kept.cluster_id(ours)
         early = set(kept.keys(ours))
         hosts.lab.off("etcd02")
-        settled_on(ours, "etcd04")
+        wait_for_quorum(ours, "etcd04")
         kept.fill(ours, "last", name="etcd04")
         lose(ours, ["etcd01", "etcd03", "etcd05"])
-        # it would send them to etcd02
+        # As long as etcd04 is the leader, it would replicate its writes to etcd02.
         hosts.eventually(lambda: not kept.status(ours, "etcd04").get("leader"))
         hosts.lab.on("etcd02")
         hosts.put("etcd04", "/usr/local/sbin/cp", "#!/bin/sh\nexit 1")
@@ -539,7 +540,7 @@ def test_the_furthest_cannot_be_saved(
             phrase("has the newest data of all survivors"),
         )
         nothing_left(hosts, ("etcd02", "etcd04"))
-        runs(hosts, "etcd02", "etcd04")
+        wait_for_etcd(hosts, "etcd02", "etcd04")
         ours.config["members"] = [
             member for member in five if member["name"] != "etcd04"
         ]
@@ -548,7 +549,7 @@ def test_the_furthest_cannot_be_saved(
         is_recovered(ours, early, old, ("etcd02",))
 
 
-# Killed at every step, and the same again
+# Interrupted recoveries
 
 PACKS = "case $(readlink /proc/$$/fd/5) in {file}) true ;; *) false ;; esac"
 MOMENTS: dict[str, tuple[str, str]] = {
@@ -574,7 +575,7 @@ MOMENTS: dict[str, tuple[str, str]] = {
         'case $* in "-rf -- /var/lib/etcd/restore-"*) true ;; *) false ;; esac',
     ),
 }
-# BARE deletes it, and so whatever else has been on the hosts since
+# BARE deletes this directory, so its absence shows that the hosts were reset.
 SAVED = "/var/lib/etcd-saved"
 SAVE = (
     f"systemctl stop etcd; mkdir {SAVED} && cp -a /var/lib/etcd {SAVED}/data && cp -a"
@@ -585,16 +586,15 @@ AGAIN = (
     f" /usr/bin/etcdctl /run/etcdops-hold; cp -a {SAVED}/data /var/lib/etcd && cp -a"
     f" {SAVED}/conf /etc/etcd && systemctl start --no-block etcd"
 )
-# What runs on a host for a task: the connection is gone with the task, and the script
-# is not.
+# Host scripts outlive the task and its connection, so they are killed separately.
 KILL_SCRIPTS = (
     "for pid in $(pgrep -f '^timeout (-k 5|100) '); do kill -9 -$pid; done; true"
 )
 
 
 @dataclass(frozen=True)
-class LostForGood:
-    """A cluster of which only the survivor is left, and what it was."""
+class LostQuorum:
+    """A cluster with a single survivor, and its original keys and ID."""
 
     project: Project
     keys: set[str]
@@ -602,18 +602,18 @@ class LostForGood:
 
 
 @pytest.fixture(scope="module")
-def remembered() -> list[LostForGood]:
-    """The one that tests share, if there is one already."""
+def remembered() -> list[LostQuorum]:
+    """Hold the cluster that tests share, once it exists."""
     return []
 
 
 @pytest.fixture
 def lost(
-    remembered: list[LostForGood],
+    remembered: list[LostQuorum],
     hosts: Hosts,
     tmp_path_factory: pytest.TempPathFactory,
-) -> LostForGood:
-    """As if the others had been lost just now."""
+) -> LostQuorum:
+    """Reset the survivor to its state right after the other hosts were lost."""
     folder = tmp_path_factory.mktemp("lost")
     if (
         not remembered
@@ -629,7 +629,7 @@ def lost(
                 ssh={"connect_timeout": 1},
             )
         )
-        remembered[:] = [LostForGood(new, set(kept.keys(new)), kept.cluster_id(new))]
+        remembered[:] = [LostQuorum(new, set(kept.keys(new)), kept.cluster_id(new))]
         lose(new)
         hosts.sh(SURVIVOR, SAVE)
     (state,) = remembered
@@ -639,9 +639,8 @@ def lost(
     return state
 
 
-def stopped_at(lost: LostForGood, moment: str, number: signal.Signals) -> Done:
-    """A recovery that gets a signal while it is at ``moment``; with SIGKILL all that it
-    runs on the host ends, too."""
+def stopped_at(lost: LostQuorum, moment: str, number: signal.Signals) -> Done:
+    """Signal a recovery at ``moment``; SIGKILL also kills its host scripts."""
     hosts, (program, when) = lost.project.hosts, MOMENTS[moment]
     if program == "etcdctl":
         hosts.sh(SURVIVOR, "ln -sf /usr/local/bin/etcdctl /usr/bin/etcdctl")
@@ -661,7 +660,9 @@ def stopped_at(lost: LostForGood, moment: str, number: signal.Signals) -> Done:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_killed_and_run_again(lost: LostForGood, hosts: Hosts, moment: str) -> None:
+def test_killed_recovery_completes_when_repeated(
+    lost: LostQuorum, hosts: Hosts, moment: str
+) -> None:
     assert stopped_at(lost, moment, signal.SIGKILL).code == -signal.SIGKILL
     lines = lost.project.inv("recover", "--dry-run").ok().lines
     assert {line.split()[0] for line in lines} <= {"here", "etcd02"}
@@ -671,22 +672,21 @@ def test_killed_and_run_again(lost: LostForGood, hosts: Hosts, moment: str) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", ["copying", "staging", "new data coming", "check"])
-def test_interrupted_the_survivor_is_as_it_was(
-    lost: LostForGood, hosts: Hosts, moment: str
+def test_ctrl_c_leaves_the_survivor_unchanged(
+    lost: LostQuorum, hosts: Hosts, moment: str
 ) -> None:
     inode = hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd")
     stopped_at(lost, moment, signal.SIGINT).failed(130, UNCHANGED)
     assert hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd") == inode
-    runs(hosts, SURVIVOR)
+    wait_for_etcd(hosts, SURVIVOR)
     nothing_left(hosts)
     recover(lost.project).ok()
     is_recovered(lost.project, lost.keys, lost.id)
 
 
 @pytest.mark.slow
-def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
-    """Before the swap of a run that is at work; and after one that was killed, which
-    had stopped what is there."""
+def test_returning_quorum_cancels_the_recovery(ours: Project, hosts: Hosts) -> None:
+    """A lost host returns during one recovery, and after another was killed."""
     keys, old = kept.keys(ours), kept.cluster_id(ours)
     lose(ours)
     held = hosts.hold(SURVIVOR, *MOMENTS["staging"])
@@ -697,7 +697,7 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     run.end().failed(3, "etcd01")
     assert "lost-host-is-back" in ours.refusal_kinds()
     nothing_left(hosts)
-    settled_on(ours, SURVIVOR)
+    wait_for_quorum(ours, SURVIVOR)
 
     lose(ours, ["etcd01"])
     held = hosts.hold(SURVIVOR, *MOMENTS["copying"])
@@ -712,15 +712,16 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     (step,) = ours.inv("recover", "--dry-run").ok().lines
     assert step.startswith(SURVIVOR) and "systemctl start etcd" in step
     assert phrase("is cancelled, and etcd starts") in recover(ours).ok().stdout
-    # a copy begins with a dot
+    # ls omits temporary copies, whose names start with a dot.
     assert hosts.sh(SURVIVOR, "ls /var/lib/etcd").split() == ["default.etcd"]
-    settled_on(ours, SURVIVOR)
+    wait_for_quorum(ours, SURVIVOR)
     assert (kept.keys(ours, SURVIVOR), kept.cluster_id(ours, SURVIVOR)) == (keys, old)
 
 
 @pytest.mark.slow
-def test_the_new_cluster_does_not_come_up(lost: LostForGood, hosts: Hosts) -> None:
-    """Its etcd cannot start: the survivor is as it was."""
+def test_failed_start_leaves_the_survivor_unchanged(
+    lost: LostQuorum, hosts: Hosts
+) -> None:
     hosts.put(
         SURVIVOR,
         "/etc/systemd/system/etcd.service.d/broken.conf",
@@ -739,12 +740,12 @@ def test_the_new_cluster_does_not_come_up(lost: LostForGood, hosts: Hosts) -> No
     is_recovered(lost.project, lost.keys, lost.id)
 
 
-# What is set aside
+# Data that is set aside
 
 
 @pytest.mark.slow
-def test_what_is_set_aside_is_listed_and_dropped_by_name(
-    lost: LostForGood, hosts: Hosts
+def test_set_aside_data_is_listed_and_dropped_by_name(
+    lost: LostQuorum, hosts: Hosts
 ) -> None:
     project = lost.project
     recover(project).ok()

@@ -1,5 +1,8 @@
-"""Types docs/rehearse.md, while production is written to. The reader's SSH key opens
-the spare host, and lets them read the store. It opens nothing of production."""
+"""Run the commands of docs/rehearse.md while clients write to production.
+
+The reader's SSH key gives access to the spare host and read access to the store, but no
+access to production.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ KEYS = "/root/.ssh/authorized_keys"
 
 @dataclass
 class Reader:
-    """Somebody on a new machine, who has an SSH key and the secret age key."""
+    """An operator on a new machine, with an SSH key and the age identity."""
 
     home: Path
     folder: Path
@@ -76,7 +79,7 @@ def further_hosts(hosts: Hosts) -> Iterator[Hosts]:
 
 @pytest.fixture
 def production(project: NewProject, further_hosts: Hosts, tmp_path: Path) -> Project:
-    """Its config.yaml names no SSH key: each operator has their own."""
+    """Deploy a cluster whose config.yaml leaves the SSH key to each operator."""
     hosts = further_hosts
     home = new_home(tmp_path / "owner")
     (home / ".ssh/id_ed25519").symlink_to(hosts.folder / "lab/id_ed25519")
@@ -116,7 +119,7 @@ def reader(production: Project, hosts: Hosts, tmp_path: Path) -> Reader:
     return Reader(home, home)
 
 
-def test_a_rehearsal_while_production_is_written_to(
+def test_rehearsal_restores_a_copy_and_leaves_production_unchanged(
     production: Project, reader: Reader, hosts: Hosts
 ) -> None:
     page = (ROOT / "docs/rehearse.md").read_text()
@@ -144,7 +147,7 @@ def test_a_rehearsal_while_production_is_written_to(
         for point in (f"--at={then:%FT%TZ}", f"--revision={blue}"):
             back = reader.types(f"./inv restore {point} --of-cluster=prod --yes")
             assert reader.types(get.typed).stdout.strip() == "blue"
-        # It has named the way to the later writes.
+        # The last restore printed the command that restores the later writes.
         forward = " ".join(hinted(back.stdout, "restore --of-cluster=prod"))
         reader.types(f"./inv {forward} --yes").check_returncode()
         reader.follows(get, *clean_up)

@@ -1,5 +1,7 @@
-"""A cluster of hosts that differ: each has another Debian release, with its systemd,
-shell and coreutils."""
+"""A cluster in which each host runs a different Debian release.
+
+The hosts therefore differ in systemd, the shell and coreutils.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ RUN_BACKUP = (
 
 @pytest.fixture(scope="module")
 def three(hosts: Hosts) -> Iterator[list[dict[str, Any]]]:
-    """The members section for three hosts more, of as many releases."""
+    """Create one extra host per release, and yield their members section."""
     with hosts.more(6, RELEASES) as members:
         yield members[3:]
 
@@ -40,7 +42,7 @@ def three(hosts: Hosts) -> Iterator[list[dict[str, Any]]]:
 def mixed(
     hosts: Hosts, three: list[dict[str, Any]], tmp_path_factory: pytest.TempPathFactory
 ) -> Project:
-    """A cluster on them, with sudo on each."""
+    """Deploy a cluster on those hosts through sudo."""
     project = Project(
         hosts, tmp_path_factory.mktemp("mixed"), members=three, ssh={"user": "ops"}
     )
@@ -48,7 +50,9 @@ def mixed(
     return project
 
 
-def test_the_hosts_differ(hosts: Hosts, three: list[dict[str, Any]]) -> None:
+def test_hosts_differ_in_debian_release_and_systemd(
+    hosts: Hosts, three: list[dict[str, Any]]
+) -> None:
     releases, systemds = zip(
         *(said.split() for said in hosts.each(WHICH, NAMES).values()), strict=True
     )
@@ -57,7 +61,7 @@ def test_the_hosts_differ(hosts: Hosts, three: list[dict[str, Any]]) -> None:
     assert [machine.release for machine in hosts.lab.status()][3:] == list(RELEASES)
 
 
-def test_every_host_is_as_it_should_be(mixed: Project) -> None:
+def test_deploy_is_idempotent_and_verify_passes(mixed: Project) -> None:
     mixed.inv("deploy").ok()
     assert (
         mixed.inv("deploy", "--dry-run")
@@ -87,7 +91,9 @@ def test_restart_backup_and_restore(mixed: Project) -> None:
     assert prefixes == {f"{kept.PREFIX}before"}
 
 
-def test_one_of_them_has_the_turn_to_back_up(mixed: Project, hosts: Hosts) -> None:
+def test_exactly_one_host_takes_the_scheduled_backup(
+    mixed: Project, hosts: Hosts
+) -> None:
     mixed.inv("snapshot.schedule").ok()
     hosts.each("rm -f /var/backups/etcd/*", NAMES)  # the first backup
     assert set(hosts.each(RUN_BACKUP, NAMES).values()) == {"Result=success"}
@@ -105,9 +111,8 @@ def test_etcd_starts_at_boot(mixed: Project, hosts: Hosts) -> None:
     hosts.eventually(lambda: mixed.inv("health").code == 0, 120)
 
 
-def test_a_setting_that_etcd_refuses_is_told_at_once(mixed: Project) -> None:
-    """Long before the time that a start may take is over, although systemd goes on
-    trying."""
+def test_rejected_setting_is_reported_before_the_start_timeout(mixed: Project) -> None:
+    """systemd keeps restarting etcd, but deploy does not wait for it."""
     mixed.inv("stop", "--yes").ok()
     with (
         mixed.changed("cluster", settings={"log-level": "many"}),
@@ -120,11 +125,10 @@ def test_a_setting_that_etcd_refuses_is_told_at_once(mixed: Project) -> None:
 
 
 @pytest.mark.parametrize("name", (NAMES[0], NAMES[-1]))
-def test_a_process_that_systemd_has_just_made_is_waited_for(
+def test_probe_waits_for_a_process_that_systemd_just_forked(
     mixed: Project, hosts: Hosts, name: str
 ) -> None:
-    """Its environment is still that of systemd, or, since systemd 255, of
-    systemd-executor."""
+    """Before exec, the process has the environment of systemd or systemd-executor."""
     drop_in = "/run/systemd/system/etcd.service.d/input.conf"
     hosts.put(name, drop_in, "[Service]\nStandardInput=file:/run/never", 0o644)
     hosts.sh(
@@ -146,10 +150,10 @@ def test_a_process_that_systemd_has_just_made_is_waited_for(
     )
 
 
-def test_a_process_that_ends_while_it_is_looked_at_is_none(
+def test_process_that_exits_during_the_probe_is_ignored(
     mixed: Project, hosts: Hosts
 ) -> None:
-    """And not an etcd of somebody else's: one that cannot start comes and goes."""
+    """An etcd that keeps crashing must not be mistaken for an unmanaged one."""
     name = NAMES[0]
     held = hosts.hold(name, "tr")
     run = mixed.start("configure", "--dry-run")

@@ -1,5 +1,4 @@
-"""replace-member on real hosts: a wiped directory, a lost host, one that comes back in
-the middle; no write is lost."""
+"""The replace-member task on real hosts, while clients write."""
 
 from __future__ import annotations
 
@@ -29,7 +28,7 @@ OTHERS = ("etcd01", "etcd03")
 DATA = "/var/lib/etcd/default.etcd"
 
 
-def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
+def test_wiped_member_is_replaced_even_if_the_leader_dies(
     ours: Project, five: Hosts
 ) -> None:
     old = members(ours, "etcd01")["etcd02"]
@@ -40,7 +39,7 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
         " /var/lib/etcd/default.etcd",
     )
     five.sh("etcd02", "systemctl reset-failed etcd; systemctl start etcd; true")
-    # the guard
+    # The unit's guard keeps the member from starting without its data.
     assert five.sh("etcd02", "systemctl is-active etcd; true") == "inactive"
     ours.inv("deploy").failed(3, "inv replace-member etcd02")
     assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
@@ -67,7 +66,7 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
         .startswith(phrase("nothing to do"))
     )
     ours.inv("snapshot.schedule").ok()
-    five.each(BARE, ("etcd02",))  # the host is a new one
+    five.each(BARE, ("etcd02",))  # simulates a new host
     ours.inv("deploy").failed(3, "inv replace-member etcd02")
     assert ours.refusal_kinds()["data-lost"] == ["etcd02"]
     led = next(
@@ -76,7 +75,7 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
         if members(ours, name)[name] == kept.status(ours, name)["leader"]
     )
     with Writer(ours) as writer:
-        held = five.hold("etcd02", "du")  # it catches up
+        held = five.hold("etcd02", "du")  # holds the run while the learner catches up
         run = ours.start("replace-member", "etcd02", "--yes")
         held.reached()
         five.sh(led, "systemctl kill -s KILL etcd")
@@ -89,8 +88,10 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
 
 
 def wait_for_next_crash(hosts: Hosts, name: str) -> None:
-    """Wait for the next crash of etcd, after which systemd leaves it down for 5 s. A
-    task that looks during one of its starts sees no cause."""
+    """Wait for etcd to crash, after which systemd leaves it down for 5 s.
+
+    A task that probes the host during a start attempt cannot see the cause.
+    """
     show = "systemctl show etcd --value -p NRestarts,SubState"
     before = hosts.sh(name, show).split()[0]
 
@@ -101,9 +102,10 @@ def wait_for_next_crash(hosts: Hosts, name: str) -> None:
     hosts.eventually(has_crashed_again)
 
 
-def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
-    """With an older snapshot it has lost what it promised, and does not start;
-    replace-member is the way out."""
+def test_manually_restored_member_is_detected_and_replaced(
+    ours: Project, five: Hosts
+) -> None:
+    """The member is missing writes that it acknowledged, so it cannot start."""
     with Writer(ours) as writer:
         writer.goes_on()
         ours.etcdctl("etcd02", "snapshot save /root/old.db >/dev/null 2>&1")
@@ -133,10 +135,10 @@ def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
 @pytest.mark.parametrize(
     "name", ["etcd02", "etcd04"], ids=["same name", "another name"]
 )
-def test_dead_host_that_comes_back_in_the_middle(
+def test_lost_host_that_returns_during_replacement_is_cleaned(
     ours: Project, five: Hosts, name: str
 ) -> None:
-    """Once the old member has been removed, and before the new one has a vote."""
+    """The host returns after its member's removal, before the new one is promoted."""
     task = ["replace-member", "etcd02", f"--address={address('etcd04')}", "--yes"]
     task += [f"--with={name}"] if name != "etcd02" else []
     old = members(ours, "etcd01")["etcd02"]
@@ -163,7 +165,9 @@ def test_dead_host_that_comes_back_in_the_middle(
 
 
 @pytest.mark.slow
-def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
+def test_replacement_needs_quorum_and_network_and_can_resume(
+    ours: Project, five: Hosts
+) -> None:
     five.sh("etcd03", "systemctl stop etcd")
     done = ours.inv("replace-member", "etcd03", "--dry-run").ok()
     assert phrase("still has its data") in done.stderr and "inv start" in done.stderr
@@ -178,8 +182,8 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
         ours.inv(*task).failed(3)
         assert "port-closed" in ours.refusal_kinds()
     assert listed(ours, "etcd01") == set(NAMES)
-    # The network fails after that check, so the new one never starts. The old one is
-    # out, and the same command goes on once that is mended.
+    # The network fails after the preflight check, so the old member is removed and the
+    # new one never starts. The same command resumes once the network works.
     held = five.hold("etcd04", "systemctl", '[ "$2" = --no-block ]')
     replacing = ours.start(*task)
     held.reached(120)
@@ -191,7 +195,7 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     done = ours.inv(*task).ok()
     assert "systemctl disable --now etcd" in done.stderr
     five.lab.on("etcd02")
-    # without a leader
+    # The old member never finds a leader.
     five.eventually(
         lambda: five.sh("etcd02", "systemctl is-active etcd; true") == "activating"
     )
@@ -200,9 +204,10 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["mv", "tar"], ids=["its data", "its files"])
-def test_run_that_is_killed_is_finished_by_the_next_one(
+def test_replacement_resumes_after_its_host_script_is_killed(
     ours: Project, five: Hosts, program: str
 ) -> None:
+    """The crash matrix kills only the task, and lets the host script finish."""
     five.sh(
         "etcd02",
         "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
@@ -217,8 +222,8 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
 
 
 @pytest.mark.slow
-def test_an_old_config_costs_no_member(ours, five):
-    """Somebody has added a member from another folder."""
+def test_stale_config_is_refused_before_a_member_is_removed(ours, five):
+    """Another operator added a member from a different project directory."""
     path = ours.folder / "config.yaml"
     old = path.read_text()
     ours.inv("add-member", "etcd04", address("etcd04")).ok()
@@ -236,7 +241,9 @@ def test_an_old_config_costs_no_member(ours, five):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [VERSION, "3.5.16"])
-def test_two_lost_of_five(project: NewProject, five: Hosts, version: str) -> None:
+def test_two_lost_members_of_five_are_replaced(
+    project: NewProject, five: Hosts, version: str
+) -> None:
     five.each(BARE, FIVE)
     ours = project(
         version=version,

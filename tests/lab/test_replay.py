@@ -1,5 +1,7 @@
-"""Back to a moment whose history the cluster has dropped, as Kubernetes has it do every
-five minutes: with an older backup and a member's log."""
+"""Restore compacted revisions from an older backup and a member's WAL.
+
+Kubernetes compacts the history every five minutes.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +20,11 @@ from tests.lab.releases import archives
 from tests.lab.scheduled_backups import one, schedule_only
 from tests.phrases import phrase
 
-MANY = 12  # moments that are compared
+MANY = 12  # number of recorded revisions to compare
 
 
 def lasting(project: Project, name: str) -> list[dict[str, str]]:
-    """The keys that no lease ends, as one member has them."""
+    """Return the member's key-value pairs that have no lease."""
     said = json.loads(project.etcdctl(name, "get '' --prefix --write-out=json"))
     pairs = [
         {field: str(value) for field, value in pair.items()} for pair in said["kvs"]
@@ -31,7 +33,7 @@ def lasting(project: Project, name: str) -> list[dict[str, str]]:
 
 
 def check_all(project: Project, api: KubernetesClient) -> None:
-    """Compare some of the moments with what the log gives, and go back to the first."""
+    """Compare several recorded revisions with their replay, then restore the first."""
     for revision in sorted(api.moments)[1 :: len(api.moments) // 3]:
         copy = f"/copy-{revision}/"
         words = "/registry/", f"--revision={revision}", f"--to={copy}", "--yes"
@@ -58,10 +60,9 @@ def text(encoded: str) -> str:
     return base64.b64decode(encoded).decode()
 
 
-def test_a_moment_that_kubernetes_has_compacted(
+def test_compacted_revision_is_restored_from_a_scheduled_backup(
     with_store: Project, hosts: Hosts
 ) -> None:
-    """From a backup that a member has made by itself."""
     schedule_only(with_store)
     one(hosts)
     with_store.inv("snapshot.unschedule").ok()
@@ -73,7 +74,7 @@ def test_a_moment_that_kubernetes_has_compacted(
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
-def test_members_are_killed_added_and_removed(
+def test_replay_spans_crashes_and_membership_changes(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:
     new = project(version=version, backup={"dir": "store"})
@@ -100,7 +101,7 @@ def test_members_are_killed_added_and_removed(
     ("old", "version"),
     [("3.4.23", "3.5.36"), ("3.5.36", "3.6.16"), ("3.6.16", "3.7.4")],
 )
-def test_an_upgrade_in_between(
+def test_replay_spans_an_upgrade(
     project: NewProject, hosts: Hosts, old: str, version: str
 ) -> None:
     new = project(
@@ -123,8 +124,8 @@ printf x | dd of="$(ls -- *.wal | head -n 1)" bs=1 seek="$at" conv=notrunc statu
 
 
 @pytest.mark.slow
-def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
-    """The next member's is taken, and none if all are damaged."""
+def test_damaged_wal_is_never_used(project: NewProject, hosts: Hosts) -> None:
+    """Fall back to the next member's WAL, and refuse if all are damaged."""
     new = project(backup={"dir": "store"})
     new.inv("deploy").ok()
     new.inv("put", "/kept", "first").ok()
@@ -151,8 +152,9 @@ def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_what_no_log_can_give_is_refused(project: NewProject, hosts: Hosts) -> None:
-    """While the log leads to other keys than the members have, and without a log."""
+def test_restore_is_refused_if_the_wal_differs_or_is_missing(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project(cluster={"settings": UNLIKE})
     new.inv("deploy").ok()
     new.inv("backup").ok()

@@ -1,4 +1,4 @@
-"""Who replays the WAL for a restore, and what proves the result."""
+"""Where the WAL is replayed for a restore, and how the result is verified."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ main()
 
 
 def archive(project: Project) -> None:
-    """A new archiver begins with a hash."""
+    """Archive the WAL with a new archiver, which records a hash when it starts."""
     with ArchiverProcess(project) as archiver:
         archiver.catches_up()
 
@@ -57,7 +57,7 @@ def falsify(project: Project, right: bytes, wrong: bytes) -> None:
 
 @pytest.fixture
 def archived(project: NewProject) -> Project:
-    """A backup with /balance = 100."""
+    """Deploy a cluster, and back it up with /balance = 100."""
     new = project(tls=False, backup={"continuous": CONTINUOUS})
     new.inv("deploy").ok()
     new.etcdctl(NAMES[0], "put /balance 100")
@@ -65,10 +65,14 @@ def archived(project: NewProject) -> Project:
     return new
 
 
-def test_a_rule_that_has_changed_in_a_patch_release(
+def test_replay_uses_the_exact_etcd_release_locally_or_on_a_host(
     archived: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """Also where no etcd runs on this machine: beside a member, and on new hosts."""
+    """Patch releases differ in how they apply a nested put during NOSPACE.
+
+    If etcd cannot run on the control machine, the replay runs on a member's host or on
+    a new host.
+    """
     etcd = Etcd(tmp_path, tmp_path)
     etcd.url = f"http://{members()[0]['address']}:2379"
     alarm = {"memberID": 7, "alarm": 1}
@@ -107,7 +111,9 @@ def test_a_rule_that_has_changed_in_a_patch_release(
     assert not any(hosts.each(LEFTOVERS).values())
 
 
-def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> None:
+def test_hash_mismatch_is_refused_and_both_suggested_commands_work(
+    archived: Project, hosts: Hosts
+) -> None:
     archived.etcdctl(NAMES[0], "put /balance 90")
     archive(archived)
     archived.etcdctl(NAMES[0], "put /balance the-truth")
@@ -130,10 +136,10 @@ def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> No
     assert kept.keys(archived) == {"/balance": "90"}
 
 
-def test_the_archive_proves_roles_and_the_wal_of_hosts(
+def test_archive_verifies_roles_and_the_wal_read_from_hosts(
     archived: Project, hosts: Hosts
 ) -> None:
-    """Authentication is off, so no request tells the auth revision."""
+    """Authentication is off, so no request carries the auth revision."""
     archived.etcdctl(NAMES[0], "role add reader")
     archived.etcdctl(NAMES[0], "role add writer")
     archived.etcdctl(NAMES[0], "put /balance 90")
@@ -151,10 +157,10 @@ def test_the_archive_proves_roles_and_the_wal_of_hosts(
 
 
 @pytest.mark.parametrize("point", ["latest", "time"])
-def test_a_restore_that_was_interrupted_knows_its_data_again(
+def test_resumed_restore_recognizes_its_replayed_data(
     archived: Project, point: str
 ) -> None:
-    """etcd writes other bytes each time. Two points may differ only in a role."""
+    """Replays are not byte-identical, and two targets may differ only in a role."""
     archived.etcdctl(NAMES[0], "put /balance 90")
     before_role = f"--revision={kept.revision(archived)}"
     archived.etcdctl(NAMES[0], "role add reader")
@@ -172,7 +178,9 @@ def test_a_restore_that_was_interrupted_knows_its_data_again(
         assert "other-snapshot" in archived.refusal_kinds()
 
 
-def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:
+def test_bug_in_the_python_replayer_never_reaches_the_cluster(
+    project: NewProject,
+) -> None:
     def wrong(*words: str) -> Done:
         argv = [sys.executable, "-c", WRONG_RULE, *words]
         return Process(argv, new.environment, b"").end().ok()

@@ -1,5 +1,4 @@
-"""A cluster whose CA keeps its key: requests from here, and answers from openssl, as
-the CA of a company gives them."""
+"""Certificates from an external CA, with openssl signing the requests."""
 
 from __future__ import annotations
 
@@ -21,26 +20,24 @@ SIGN = (
 
 
 def sign(project: Project, ca: Path) -> list[str]:
-    """Answer each request as ``gen-server-cert --requests`` says, and return which
-    there were."""
+    """Sign all requests of ``gen-server-cert --requests``, and return their paths."""
     requests = sorted((project.folder / "pki").rglob("*.csr"))
     for request in requests:
-        answer(request, request.with_suffix(".pem"), ca)
+        sign_request(request, request.with_suffix(".pem"), ca)
     return [str(request.relative_to(project.folder / "pki")) for request in requests]
 
 
-def answer(request: Path, to: Path, ca: Path) -> None:
-    """Sign one request, with the names and usages that it asks for."""
+def sign_request(request: Path, to: Path, ca: Path) -> None:
+    """Sign a request with the names and key usages that it specifies."""
     words = SIGN.format(request, ca / "ca.pem", ca / "ca-key.pem", to).split()
     subprocess.run(words, check=True, capture_output=True, timeout=60)
 
 
 @pytest.mark.slow
-def test_a_company_signs_the_certificates(
+def test_external_ca_signs_member_and_client_certificates(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """First all of them, later those of a member that gets another name, and that of an
-    application."""
+    """Sign the initial requests, then an added member name, then an application."""
     new, ca = project(), tmp_path / "company"
     ca.mkdir()
     make = (
@@ -53,7 +50,7 @@ def test_a_company_signs_the_certificates(
     (pki / "ca.pem").write_bytes((ca / "ca.pem").read_bytes())
     new.refuses(2, "gen-server-cert --requests")
     new.inv("gen-server-cert", "--requests").ok()
-    # the members have a CA of their own, whose key is here
+    # The peer CA's key is local, so peer certificates need no requests.
     assert len(sign(new, ca)) == 7
     new.inv("deploy").ok()
     new.healthy()
@@ -80,7 +77,7 @@ def test_a_company_signs_the_certificates(
         capture_output=True,
         timeout=60,
     )
-    answer(tmp_path / "csr", folder / "client.pem", ca)
+    sign_request(tmp_path / "csr", folder / "client.pem", ca)
     new.inv("client.add", "shop", "--prefix=/shop/", f"--csr={tmp_path / 'csr'}").ok()
     (tmp_path / "key").rename(folder / "client-key.pem")
     assert Gateway(folder).put("/shop/a") == ""

@@ -1,4 +1,4 @@
-"""A rolling restart of real hosts while clients write, watched by a canary."""
+"""Rolling restarts of real hosts, and the canary that monitors writes."""
 
 from __future__ import annotations
 
@@ -17,16 +17,14 @@ RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 
 
 def revoke_canary_lease(cluster: Project) -> None:
-    """Its key says which lease it is: one of an earlier canary may still be listed."""
+    """Revoke the lease of the canary's key; an earlier canary's may still exist."""
     answer = cluster.etcdctl("etcd01", f"get --prefix {CANARY} --write-out=json")
     (key,) = json.loads(answer)["kvs"]
     cluster.etcdctl("etcd01", f"lease revoke {key['lease']:x}")
 
 
 @pytest.mark.slow
-def test_restart_under_writes_loses_and_fails_none(
-    cluster: Project, hosts: Hosts
-) -> None:
+def test_restart_neither_loses_nor_fails_writes(cluster: Project, hosts: Hosts) -> None:
     led = leader(cluster)
     before = hosts.each(PROCESS)
     with Writer(cluster) as writer:
@@ -36,7 +34,7 @@ def test_restart_under_writes_loses_and_fails_none(
     assert phrase("canary: ") in done.stderr
     assert not set(hosts.each(PROCESS).items()) & set(before.items())
     one_at_a_time(hosts, led)
-    assert leader(cluster) != led  # it has handed over, and nobody gives the lead back
+    assert leader(cluster) != led  # leadership is not transferred back
     assert writer.lost() == {}
     assert left(cluster) == (0, 0)
 
@@ -60,7 +58,7 @@ def test_restart_without_a_canary_writes_nothing(
 
 
 @pytest.mark.slow
-def test_restart_stops_between_two_members_when_writes_waited_too_long(
+def test_restart_stops_when_writes_exceed_max_gap(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(PROCESS)
@@ -68,14 +66,14 @@ def test_restart_stops_between_two_members_when_writes_waited_too_long(
         5, phrase("longer than --max-gap")
     )
     assert "inv restart --canary --max-gap=0.001" in done.stderr
-    # it was too long before the first one, with a limit as low as that
+    # With such a low limit, the run stops before the first restart.
     assert hosts.each(PROCESS) == before
     assert left(cluster) == (0, 0)
     cluster.inv("restart", "--canary", "--max-gap=0").failed(2, "--max-gap")
 
 
 @pytest.mark.slow
-def test_restart_stops_between_two_members_when_a_lock_is_lost(
+def test_restart_stops_between_members_when_a_lock_is_lost(
     cluster: Project, hosts: Hosts
 ) -> None:
     led, before = leader(cluster), hosts.each(PROCESS)
@@ -94,7 +92,9 @@ def test_restart_stops_between_two_members_when_a_lock_is_lost(
 
 
 @pytest.mark.slow
-def test_canary_that_cannot_write_is_a_refusal(cluster: Project, hosts: Hosts) -> None:
+def test_restart_is_refused_if_the_canary_cannot_write(
+    cluster: Project, hosts: Hosts
+) -> None:
     before = hosts.each(PROCESS)
     full = (
         'case "$*" in *"lease grant"*) echo "Error: no room for you" >&2; exit 1 ;;'
@@ -115,9 +115,8 @@ def test_canary_that_cannot_write_is_a_refusal(cluster: Project, hosts: Hosts) -
 
 
 @pytest.mark.slow
-def test_canary_flies_on_from_another_host(cluster: Project, hosts: Hosts) -> None:
-    """The one that it writes from loses power while the run is busy with another
-    member."""
+def test_canary_continues_from_another_host(cluster: Project, hosts: Hosts) -> None:
+    """The canary's host loses power while a different member is being restarted."""
     held = hosts.hold("etcd02", "timeout", when=RESTART)
     run = cluster.start("restart", "--canary", "--json")
     held.reached()
@@ -145,7 +144,7 @@ def test_killed_run_leaves_no_canary(cluster: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_the_canary_loses_its_lease_and_no_write(
+def test_lost_canary_lease_is_not_reported_as_lost_writes(
     cluster: Project, hosts: Hosts
 ) -> None:
     held = hosts.hold("etcd02", "timeout", when=RESTART)

@@ -1,5 +1,4 @@
-"""restore on real members: the whole cluster from a snapshot, or the old one as it
-was."""
+"""The restore task: it replaces all data, or leaves the old cluster unchanged."""
 
 from __future__ import annotations
 
@@ -46,8 +45,7 @@ COMPLETED = phrase("is complete now")
 
 @pytest.fixture
 def ours(cluster: Project, hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """The shared cluster with a store of the test's own; whatever cluster a test ends
-    with is shared from there on."""
+    """Give the shared cluster a private store, and keep sharing it if it is healthy."""
     cluster.config["backup"] = {"dir": str(tmp_path / "store")}
     cluster.write()
     kept.wipe(cluster)
@@ -66,7 +64,10 @@ def ours(cluster: Project, hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
 
 
 def backup(project: Project) -> tuple[str, Moment, Moment]:
-    """A backup's name, what it is of, and what the cluster is now, with more in it."""
+    """Take a backup, then write more keys.
+
+    Return the backup's name, the state that it holds, and the current state.
+    """
     kept.fill(project, "before")
     then = Moment.of(project)
     name = project.inv("backup", "--json").ok().json()["name"]
@@ -79,10 +80,12 @@ def restore(project: Project, *words: str) -> Done:
     return project.inv("restore", *words, "--yes")
 
 
-# It works
+# Successful restores
 
 
-def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
+def test_restore_replaces_the_data_and_keeps_the_old_data(
+    ours: Project, hosts: Hosts
+) -> None:
     name, then, now = backup(ours)
     token = json.loads(hosts.sh("etcd01", "cat /etc/etcd/identity.json"))["token"]
     listed = ours.inv("restore", name, "--dry-run").ok()
@@ -107,8 +110,8 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
         token != json.loads(hosts.sh("etcd01", "cat /etc/etcd/identity.json"))["token"]
     )
 
-    # Who watches from an old revision is told of a compaction, and never sees time go
-    # backwards.
+    # A watcher on an old revision gets a compaction error, and never sees the revision
+    # decrease.
     for revision in (2, then.revision, now.revision, now.revision + 1):
         said = ours.etcdctl(
             "etcd01", f"watch --rev={revision} /kept/before/000 2>&1 </dev/null || true"
@@ -129,7 +132,7 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
         "700:root"
     }
 
-    # What it was before is in the store, too, and it can be restored like any other.
+    # The old data is also in the store, as a rescue backup that can be restored.
     rescue = next(
         row["name"]
         for row in ours.inv("snapshot.list", "--json").ok().json()["backups"]
@@ -137,8 +140,7 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
     )
 
     def delete_backup() -> str:
-        """Meanwhile, as `inv backup` by cron does once backup.keep no longer covers
-        it."""
+        """Delete the backup during the prompt, as a concurrent retention run would."""
         for path in Path(ours.config["backup"]["dir"]).glob(f"{rescue}.*"):
             path.unlink()
         return "test"
@@ -159,7 +161,7 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
         (NEW, True, "root"),
     ],
 )
-def test_every_release(
+def test_restore_works_with_every_release(
     project: NewProject,
     hosts: Hosts,
     tmp_path: Path,
@@ -184,20 +186,20 @@ def test_every_release(
 
 
 @pytest.mark.slow
-def test_cluster_that_never_had_a_key(
+def test_revision_is_bumped_for_a_cluster_without_keys(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
     new.inv("deploy").ok()
     new.inv("backup").ok()
     restore(new, "latest").ok()
-    # etcdutl counts from the newest key, and there is none
+    # etcdutl bumps the revision of the newest key, and there is none.
     assert kept.revision(new) > 1_000_000_000_000_000
     new.healthy()
 
 
 @pytest.mark.slow
-def test_newest_revisions_are_deletions_that_were_compacted(ours: Project) -> None:
+def test_backup_that_ends_with_compacted_deletions_is_restored(ours: Project) -> None:
     kept.fill(ours, "one")
     ours.etcdctl("etcd01", "del --prefix /kept/one/more")
     ours.etcdctl("etcd01", f"compact --physical {kept.revision(ours)}")
@@ -208,19 +210,21 @@ def test_newest_revisions_are_deletions_that_were_compacted(ours: Project) -> No
     is_restored(ours, then, then)
 
 
-# Moments of a restore
+# Steps at which a restore is interrupted
 
 BEFORE_THE_STOP = ("staging", "last snapshot")
 # The crash matrix repeats a killed restore, too, but it lets the host script finish.
 HALF_SWAPPED = ("old data going", "new data coming", "configuration")
 
 
-# It fails
+# Failed restores
 
 
 @pytest.mark.parametrize("fault", ["off", pytest.param("cut", marks=pytest.mark.slow)])
-def test_host_that_cannot_be_reached(ours: Project, hosts: Hosts, fault: str) -> None:
-    """It would come back later, with the old data."""
+def test_unreachable_host_prevents_the_restore(
+    ours: Project, hosts: Hosts, fault: str
+) -> None:
+    """The host would return later with the old data."""
     name, _, now = backup(ours)
     with without("etcd02", fault, ours):
         ours.inv("restore", name, "--yes").failed(
@@ -233,7 +237,7 @@ def test_host_that_cannot_be_reached(ours: Project, hosts: Hosts, fault: str) ->
 
 @contextlib.contextmanager
 def small_disk(hosts: Hosts, name: str, size: str) -> Iterator[None]:
-    """A member's data on a disk of its own for a while."""
+    """Temporarily move a member's data to a file system of the given size."""
     hosts.change_disk(
         name, f"mount -t tmpfs -o size={size},mode=700 tmpfs /var/lib/etcd"
     )
@@ -246,14 +250,14 @@ def small_disk(hosts: Hosts, name: str, size: str) -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "while it is restored there"])
-def test_full_disk_of_one_host_stops_nothing(
+def test_full_disk_fails_the_restore_without_stopping_etcd(
     ours: Project, hosts: Hosts, when: str
 ) -> None:
     with small_disk(hosts, "etcd02", "340M" if when == "before" else "700M"):
         hosts.eventually(lambda: ours.inv("health").code == 0)
         name, _, _ = backup(ours)
         hosts.sh("etcd01", "head -c 60000 /dev/zero | tr '\\0' x >/run/big")
-        for number in range(30):  # the old data has room to grow then
+        for number in range(30):  # preallocates space in the old database
             ours.etcdctl("etcd01", f"put /big/{number} </run/big")
         name = ours.inv("backup", "--json").ok().json()["name"]
         process = hosts.each("systemctl show etcd -P InvocationID")
@@ -284,7 +288,9 @@ def test_full_disk_of_one_host_stops_nothing(
     hosts.eventually(lambda: ours.inv("health").code == 0)
 
 
-def test_etcd_that_refuses_to_start_on_one_host(ours: Project, hosts: Hosts) -> None:
+def test_failed_start_on_one_host_rolls_the_restore_back(
+    ours: Project, hosts: Hosts
+) -> None:
     name, _, now = backup(ours)
     folder = "/etc/systemd/system/etcd.service.d"
     refusal = "ExecStartPre=+/bin/sh -c '! test -e /var/lib/etcd/restore-*/swapping'"
@@ -298,7 +304,7 @@ def test_etcd_that_refuses_to_start_on_one_host(ours: Project, hosts: Hosts) -> 
     finally:
         hosts.sh("etcd02", f"rm -r {folder}; systemctl daemon-reload")
     is_untouched(ours, now)
-    # The new cluster could have been written to, as far as anybody knows.
+    # Clients may have written to the new cluster, so its data is set aside.
     (undone,) = set(hosts.each(ASIDE).values())
     assert undone.endswith("-undone")
     assert (
@@ -308,7 +314,7 @@ def test_etcd_that_refuses_to_start_on_one_host(ours: Project, hosts: Hosts) -> 
 
 
 @pytest.mark.slow
-def test_settings_that_etcd_does_not_take_stop_nothing(
+def test_rejected_settings_are_refused_before_etcd_stops(
     ours: Project, hosts: Hosts
 ) -> None:
     name, _, now = backup(ours)
@@ -322,9 +328,10 @@ def test_settings_that_etcd_does_not_take_stop_nothing(
 
 
 @pytest.mark.slow
-def test_host_that_is_lost_in_the_middle(ours: Project, hosts: Hosts) -> None:
-    """The others serve with the old data again, and so does it, once it is back and
-    told."""
+def test_host_lost_during_the_swap_is_rolled_back_later(
+    ours: Project, hosts: Hosts
+) -> None:
+    """The others roll back at once; the lost host does so with restore-undo."""
     name, _, now = backup(ours)
     held = hosts.hold("etcd02", *MOMENTS["new data coming"])
     run = ours.start("restore", name, "--yes")
@@ -348,7 +355,9 @@ def test_host_that_is_lost_in_the_middle(ours: Project, hosts: Hosts) -> None:
 @pytest.mark.parametrize(
     "moment", ["staging", "last snapshot", "stopping", "new data coming", "check"]
 )
-def test_interrupted(ours: Project, hosts: Hosts, moment: str) -> None:
+def test_ctrl_c_leaves_the_old_cluster_unchanged(
+    ours: Project, hosts: Hosts, moment: str
+) -> None:
     name, _, now = backup(ours)
     with held_at(ours, moment) as holders:
         run = ours.start("restore", name, "--yes")
@@ -360,12 +369,12 @@ def test_interrupted(ours: Project, hosts: Hosts, moment: str) -> None:
     is_untouched(ours, now)
 
 
-# Other hosts than before
+# Restores onto different hosts
 
 
 @pytest.fixture
 def members_again(ours: Project) -> Iterator[None]:
-    """The test may change who the members are."""
+    """Reset the members section after the test."""
     before = ours.config["members"]
     yield
     ours.config["members"] = before
@@ -375,7 +384,7 @@ def members_again(ours: Project) -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("members_again")
-def test_three_become_one(ours: Project, hosts: Hosts) -> None:
+def test_three_members_are_restored_as_one(ours: Project, hosts: Hosts) -> None:
     name, then, now = backup(ours)
     ours.config["members"] = members("etcd01")
     ours.write()
@@ -391,11 +400,13 @@ def test_three_become_one(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_cluster_that_was_stopped_is_restored_twice(
+def test_revision_rises_with_each_restore_of_a_stopped_cluster(
     ours: Project, hosts: Hosts
 ) -> None:
-    """Its revisions rise each time, although no member can tell the newest. A cluster
-    that starts while the operator is asked is not replaced."""
+    """No member can report the newest revision.
+
+    A cluster that starts during the confirmation prompt is not replaced.
+    """
     name, _, _ = backup(ours)
     seen = []
     for _ in range(2):
@@ -420,7 +431,7 @@ def test_cluster_that_was_stopped_is_restored_twice(
 
 @pytest.mark.usefixtures("members_again")
 @pytest.mark.slow
-def test_three_become_five(ours: Project, hosts: Hosts) -> None:
+def test_three_members_are_restored_as_five(ours: Project, hosts: Hosts) -> None:
     name, then, now = backup(ours)
     with hosts.more(5) as five:
         ours.config["members"] = five
@@ -433,8 +444,10 @@ def test_three_become_five(ours: Project, hosts: Hosts) -> None:
 @pytest.mark.parametrize(
     "what", ["fresh hosts", pytest.param("no member runs", marks=pytest.mark.slow)]
 )
-def test_nothing_runs(ours: Project, hosts: Hosts, what: str) -> None:
-    name, then, now = backup(ours)
+def test_restore_works_without_a_running_member(
+    ours: Project, hosts: Hosts, what: str
+) -> None:
+    _, then, now = backup(ours)
     if what == "fresh hosts":
         hosts.bare()
     else:
@@ -448,7 +461,6 @@ def test_nothing_runs(ours: Project, hosts: Hosts, what: str) -> None:
     is_restored(ours, then, now)
     ours.healthy()
     hosts.cluster = ours
-    del name
 
 
 NO_START = "/etc/systemd/system/etcd.service.d"
@@ -459,8 +471,8 @@ OF_ETCD = (
 
 
 @pytest.mark.slow
-def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -> None:
-    """No etcd is left that would make an empty cluster, by hand or at the next boot."""
+def test_failed_restore_leaves_fresh_hosts_bare(ours: Project, hosts: Hosts) -> None:
+    """A leftover unit would start an empty cluster, manually or at the next boot."""
     _, then, now = backup(ours)
     hosts.bare()
     hosts.put(
@@ -493,11 +505,10 @@ def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("task", ["restore", "restore-undo"])
-def test_killed_on_fresh_hosts_when_one_has_come_to_its_end(
+def test_killed_restore_is_completed_if_one_fresh_host_finished(
     ours: Project, hosts: Hosts, task: str
 ) -> None:
-    """That one keeps no trace of it, and the others must not be undone: they are its
-    cluster."""
+    """The finished host has no record of the restore, but needs the other members."""
     name, then, now = backup(ours)
     hosts.bare()
     held = [hosts.hold(other, *MOMENTS["end"]) for other in OTHERS]
@@ -517,11 +528,13 @@ def test_killed_on_fresh_hosts_when_one_has_come_to_its_end(
     hosts.cluster = ours
 
 
-# Whether it may be
+# Checks of the snapshot
 
 
 @pytest.mark.slow
-def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
+def test_snapshot_of_another_cluster_requires_of_cluster(
+    ours: Project, tmp_path: Path
+) -> None:
     name, then, now = backup(ours)
     store = tmp_path / "store"
     manifest = Manifest.read(store / f"{name}.json").model_copy(
@@ -544,7 +557,7 @@ def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("version", "kind"), [(NEW, "snapshot-too-new"), ("3.4.23", "snapshot-too-old")]
 )
-def test_snapshot_of_another_minor(
+def test_snapshot_of_an_incompatible_release_is_refused(
     ours: Project, tmp_path: Path, version: str, kind: str
 ) -> None:
     name, _, now = backup(ours)
@@ -556,7 +569,7 @@ def test_snapshot_of_another_minor(
     assert Moment.of(ours) == now
 
 
-def test_damaged_snapshot(ours: Project, tmp_path: Path) -> None:
+def test_damaged_snapshot_is_rejected(ours: Project, tmp_path: Path) -> None:
     name, _, now = backup(ours)
     path = tmp_path / "store" / f"{name}.db"
     data = bytearray(path.read_bytes())
@@ -567,7 +580,7 @@ def test_damaged_snapshot(ours: Project, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_raw_database_from_a_dead_members_disk(
+def test_raw_database_is_restored_only_with_the_raw_flag(
     ours: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
     kept.fill(ours, "before")
@@ -590,7 +603,9 @@ def test_raw_database_from_a_dead_members_disk(
 
 
 @pytest.mark.slow
-def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
+def test_encrypted_and_compressed_backups_are_restored(
+    ours: Project, tmp_path: Path
+) -> None:
     identity = pyrage.x25519.Identity.generate()
     (tmp_path / "key.txt").write_text(f"{identity}\n")
     ours.config["backup"]["age"] = {
@@ -608,7 +623,7 @@ def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
     ours.inv("snapshot.verify", name, "--drill").ok()
     restore(ours, name).ok()
     is_restored(ours, then, now)
-    # compressed as well, in the same store
+    # The same store can also hold compressed backups.
     ours.inv("config", "backup.compress", "true").ok()
     kept.fill(ours, "packed")
     then = Moment.of(ours)
@@ -623,7 +638,7 @@ def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_alarm_that_comes_with_the_snapshot(
+def test_alarm_in_the_snapshot_is_reported(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
@@ -643,7 +658,7 @@ def test_alarm_that_comes_with_the_snapshot(
     new.healthy()
 
 
-# Killed at every step
+# Killed restores
 
 
 @pytest.mark.parametrize(
@@ -653,7 +668,7 @@ def test_alarm_that_comes_with_the_snapshot(
         for moment in MOMENTS
     ],
 )
-def test_killed_and_run_again_or_undone(
+def test_killed_restore_is_undone_or_completed(
     ours: Project, hosts: Hosts, moment: str
 ) -> None:
     name, then, now = backup(ours)
@@ -700,11 +715,8 @@ def test_killed_and_run_again_or_undone(
 
 
 @pytest.mark.slow
-def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
-    ours: Project, hosts: Hosts
-) -> None:
-    """What clients have written since stays, with the same snapshot and with another
-    one."""
+def test_completing_a_restore_keeps_later_writes(ours: Project, hosts: Hosts) -> None:
+    """This holds with a member down, and if a different snapshot is requested."""
     name, _, _ = backup(ours)
     killed(ours, name, "setting aside")
     ours.etcdctl("etcd01", f"put {kept.PREFIX}since yes")
@@ -732,7 +744,7 @@ def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
 
 
 @pytest.mark.slow
-def test_host_that_cannot_be_undone_leaves_no_other_stopped(
+def test_failed_undo_on_one_host_still_starts_the_others(
     ours: Project, hosts: Hosts
 ) -> None:
     name, _, now = backup(ours)
@@ -759,9 +771,10 @@ RUNNING = "pgrep -f '^timeout -k 5 '; true"
 
 
 @pytest.mark.slow
-def test_killed_at_any_time(ours: Project, hosts: Hosts) -> None:
-    """The task alone: what it had begun on the hosts goes on there, beside the run that
-    comes next."""
+def test_restore_killed_at_a_random_time_can_be_undone(
+    ours: Project, hosts: Hosts
+) -> None:
+    """Only the task is killed, so its host scripts overlap with the next run."""
     seed = int(os.environ.get("ETCDOPS_CRASH_SEED") or time.time_ns())
     print(f"ETCDOPS_CRASH_SEED={seed}")
     times = random.Random(seed)

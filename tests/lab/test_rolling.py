@@ -1,7 +1,6 @@
-"""A change of a cluster that serves: one member at a time, the leader last, and no
-acknowledged write is lost.
+"""Rolling changes: one member at a time, the leader last, and no write lost.
 
-The hosts are containers of one kernel, so that their monotonic clocks are one clock.
+The hosts are containers on one kernel, so they share a monotonic clock.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from tests.phrases import phrase
 
 
 @pytest.mark.slow
-def test_changed_settings_roll_through_a_cluster_that_is_written_to(
+def test_changed_settings_are_rolled_out_without_losing_writes(
     cluster: Project, hosts: Hosts
 ) -> None:
     led = leader(cluster)
@@ -28,7 +27,7 @@ def test_changed_settings_roll_through_a_cluster_that_is_written_to(
             "election-timeout": 2000,
             "initial-election-tick-advance": False,
         },
-        # a container cannot have more than this machine
+        # A container cannot exceed the limit of this machine.
         "unit": {"Service": {"LimitNOFILE": 10000}},
     }
     with Writer(cluster) as writer, cluster.changed("cluster", **change):
@@ -49,10 +48,10 @@ def test_changed_settings_roll_through_a_cluster_that_is_written_to(
         settled(cluster)
     assert writer.lost() == {}
     one_at_a_time(hosts, led)
-    cluster.inv("deploy").ok()  # back to what it was
+    cluster.inv("deploy").ok()  # reverts the settings
 
 
-def test_setting_that_etcd_does_not_take_is_refused_before_any_member_stops(
+def test_invalid_setting_is_refused_before_any_member_stops(
     cluster: Project, hosts: Hosts
 ) -> None:
     cause = 'invalid value "soon" for ETCD_LISTEN_METRICS_URLS'
@@ -60,14 +59,14 @@ def test_setting_that_etcd_does_not_take_is_refused_before_any_member_stops(
         for task in (["deploy"], ["configure"], ["deploy", "--dry-run"]):
             cluster.refuses(3, cause, task=task)
             assert sorted(cluster.refusal_kinds()["config-rejected"]) == list(NAMES)
-    # etcd reads it after its ports
+    # etcd parses this setting only after it has opened its ports.
     with cluster.changed("cluster", settings={"auto-compaction-retention": "7d"}):
         cluster.refuses(2, "auto-compaction-retention", "7d")
     settled(cluster)
 
 
 @pytest.mark.slow
-def test_unit_that_does_not_start_stops_at_the_first_member_and_the_right_one_heals(
+def test_broken_unit_stops_at_the_first_member_and_deploy_repairs_it(
     cluster: Project, hosts: Hosts
 ) -> None:
     led = leader(cluster)
@@ -100,10 +99,10 @@ def test_unit_that_does_not_start_stops_at_the_first_member_and_the_right_one_he
 
 
 @pytest.mark.slow
-def test_what_a_stop_takes_is_no_time_of_the_start(
+def test_slow_stop_does_not_count_against_the_start_timeout(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """etcd may hang on a client while it stops, until systemd kills it."""
+    """A client can keep etcd from stopping until systemd kills it."""
     slow, folder = NAMES[1], "/run/systemd/system/etcd.service.d"
     hosts.put(slow, f"{folder}/slow.conf", "[Service]\nExecStop=/bin/sleep 25", 0o644)
     hosts.sh(slow, "systemctl daemon-reload")
@@ -135,14 +134,15 @@ def test_what_a_stop_takes_is_no_time_of_the_start(
     ],
     ids=["unreadable data", "stolen port"],
 )
-def test_member_that_does_not_come_back_ends_the_run(
+def test_failed_restart_stops_the_rollout(
     cluster: Project, hosts: Hosts, trap: str, undo: str, words: str
 ) -> None:
     led = leader(cluster)
     first, second = sorted(set(NAMES) - {led})
     before = hosts.each(PROCESS)
     with cluster.changed("cluster", settings={"snapshot-count": 9000}):
-        # Its turn comes after the look at all hosts, which must not find the trap yet.
+        # Inject the fault just before the restart, so that the preflight checks do not
+        # find it.
         held = hosts.hold(
             first, "timeout", when='[ "$2" = systemctl ] && [ "$3" = restart ]'
         )
@@ -166,7 +166,9 @@ def test_member_that_does_not_come_back_ends_the_run(
 
 
 @pytest.mark.slow
-def test_patch_upgrade_rolls(project: NewProject, hosts: Hosts) -> None:
+def test_patch_upgrade_restarts_one_member_at_a_time(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project()
     new.inv("deploy").ok()
     led = leader(new)

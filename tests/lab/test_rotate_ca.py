@@ -1,5 +1,4 @@
-"""New CAs under a cluster that is written to: what clients notice, who is let in then,
-and runs that are interrupted."""
+"""CA rotation: its effect on clients, the resulting trust, and interrupted runs."""
 
 from __future__ import annotations
 
@@ -29,16 +28,15 @@ NOTHING_TO_DO = phrase("nothing to do")
 START_PROMPT = phrase("needs the new ca.pem before")
 LEAVES_PROMPT = phrase("must trust both CAs")
 RETIRE_PROMPT = phrase("must use a certificate of the new CA")
-LONG = 400  # seconds for two restarts of every member, on a machine that is busy
+LONG = 400  # seconds for two restarts of every member on a busy machine
 
 
-def knock(member: dict[str, str], port: int, ca: Path, pair: Path) -> str:
-    """'' when a port shows what ``ca`` has signed and lets ``pair`` in, else who
-    refused whom, and why.
+def handshake(member: dict[str, str], port: int, ca: Path, pair: Path) -> str:
+    """Return '' if the port's certificate is from ``ca`` and it accepts ``pair``.
 
-    A peer is let in from the member's own address only, which this machine does not
-    have: etcd hangs up without an alert then, as it does not for a certificate of a CA
-    that it does not trust.
+    Otherwise, return which side rejected the other. The peer port accepts a peer only
+    from that member's address, so it closes a trusted connection from this machine
+    without a TLS alert. An untrusted certificate gets an alert.
     """
     context = ssl.create_default_context(cafile=str(ca))
     context.load_cert_chain(f"{pair}.pem", f"{pair}-key.pem")
@@ -55,17 +53,16 @@ def knock(member: dict[str, str], port: int, ca: Path, pair: Path) -> str:
 
 
 class Pki:
-    """A copy of pki.dir as it was."""
+    """A copy of pki.dir at one point in time."""
 
     def __init__(self, project: Project, to: Path) -> None:
         self.folder = to
         shutil.copytree(project.folder / "pki", to)
 
-    def knocks(self, project: Project) -> set[str]:
-        """What one meets who comes with what was in it, on both ports of every
-        member."""
+    def handshakes(self, project: Project) -> set[str]:
+        """Return the results of using this copy on both ports of every member."""
         return {
-            knock(member, port, self.folder / ca, pair)
+            handshake(member, port, self.folder / ca, pair)
             for member in project.config["members"]
             for port, ca, pair in (
                 (2379, "ca.pem", self.folder / "client"),
@@ -78,22 +75,20 @@ class Pki:
         }
 
 
-def two_cas(project: Project) -> None:
-    """No certificate of the clients' CA is let in as a peer, and none of the peers' CA
-    as a client."""
+def assert_separate_cas(project: Project) -> None:
+    """Assert that each port rejects certificates from the other port's CA."""
     pki = project.folder / "pki"
     for member in project.config["members"]:
         peer, client = pki / "members" / member["name"] / "peer", pki / "client"
         for port, ca, pair in ((2380, "peer-ca.pem", client), (2379, "ca.pem", peer)):
-            assert knock(member, port, pki / ca, pair).startswith("refused: "), (
+            assert handshake(member, port, pki / ca, pair).startswith("refused: "), (
                 port,
                 member,
             )
 
 
-def ended(project: Project) -> None:
-    """Two CAs: every member shows what they have signed, and trusts no others; the old
-    ones are kept."""
+def assert_rotated(project: Project) -> None:
+    """Assert that the members use and trust only the new CAs; the old are kept."""
     pki = project.folder / "pki"
     assert not [path.name for path in pki.iterdir() if path.name in {"next", "old"}]
     retired, *_ = pki.glob("retired-*")
@@ -105,15 +100,15 @@ def ended(project: Project) -> None:
     assert shown(project) == issued(project)
     assert Pki(
         project, project.folder / f"now-{len([*project.folder.iterdir()])}"
-    ).knocks(project) == {""}
-    two_cas(project)
+    ).handshakes(project) == {""}
+    assert_separate_cas(project)
     project.healthy()
     assert project.inv("status", "--json").ok().json()["ca_rotation"] is None
     assert project.inv("deploy").ok().stdout.startswith(NOTHING_TO_DO)
 
 
 def stage(project: Project) -> str:
-    """What status says of it, on both its faces; doctor says the same."""
+    """Return the rotation's stage, after checking that status and doctor report it."""
     rotation = project.inv("status", "--json").json()["ca_rotation"]
     text = project.inv("status").stdout
     assert phrase("rotation of the CAs, stage ") + str(rotation["number"]) in text
@@ -129,17 +124,17 @@ def stage(project: Project) -> str:
 
 
 def killed(project: Project, held: Held, program: str) -> None:
-    """A run dies when it has come to ``held``."""
+    """Start a rotation, and kill it when it reaches ``held``."""
     run = project.start("rotate-ca", "--yes")
     held.reached(LONG)
     killed_at(project, held, program, run)
 
 
-def test_new_cas_while_clients_write(
+def test_rotation_replaces_both_cas_without_losing_writes(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
     before = Pki(cluster, tmp_path / "before")
-    assert before.knocks(cluster) == {""}
+    assert before.handshakes(cluster) == {""}
     lines = cluster.inv("rotate-ca", "--dry-run").ok().lines
     stages = [line.split()[1] for line in lines if line.startswith(phrase("stage "))]
     assert stages == ["1", "2", "3"]
@@ -168,21 +163,22 @@ def test_new_cas_while_clients_write(
     )
     for words in (LEAVES_PROMPT, RETIRE_PROMPT, phrase("no longer need the old CA")):
         assert words in done.stderr
-    ended(cluster)
-    assert before.knocks(cluster) == {"not trusted"}
-    # also one who trusts the new CA, and has only the old pair
+    assert_rotated(cluster)
+    assert before.handshakes(cluster) == {"not trusted"}
+    # A client that trusts the new CA but has an old certificate is rejected, too.
     for member in cluster.config["members"]:
         pair = before.folder / "client"
-        assert knock(member, 2379, cluster.folder / "pki/ca.pem", pair).startswith(
+        assert handshake(member, 2379, cluster.folder / "pki/ca.pem", pair).startswith(
             "refused: "
         )
     cluster.adopt()
 
 
 @pytest.mark.slow
-def test_one_brought_ca_is_followed_by_two(project: NewProject, hosts: Hosts) -> None:
-    """It is for clients and members. Its key is elsewhere, and the run stops before
-    each stage that a client would feel; others work in between."""
+def test_single_imported_ca_is_replaced_by_two(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """The CA's key is absent, and other tasks run between the stages."""
     new = project()
     pki = new.folder / "pki"
     pki.mkdir()
@@ -204,7 +200,7 @@ def test_one_brought_ca_is_followed_by_two(project: NewProject, hosts: Hosts) ->
     assert stage(new) == "leaves"
     new.inv("backup").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
-    ended(new)
+    assert_rotated(new)
 
 
 CHANGES = (
@@ -216,7 +212,7 @@ CHANGES = (
     "restore latest --yes",
     "recover --yes",
 )
-# What a deploy with an older copy did to the first member before that was refused.
+# The state in which an unchecked deploy from a stale copy would leave the first member.
 PAIRS = (
     "for role in server peer client; do cat $role-key.pem >>$role.pem; ln -sf $role.pem"
     " $role-key.pem; done"
@@ -225,12 +221,12 @@ SET_BACK = f"cd {SSL} && {PAIRS} && systemctl restart --no-block etcd"
 
 
 @pytest.mark.slow
-def test_an_older_copy_of_the_pki_folder_is_refused(
+def test_stale_copy_of_the_pki_directory_is_refused(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """Two operators have a copy each, and one has begun a rotation.
+    """Two operators each have a copy, and one has started a rotation.
 
-    What the other has broken can be mended.
+    A member that has received the stale files can be repaired with deploy.
     """
     new = project()
     new.inv("deploy").ok()
@@ -264,15 +260,15 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
     assert phrase("and start it: inv deploy") in new.inv("doctor").stdout
     new.inv("deploy").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
-    ended(new)
+    assert_rotated(new)
     other.refuses(3, "#if-pki-is-lost", kind="pki-of-other-cluster")
 
 
 @pytest.mark.slow
-def test_a_lost_pki_folder_is_made_again_from_the_hosts(
+def test_lost_pki_directory_is_recreated_from_the_hosts(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """As docs/certificates.md says; an application that was shut out stays out."""
+    """Follow docs/certificates.md, in a cluster that has a revoked application."""
     new = project()
     new.inv("deploy").ok()
     pki, shop = new.folder / "pki", ("client.add", "shop", "--prefix=/shop/")
@@ -296,16 +292,15 @@ def test_a_lost_pki_folder_is_made_again_from_the_hosts(
     with Writer(new, fresh=True) as writer:
         new.start("rotate-ca", "--yes").end(LONG).ok()
     assert writer.lost() == {}
-    ended(new)
+    assert_rotated(new)
     new.inv(*shop).ok()
 
 
 @pytest.mark.slow
-def test_cas_that_have_ended_are_followed_by_new_ones(
+def test_expired_cas_are_replaced_on_all_members_at_once(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """The cluster is down for it, and no stage could be proven: all members get
-    everything at once."""
+    """The cluster is down, so no stage could be verified on its own."""
     pki, then = cluster.folder / "pki", datetime.now(UTC) - timedelta(days=2)
     for stem in ("ca", "peer-ca"):
         ca = CA.create(f"etcd {stem}", "ecdsa-p256", timedelta(days=1), then)
@@ -321,14 +316,12 @@ def test_cas_that_have_ended_are_followed_by_new_ones(
     assert "etcd01  " in cluster.inv("rotate-ca", "--dry-run").ok().stdout
     killed(cluster, hosts.hold("etcd02", "timeout", when=RESTART), "timeout")
     cluster.start("rotate-ca", "--yes").end(LONG).ok()
-    ended(cluster)
+    assert_rotated(cluster)
     cluster.adopt()
 
 
 @pytest.mark.slow
-def test_member_that_does_not_come_back_stops_the_run(
-    cluster: Project, hosts: Hosts
-) -> None:
+def test_failed_restart_stops_the_rotation(cluster: Project, hosts: Hosts) -> None:
     led = leader(cluster)
     first, second = sorted(set(NAMES) - {led})
     held = hosts.hold(first, "timeout", when=RESTART)
@@ -347,23 +340,23 @@ def test_member_that_does_not_come_back_stops_the_run(
     cluster.inv("start").ok()
     assert stage(cluster) == "trust"
     cluster.start("rotate-ca", "--yes").end(LONG).ok()
-    ended(cluster)
+    assert_rotated(cluster)
     cluster.adopt()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", NEW])
-def test_with(project: NewProject, version: str) -> None:
-    """What proves a stage, or a leaf, is how the ports of that release answer."""
+def test_rotation_works_with_every_release(project: NewProject, version: str) -> None:
+    """Stages are verified by TLS handshakes, which differ between releases."""
     new = project(version=version)
     new.inv("deploy").ok()
     new.inv("rotate-certs").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
-    ended(new)
+    assert_rotated(new)
 
 
-# Where the run dies, on which of the hosts in the order of their turns: a program
-# there, and when it is called.
+# Where to kill the run: the stage, the host's position in the order, and the program to
+# hold there with its condition.
 RUNS = "[ $(grep -c BEGIN /etc/etcd/ssl/ca.pem) = {} ] && " + RESTART
 DEATHS = {
     "first is to read both": ("trust", 0, "timeout", RUNS.format(2)),
@@ -379,10 +372,9 @@ DEATHS = {
 @pytest.mark.parametrize(
     ("at", "turn", "program", "when"), DEATHS.values(), ids=DEATHS.keys()
 )
-def test_killed_run_goes_on(
+def test_killed_rotation_resumes_after_a_deploy(
     cluster: Project, hosts: Hosts, at: str, turn: int, program: str, when: str
 ) -> None:
-    """By the same command, also when another task has come between."""
     led = leader(cluster)
     name = (
         [*sorted(set(NAMES) - {led}), led][turn]
@@ -399,5 +391,5 @@ def test_killed_run_goes_on(
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
     assert writer.lost() == {}
-    ended(cluster)
+    assert_rotated(cluster)
     cluster.adopt()

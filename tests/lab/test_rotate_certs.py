@@ -1,5 +1,4 @@
-"""New leaves under a cluster that serves, or does not any more: as they are shown, and
-to clients that shake hands."""
+"""Rotation of leaf certificates, in healthy and in unavailable clusters."""
 
 from __future__ import annotations
 
@@ -25,8 +24,10 @@ from tests.phrases import phrase
 
 @contextmanager
 def rotated(project: Project) -> Iterator[None]:
-    """Within the block every leaf is replaced, and taken up without a restart; others
-    may share the cluster then."""
+    """Assert that the block replaces every leaf certificate without a restart.
+
+    The cluster can be shared again afterwards.
+    """
     hosts, before, pids = project.hosts, issued(project), project.hosts.each(PID)
     own = serial(project.folder / "pki/client.pem")
     yield
@@ -44,7 +45,7 @@ def rotated(project: Project) -> Iterator[None]:
 def test_every_leaf_is_new_and_no_handshake_fails(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """Also if the clock of the control machine is two hours ahead."""
+    """The control machine's clock is two hours ahead during the rotation."""
     before = hosts.listing(), shown(cluster), issued(cluster)
     lines = cluster.inv("rotate-certs", "--dry-run").ok().lines
     assert (
@@ -64,7 +65,7 @@ def test_every_leaf_is_new_and_no_handshake_fails(
 
 
 @pytest.mark.slow
-def test_a_killed_rotation_goes_on_and_issues_none_twice(
+def test_killed_rotation_resumes_without_issuing_again(
     cluster: Project, hosts: Hosts
 ) -> None:
     with rotated(cluster):
@@ -80,8 +81,10 @@ def test_a_killed_rotation_goes_on_and_issues_none_twice(
 
 
 @pytest.mark.slow
-def test_what_is_not_shown_is_not_done(cluster: Project, hosts: Hosts) -> None:
-    """One member is down: its new leaves lie there, and nobody has seen them."""
+def test_rotation_is_incomplete_while_a_member_is_down(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """The member's new certificates are installed, but cannot be verified."""
     hosts.sh("etcd03", "systemctl stop etcd")
     before = issued(cluster)
     cluster.inv("rotate-certs").failed(

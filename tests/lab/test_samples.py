@@ -1,4 +1,4 @@
-"""The code of today goes on with what later releases have left on real hosts.
+"""Compatibility with the stores, projects and hosts that earlier versions created.
 
 tests/compatibility/README.md describes the samples.
 """
@@ -32,7 +32,7 @@ HOST = "etcd01"
 
 @pytest.fixture
 def desk(sample: Path, project: NewProject) -> Project:
-    """The folder of the sample, with bare hosts."""
+    """Unpack the sample's project directory, with bare hosts."""
     new = project()
     put_project(sample, new.folder)
     furnish(new)
@@ -41,14 +41,14 @@ def desk(sample: Path, project: NewProject) -> Project:
 
 @pytest.fixture
 def old(sample: Path, desk: Project, hosts: Hosts) -> Project:
-    """Its member runs again. Its timers do not: they would delete the old log."""
+    """Start the sample's member, but not its timers, which would delete the old WAL."""
     put_hosts(sample, desk)
     hosts.sh(HOST, "systemctl daemon-reload; systemctl start etcd")
     return desk
 
 
 @each_sample("store")
-def test_the_store_alone_brings_the_cluster_back(desk: Project, sample: Path) -> None:
+def test_cluster_is_restored_from_the_store_alone(desk: Project, sample: Path) -> None:
     moments = moments_of(sample)
     desk.inv("restore", "latest", "--yes").ok()
     assert kept.keys(desk) == moments["last"]["keys"]
@@ -58,7 +58,7 @@ def test_the_store_alone_brings_the_cluster_back(desk: Project, sample: Path) ->
 
 
 @each_sample("folder")
-def test_the_store_and_its_key_bring_the_applications_back(
+def test_applications_regain_access_from_the_store_and_its_key(
     desk: Project, hosts: Hosts
 ) -> None:
     (desk.folder / "config.yaml").unlink()
@@ -89,7 +89,7 @@ def test_applications_keep_their_access(old: Project, hosts: Hosts) -> None:
 
 
 @each_sample("records")
-def test_times_and_revocations_still_count(
+def test_recorded_times_and_revocations_remain_valid(
     old: Project, sample: Path, hosts: Hosts
 ) -> None:
     at = moments_of(sample)["on the host"]["time"]
@@ -98,7 +98,7 @@ def test_times_and_revocations_still_count(
     old.inv("deploy").ok()
     assert hosts.sh(HOST, "pidof etcd") == process
     old.inv("client.add", "other", "--prefix=/other/").ok()
-    old.inv("client.revoke", "other", "--yes").ok()  # which writes a new list
+    old.inv("client.revoke", "other", "--yes").ok()  # rewrites the revocation list
     put = "put /shop/a 1 --command-timeout=2s"
     revoked = f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {put} || echo no"
     assert hosts.sh(HOST, revoked) == "no"
@@ -106,13 +106,15 @@ def test_times_and_revocations_still_count(
 
 
 @each_sample("kept_log")
-def test_a_value_comes_from_the_kept_log(old: Project, sample: Path) -> None:
+def test_compacted_value_is_read_from_the_retained_wal(
+    old: Project, sample: Path
+) -> None:
     at = moments_of(sample)["compacted"]["time"]
     assert old.inv("get", "/shop/name", f"--at={at}").ok().lines == ["helios"]
 
 
 @each_sample("missing_writes")
-def test_missing_writes_come_back(old: Project) -> None:
+def test_missing_writes_are_reported_and_restored(old: Project) -> None:
     said = old.inv("status").failed(5, phrase("writes are missing")).stderr
     (name,) = re.findall(r"inv restore (prod-[\w-]+)", said)
     old.inv("restore", name, "--yes").ok()

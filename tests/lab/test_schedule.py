@@ -1,5 +1,4 @@
-"""Backups on a schedule, on real members: one a period whoever is away, nothing
-half-made, and status knows."""
+"""Scheduled backups on real members: one per period, even if a member is down."""
 
 from __future__ import annotations
 
@@ -42,8 +41,8 @@ DROP_IN = f"/run/systemd/system/{UNIT}.d/turn.conf"
 NOTHING_TO_DO = phrase("nothing to do")
 
 
-def turns(hosts: Hosts, number: int) -> None:
-    """``number`` periods later, as far as the script knows."""
+def advance_periods(hosts: Hosts, number: int) -> None:
+    """Make the backup script act as if ``number`` periods had passed."""
     every, offset = (
         int(
             hosts.sh(
@@ -60,10 +59,10 @@ def turns(hosts: Hosts, number: int) -> None:
     )
 
 
-def whose(hosts: Hosts, name: str) -> None:
-    """Let ``name`` have the turn."""
+def give_turn_to(hosts: Hosts, name: str) -> None:
+    """Advance the schedule until it is the turn of ``name``."""
     for number in range(len(NAMES)):
-        turns(hosts, number)
+        advance_periods(hosts, number)
         if one(hosts) == name:
             hosts.each(f"rm -f {DIR}/*")
             return
@@ -83,7 +82,7 @@ def configured(cluster: Project, **schedule: Any) -> Iterator[None]:
 
 @pytest.fixture
 def scheduled(cluster: Project, hosts: Hosts) -> Iterator[Project]:
-    """The shared cluster with a schedule, which it does not keep."""
+    """Give the shared cluster a schedule for the duration of the test."""
     schedule_only(cluster)
     yield cluster
     cluster.inv("snapshot.unschedule").ok()
@@ -95,7 +94,7 @@ def scheduled(cluster: Project, hosts: Hosts) -> Iterator[Project]:
 
 
 def sandboxed(hosts: Hosts) -> None:
-    """0 is safe, 10 is open to everything; a service without a word of it has 9.6."""
+    """Assert a low exposure level (0 to 10; a unit without a sandbox has 9.6)."""
     for unit in ("etcd.service", UNIT):
         told = hosts.sh("etcd01", f"systemd-analyze security --no-pager {unit}")
         exposure = re.search(r"Overall exposure level for \S+: ([0-9.]+)", told)
@@ -111,7 +110,7 @@ def sandboxed(hosts: Hosts) -> None:
         pytest.param(VERSION, False, True, "root", marks=pytest.mark.slow),
     ],
 )
-def test_from_the_first_schedule_to_a_file_that_can_be_restored(
+def test_schedule_takes_valid_backups_on_each_member_in_turn(
     project: NewProject,
     hosts: Hosts,
     tmp_path: Path,
@@ -159,11 +158,11 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     new.inv("put", "/key", "value").ok()
     made = []
     for number in range(3):
-        turns(hosts, number)
+        advance_periods(hosts, number)
         made.append(one(hosts))
     assert set(made) == set(NAMES)
     row = new.inv("status", "--json").ok().json()["backup"]
-    # of several members, if all was done within a second
+    # Backups that are taken within the same second have the same name.
     newest = max(name for _, name in backups(hosts))
     assert (row["member"], row["name"]) in {
         backup for backup in backups(hosts) if backup[1] == newest
@@ -191,15 +190,15 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     assert manifest.keys == (None if version.startswith("3.4") else 1)
 
 
-def test_bare_hosts(project: NewProject) -> None:
+def test_schedule_is_refused_on_bare_hosts(project: NewProject) -> None:
     project().refuses(3, task=("snapshot.schedule",), kind="not-deployed")
     assert project().inv("snapshot.unschedule").ok().lines == [NOTHING_TO_DO]
 
 
 @pytest.mark.slow
-def test_the_timer_has_it_made(scheduled: Project, hosts: Hosts) -> None:
+def test_timer_triggers_backups(scheduled: Project, hosts: Hosts) -> None:
     folder = "/run/systemd/system/etcdops-backup.timer.d"
-    # every three seconds instead
+    # Fire every three seconds.
     lines = "[Timer]\\nOnCalendar=\\nOnCalendar=*:*:0/3\\n"
     hosts.each(
         f"mkdir {folder}; printf '{lines}' >{folder}/often.conf; systemctl"
@@ -218,7 +217,7 @@ def test_the_timer_has_it_made(scheduled: Project, hosts: Hosts) -> None:
             "activating" not in hosts.each(f"systemctl is-active {UNIT}; true").values()
         )
     )
-    # it is one member's turn all the while
+    # The turn does not change during the test.
     assert len({name for name, _ in backups(hosts)}) == 1
 
 
@@ -236,7 +235,7 @@ def test_leader_stands_in_for_a_member_that_is_down(
 ) -> None:
     led = leader(scheduled)
     absent = next(name for name in NAMES if name != led)
-    whose(hosts, absent)
+    give_turn_to(hosts, absent)
     hosts.sh(absent, "systemctl stop etcd")
     assert one(hosts) == led
     assert f"{absent}, whose turn it is, does not answer" in said(hosts, led)
@@ -245,11 +244,11 @@ def test_leader_stands_in_for_a_member_that_is_down(
 
 
 @pytest.mark.slow
-def test_leader_that_is_killed_when_it_has_the_turn(
+def test_another_member_backs_up_if_the_leader_dies_on_its_turn(
     scheduled: Project, hosts: Hosts
 ) -> None:
     led = leader(scheduled)
-    whose(hosts, led)
+    give_turn_to(hosts, led)
     hosts.lab.off(led)
     others = tuple(name for name in NAMES if name != led)
     try:
@@ -275,7 +274,7 @@ def leads(project: Project) -> list[str]:
 
 
 def one_of(hosts: Hosts, names: tuple[str, ...]) -> str:
-    """As ``one``, while the other host is off."""
+    """Run the backup service on ``names``, and return the host that took a backup."""
     results = hosts.each(START, names)
     assert set(results.values()) == {"success"}
     files = hosts.each(f"ls {DIR}", names)
@@ -284,10 +283,10 @@ def one_of(hosts: Hosts, names: tuple[str, ...]) -> str:
 
 
 @pytest.mark.slow
-def test_member_that_is_cut_off_makes_none(scheduled: Project, hosts: Hosts) -> None:
+def test_partitioned_member_takes_no_backup(scheduled: Project, hosts: Hosts) -> None:
     led = leader(scheduled)
     absent = next(name for name in NAMES if name != led)
-    whose(hosts, absent)
+    give_turn_to(hosts, absent)
     hosts.lab.cut(absent)
     try:
         ended = hosts.each(START)
@@ -299,22 +298,24 @@ def test_member_that_is_cut_off_makes_none(scheduled: Project, hosts: Hosts) -> 
 
 
 @pytest.mark.slow
-def test_without_a_quorum_nobody_makes_one(scheduled: Project, hosts: Hosts) -> None:
+def test_no_backup_is_taken_without_a_quorum(scheduled: Project, hosts: Hosts) -> None:
     hosts.each("systemctl stop etcd", NAMES[:2])
     results, made = run(hosts)
     assert (results, made) == (
         dict.fromkeys(NAMES[:2], "success") | {NAMES[2]: "exit-code"},
         set(),
     )
-    # by when it notices, for different reasons
+    # The reason depends on when the member notices the lost quorum.
     assert "backup failed: it " in said(hosts, NAMES[2])
     scheduled.inv("start").ok()
 
 
 @pytest.mark.slow
-def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
+def test_full_disk_fails_the_backup_and_status_reports_it(
+    scheduled: Project, hosts: Hosts
+) -> None:
     name = NAMES[1]
-    whose(hosts, name)
+    give_turn_to(hosts, name)
     hosts.sh(
         name,
         "mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs"
@@ -329,14 +330,18 @@ def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     assert (status["healthy"], status["backup"]["overdue"]) == (True, False)
     (reason,) = status["backup"]["reasons"]
     assert reason.startswith(f"{name}: ") and reason.endswith(advice)
-    turns(hosts, 1 + next(number for number in range(3) if turn(hosts, number) == name))
-    hosts.each(f"rm -f {DIR}/*")  # one of the same second would have the same name
+    advance_periods(
+        hosts, 1 + next(number for number in range(3) if turn(hosts, number) == name)
+    )
+    hosts.each(f"rm -f {DIR}/*")  # a backup in the same second has the same name
     assert one(hosts) != name
     scheduled.inv("status").ok()
 
 
 @pytest.mark.slow
-def test_first_backup_that_fails(scheduled: Project, hosts: Hosts) -> None:
+def test_schedule_fails_if_the_first_backup_fails(
+    scheduled: Project, hosts: Hosts
+) -> None:
     hosts.each(
         "mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs"
         f" {DIR}"
@@ -348,8 +353,8 @@ def test_first_backup_that_fails(scheduled: Project, hosts: Hosts) -> None:
 
 
 def turn(hosts: Hosts, number: int) -> str:
-    """Who has the turn after ``number`` periods."""
-    turns(hosts, number)
+    """Return the member whose turn it is after ``number`` periods."""
+    advance_periods(hosts, number)
     hosts.each(START)
     text = next(
         text for text in (said(hosts, name) for name in NAMES) if "'s turn" in text
@@ -358,7 +363,7 @@ def turn(hosts: Hosts, number: int) -> str:
 
 
 @pytest.mark.slow
-def test_status_tells_a_backup_that_is_too_old(
+def test_status_reports_an_overdue_backup_and_a_stopped_timer(
     scheduled: Project, hosts: Hosts
 ) -> None:
     name = one(hosts)
@@ -367,7 +372,7 @@ def test_status_tells_a_backup_that_is_too_old(
         name,
         f'sed -i \'s/"taken": ".*"/"taken": "2026-01-01T00:00:00Z"/\' {DIR}/*.json',
     )
-    scheduled.inv("status").ok()  # it was scheduled a moment ago
+    scheduled.inv("status").ok()  # the schedule is too new to be overdue
     hosts.each("touch -d '1 day ago' /etc/systemd/system/etcdops-backup.*")
     done = scheduled.inv("status", "--json").failed(5)
     assert done.json()["backup"]["overdue"]
@@ -384,16 +389,16 @@ def test_status_tells_a_backup_that_is_too_old(
 
 
 @pytest.mark.slow
-def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
+def test_deploy_applies_a_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
     before = hosts.each(INSTALLED)
     with configured(scheduled, every="15m", keep=2, dir=f"{DIR}-2"):
         scheduled.inv("deploy").ok()
         assert hosts.each(INSTALLED) != before
         settled(scheduled)
-        scheduled.inv("snapshot.schedule").ok()  # the first backup in the new folder
+        scheduled.inv("snapshot.schedule").ok()  # first backup in the new directory
         summary = scheduled.inv("snapshot.schedule").ok().stdout
         assert summary.startswith(NOTHING_TO_DO) and "15 min" in summary
-        # its own instant may come just now, and would be a fifth
+        # Stop the timer, which could fire now and add a fifth backup.
         hosts.each(f"systemctl stop etcdops-backup.timer {UNIT}; rm -rf {DIR}-2/*")
         made = set()
         for number in range(4):
@@ -410,14 +415,16 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
             for text in hosts.each(f"ls {DIR}-2/*.db 2>/dev/null; true").values()
             if text
         ]
-        # one member's, or two periods
+        # The backups are on one member, or on two if the period changed meanwhile.
         assert [len(text.split()) for text in kept] in ([2], [2, 2], [1, 2], [2, 1])
         assert len({name for text in made for name in text.split()}) == 4
     hosts.each(f"rm -rf {DIR}-2")
 
 
 @pytest.mark.slow
-def test_unschedule(cluster: Project, hosts: Hosts) -> None:
+def test_unschedule_removes_the_units_and_keeps_the_backups(
+    cluster: Project, hosts: Hosts
+) -> None:
     assert cluster.inv("snapshot.unschedule").ok().lines == [NOTHING_TO_DO]
     cluster.inv("snapshot.schedule").ok()
     kept = backups(hosts)

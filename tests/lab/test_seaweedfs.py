@@ -19,7 +19,7 @@ from tests.lab.main_job import encrypt_into_bucket, main_job
 from tests.stores.conftest import BUCKET, KEY, SECRET
 
 RELEASE = "4.18"
-# Its usual ports are free, because the hosts' network has a loopback of its own.
+# The default ports are free, because the test network has its own loopback.
 ENDPOINT = "http://127.0.0.1:8333"
 FLAGS = (
     "-ip=127.0.0.1",
@@ -41,7 +41,7 @@ pytestmark = pytest.mark.third_party
 
 @pytest.fixture
 def bucket(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    """An empty bucket of a server that runs."""
+    """Start a server, and yield an empty bucket."""
     programs = conda_programs(f"seaweedfs-{RELEASE}", f"seaweedfs=={RELEASE}")
     folder = tmp_path_factory.mktemp("seaweedfs")
     (folder / "s3.json").write_text(json.dumps({"identities": [IDENTITY]}))
@@ -64,9 +64,11 @@ def is_created(bucket: Any) -> bool:
     return True
 
 
-def test_the_main_job_and_retention(project: NewProject, bucket: Any) -> None:
+def test_backup_restore_and_retention_work_with_seaweedfs(
+    project: NewProject, bucket: Any
+) -> None:
     def backups() -> dict[str, str]:
-        """The ETag of each."""
+        """Return the ETag of each backup."""
         files = bucket.objects.all()
         return {file.key: file.e_tag for file in files if ".db" in file.key}
 

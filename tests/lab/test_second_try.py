@@ -1,5 +1,4 @@
-"""After a first try that fails, the command in the message or in --help does the
-job."""
+"""The commands that messages and --help suggest work as printed."""
 
 from __future__ import annotations
 
@@ -28,12 +27,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def in_block_style(config: dict[str, object]) -> str:
-    """As people write it, and as `inv config` edits it."""
+    """Format a config with one section per line, so that `inv config` can edit it."""
     return "".join(f"{key}: {json.dumps(value)}\n" for key, value in config.items())
 
 
 def type_in_shell(project: Project, lines: str) -> str:
-    """In the cluster's folder, with the programs of etcd in bin/."""
+    """Run ``lines`` in the project directory, with the etcd binaries in the PATH."""
     path = f"{ROOT}:{project.folder}/bin:{project.environment['PATH']}"
     done = subprocess.run(
         ["sh", "-ec", lines],
@@ -47,7 +46,7 @@ def type_in_shell(project: Project, lines: str) -> str:
     return done.stdout
 
 
-def test_the_printed_commands_do_the_jobs(
+def test_printed_commands_work_in_a_shell(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     install(["curl", "jq"])
@@ -63,7 +62,7 @@ def test_the_printed_commands_do_the_jobs(
     def example(task: str, words: str) -> str:
         return example_with(words, cluster.inv(task, "--help").ok().stdout)
 
-    # an object of Kubernetes
+    # Decode a Kubernetes object.
     key = b"/registry/configmaps/shop/kube-root-ca.crt"
     value = registry.keys_at(522)[key].value
     cluster.inv("put", key.decode(), "-", stdin=value).ok()
@@ -72,7 +71,7 @@ def test_the_printed_commands_do_the_jobs(
     printed = type_in_shell(cluster, " >&2\n".join(commands))
     assert YAML().load(printed)["metadata"]["name"] == "kube-root-ca.crt"
 
-    # a stored backup as a plain file
+    # Export a stored backup as a plain file.
     assert list(tmp_path.glob("backups/*.db.gz.age"))
     type_in_shell(cluster, example("backup", "--to"))
     type_in_shell(cluster, "etcdutl snapshot restore snapshot.db --data-dir=restored")
@@ -80,7 +79,7 @@ def test_the_printed_commands_do_the_jobs(
     type_in_shell(cluster, "inv snapshot.verify --drill --to=drilled.db")
     type_in_shell(cluster, "cmp snapshot.db drilled.db")
 
-    # an etcdctl of one's own, here and on another machine
+    # Use a separate etcdctl, locally and as on another machine.
     own = example("etcdctl", "--cacert").replace("10.0.0.11", address)
     assert "started, etcd01" in type_in_shell(cluster, own)
     type_in_shell(cluster, example("etcdctl", "--for=env"))
@@ -88,13 +87,13 @@ def test_the_printed_commands_do_the_jobs(
     put = f'set -a; eval "$({variables})"; etcdctl put /school/a b'
     assert type_in_shell(cluster, put) == "OK\n"
 
-    # the releases that are possible
+    # List the possible upgrades.
     cluster.inv("config", "release.archive", "etcd-{version}.tar.gz").ok()
     said = cluster.inv("upgrade", "--plan").ok().stderr
     (command,) = re.findall(r"inv upgrade [\d.]+", said)
     assert NEWEST["3.7"] in type_in_shell(cluster, f"{command} --plan")
 
-    # failures in a chat
+    # Send failures to a chat.
     with chat() as (url, messages):
         command = example("upkeep.schedule", "notify.command")
         type_in_shell(cluster, command.replace("URL", url))
@@ -105,7 +104,7 @@ def test_the_printed_commands_do_the_jobs(
     assert "\n" in message
 
 
-def test_unschedule_says_how_to_stop_the_rest(
+def test_unschedule_prints_commands_that_stop_archiver_and_upkeep(
     project: NewProject, hosts: Hosts
 ) -> None:
     cluster = project(members=members("etcd01"), backup={"continuous": {"keep": "7d"}})

@@ -1,5 +1,8 @@
-"""Keys and passwords, while tasks run: every file that is opened and every command, on
-the hosts and here, is seen."""
+"""Keys and passwords never leak while tasks run.
+
+The test records every opened file and every command, on the hosts and on the control
+machine.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +22,14 @@ from tests.lab.conftest import NewProject
 from tests.lab.leaks import SLIP, unseen
 from tests.watch import Watch
 
-MEMORY = ("run", "tmp", "dev/shm")  # file systems of a host that are not on its disk
+MEMORY = ("run", "tmp", "dev/shm")  # a host's in-memory file systems
 # temporary files on a host
 OURS = re.compile(r"/(opt/\.|run/|tmp/|var/tmp/|dev/shm/)etcdops\.")
 ALLOWED = {0o600, 0o400}
 
 
 def key_lines(pki: Path) -> dict[str, bytes]:
-    """A line of each private key in there that no other file has."""
+    """Return a line that uniquely identifies each private key in ``pki``."""
     return {
         str(path.relative_to(pki)): path.read_bytes().splitlines()[2]
         for path in pki.rglob("*-key.pem")
@@ -34,8 +37,7 @@ def key_lines(pki: Path) -> dict[str, bytes]:
 
 
 def on_host(hosts: Hosts, name: str) -> Iterator[Path]:
-    """Every file that a host has written since its image was made, and all that it has
-    in memory."""
+    """Yield the files that a host has written to its disk or holds in memory."""
     places = [
         PLACE / name / "upper",
         *(Path(f"/proc/{hosts.pid(name)}/root/{folder}") for folder in MEMORY),
@@ -49,7 +51,7 @@ def on_host(hosts: Hosts, name: str) -> Iterator[Path]:
 
 
 def where(hosts: Hosts, needles: dict[str, bytes]) -> dict[str, set[tuple[str, str]]]:
-    """On which hosts, and in which files there, each of ``needles`` is."""
+    """Return the hosts and files that contain each of ``needles``."""
     places: dict[str, set[tuple[str, str]]] = {label: set() for label in needles}
     for name in NAMES:
         for path in on_host(hosts, name):
@@ -66,7 +68,7 @@ def where(hosts: Hosts, needles: dict[str, bytes]) -> dict[str, set[tuple[str, s
     return places
 
 
-def test_keys_and_passwords_while_tasks_run(
+def test_tasks_expose_no_keys_or_passwords(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     age = pyrage.x25519.Identity.generate()
@@ -78,7 +80,7 @@ def test_keys_and_passwords_while_tasks_run(
     }
     new = project(ssh={"user": "opspw"}, backup=backup)
     new.env["ETCDOPS_SUDO_PASSWORD"] = SUDO_PASSWORD
-    new.own_python = True  # so that the kernel shows its arguments and its environment
+    new.own_python = True  # so that /proc shows its arguments and environment
     tasks = ["deploy", "put /a b", "backup", "snapshot.verify latest --drill"]
     with Watch([hosts.pid(name) for name in NAMES], [new.folder]) as watch:
         hosts.sh("etcd02", SLIP)
@@ -90,7 +92,7 @@ def test_keys_and_passwords_while_tasks_run(
 
     private(watch, pki)
     unseen(watch, new, said, secrets)
-    # here, where it was given
+    # The password is in the environment of the task itself.
     assert any(b"ETCDOPS_SUDO_PASSWORD" in block for block in watch.environments)
     for block in watch.environments:
         assert b"ETCDOPS_SUDO_PASSWORD=" in block or not any(
@@ -105,8 +107,7 @@ def test_keys_and_passwords_while_tasks_run(
 
 
 def private(watch: Watch, pki: Path) -> None:
-    """No key was ever in a file that others could open, under whatever name, nor could
-    they read a temporary file."""
+    """Assert that other users could never read a key or a temporary file."""
     opened = watch.secrets()
     assert opened.pop("/root/slip") == {0o644}
     for path in (

@@ -1,5 +1,4 @@
-"""The hosts have become separate clusters: that is the one finding, and no write of any
-of them is lost on the way out."""
+"""Split brain: it is the only finding reported, and resolving it loses no write."""
 
 from __future__ import annotations
 
@@ -20,18 +19,20 @@ SEPARATE = phrase("the hosts are separate clusters")
 
 
 def write_to_each(project: Project, names: Sequence[str] = NAMES) -> None:
-    """etcd02 gets most writes."""
+    """Write a distinct value to each member, and one extra revision to etcd02."""
     for name in (*names, "etcd02"):
         project.etcdctl(name, f"put /own only-on-{name}")
 
 
 def saved(project: Project) -> set[str]:
-    """The members whose own write is in a snapshot in the store."""
+    """Return the members whose distinct value is in a rescue backup."""
     data = b"".join(path.read_bytes() for path in project.folder.rglob("*-rescue.db"))
     return {name for name in NAMES if f"only-on-{name}".encode() in data}
 
 
-def test_restored_by_hand_on_every_host(project: NewProject) -> None:
+def test_manual_restore_on_every_host_is_detected_and_resolved(
+    project: NewProject,
+) -> None:
     new = project()
     new.inv("deploy").ok()
     new.inv("snapshot.schedule").ok()
@@ -72,7 +73,7 @@ def test_restored_by_hand_on_every_host(project: NewProject) -> None:
     ],
     ids=["recover", "latest", "forced"],
 )
-def test_other_ways_to_one_cluster(
+def test_recover_and_restore_reunite_separate_clusters(
     project: NewProject,
     happen: Callable[[Project, Sequence[str]], None],
     names: Sequence[str],
@@ -93,7 +94,7 @@ def test_other_ways_to_one_cluster(
     new.inv("status").ok()
 
 
-def test_the_only_member_is_restored_by_hand(project: NewProject) -> None:
+def test_manually_restored_single_member_is_taken_over(project: NewProject) -> None:
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
     restore_without_flags(new, ["etcd01"])

@@ -1,4 +1,4 @@
-"""deploy refuses settings that cannot work, and shows those that only a host has."""
+"""Settings that deploy refuses, and configuration drift that it reports."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ WOULD_NOT_WORK = [
 ]
 
 
-def test_what_would_not_work_is_refused_and_hand_edits_are_shown(
+def test_unworkable_settings_are_refused_and_drift_is_reported(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project()
@@ -58,7 +58,7 @@ def test_what_would_not_work_is_refused_and_hand_edits_are_shown(
     assert kept == dict.fromkeys(NAMES, "ETCD_MAX_TXN_OPS=1024")
 
 
-def test_the_signs_of_rhel_and_suse_ask_for_a_reboot(
+def test_reboot_markers_of_rhel_and_suse_are_detected(
     cluster: Project, hosts: Hosts
 ) -> None:
     dnf = "#!/bin/sh\nprintf 'Core libraries were updated:\\n  * glibc\\n'; exit 1"
@@ -76,7 +76,7 @@ def test_the_signs_of_rhel_and_suse_ask_for_a_reboot(
 
 
 @pytest.mark.parametrize("version", [OLD, NEW])
-def test_a_log_file_works_with_the_folder_that_the_hint_names(
+def test_log_file_works_with_the_suggested_logs_directory(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:
     ours = project(version=version, members=members("etcd01"))

@@ -63,7 +63,7 @@ def let_expire(project: Project, application: Application) -> None:
     certificate.issue(Keystore(pki, config.pki), application, issued)
 
 
-def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
+def test_expired_client_certificate_is_reported_until_replaced(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project(members=members()[:2], pki={"leaf_lifetime": "2h"})
@@ -71,7 +71,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
     assert phrase("survive none") in ours.inv("deploy").ok().stderr
     for task in ("client.add shop /shop/", "monitoring", "upkeep"):
         ours.inv(*task.split()).ok()
-    # The tests of the ports, by upkeep and by doctor itself, do not count.
+    # The port checks of upkeep and doctor do not count as rejected connections.
     doctor = ours.inv("doctor", "--json")
     assert states(doctor)["rejected"] == "ok"
     assert {
@@ -91,7 +91,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
         ours.inv(*shlex.split(command)).ok()
     ours.inv("upkeep").ok()
 
-    # Nobody has copied the new files.
+    # The application still uses its expired certificate.
     own = ask(shop)
     for _ in range(3):
         ask(None)
@@ -114,7 +114,7 @@ def test_an_old_certificate_is_reported_until_the_application_has_a_new_one(
     ours.inv("status").failed(5, own, phrase("has expired"))
 
 
-def test_settings_without_effect(project: NewProject) -> None:
+def test_settings_without_effect_are_reported(project: NewProject) -> None:
     ours = project(
         members=members()[:1],
         cluster={
@@ -137,7 +137,7 @@ def test_settings_without_effect(project: NewProject) -> None:
     assert reported(ours.inv("doctor", "--json").failed(5).stdout) == unused
 
 
-def test_status_names_move_member_for_a_host_with_a_new_address(
+def test_status_suggests_move_member_after_an_address_change(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project(ssh={"host_keys": "accept-new", "known_hosts": "known_hosts"})

@@ -1,5 +1,8 @@
-"""A way back needs its source and its hosts. Each test breaks something else, and then
-goes every way back."""
+"""Recovery depends only on its source and its hosts.
+
+Each test breaks something else, such as the store or the firewall, and then recovers
+data.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ case $* in *"endpoint status"*) ;; *) exec /usr/local/bin/etcdctl "$@" ;; esac
 
 @dataclass
 class Trouble:
-    """Each method breaks one side matter. ``undo`` repairs this machine afterwards."""
+    """Faults in secondary components; ``undo`` repairs this machine afterwards."""
 
     cluster: Project
     s3: S3Server
@@ -96,7 +99,7 @@ class Trouble:
         self.configure(firewall={"clients": ["198.18.40.0/24"]})
 
     def notifications(self) -> None:
-        """The hosts have the URL, and this machine no longer has."""
+        """Give the hosts a notification URL, then delete it on the control machine."""
         url = self.cluster.folder / "url"
         url.write_text(f"http://{NOBODY}/ping")
         self.configure(notify={"url": f"file:{url}"})
@@ -138,14 +141,14 @@ ON_THIS_MACHINE = phrase("is only on this machine")
     ],
     ids=["away", "full", "read-only", "denies", "firewall", "notify", "download"],
 )
-def test_every_way_back(
+def test_every_recovery_task_works_despite_a_secondary_fault(
     trouble: Trouble,
     hosts: Hosts,
     side_matter: str,
     after_reading: str,
     after_restoring: str,
 ) -> None:
-    """``after_reading`` and ``after_restoring`` are listed as left to do."""
+    """``after_reading`` and ``after_restoring`` are the expected follow-up items."""
     cluster = trouble.cluster
     cluster.etcdctl("etcd01", "put /balance 100")
     cluster.inv("backup").ok()
@@ -157,7 +160,7 @@ def test_every_way_back(
     hosts.eventually(lambda: hosts.sh("etcd01", "date -u +%FT%TZ") > then)
     for request in ("del /balance", "put /other 1"):
         cluster.etcdctl("etcd01", request)
-    # so that only the WAL has the value
+    # Compact, so that only the WAL has the value.
     cluster.etcdctl("etcd01", f"compact --physical {kept.revision(cluster)}")
     getattr(trouble, side_matter)()
 
@@ -183,7 +186,7 @@ def test_every_way_back(
     before = kept.keys(cluster)
     hosts.lab.off("etcd02")
     recovered = cluster.inv("recover", "--yes")
-    # The host that is left has its timer, and no WAL has to be replayed.
+    # The surviving host still has its timer, and no WAL needs to be replayed.
     if side_matter not in ("notifications", "download"):
         assert after_restoring in left_to_do(recovered)
     recovered.ok()
@@ -191,10 +194,10 @@ def test_every_way_back(
 
 
 @pytest.mark.slow
-def test_a_restore_when_the_only_disk_is_full(
+def test_restore_works_when_the_only_local_disk_is_full(
     project: NewProject, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """As by default, the backups are beside config.yaml."""
+    """The store is in its default location, next to config.yaml."""
     cluster = project(members=members("etcd01"))
     cluster.inv("deploy").ok()
     cluster.etcdctl("etcd01", "put /balance 100")
@@ -215,9 +218,14 @@ def test_a_restore_when_the_only_disk_is_full(
 
 
 @pytest.mark.slow
-def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
-    """KMS denies single objects. After the repair, the restore has every write, and the
-    archive goes on from the backup that the restore has made."""
+def test_denied_objects_fail_the_restore_instead_of_being_skipped(
+    trouble: Trouble,
+) -> None:
+    """KMS denies access to individual objects.
+
+    Once access is restored, the restore has every write, and the WAL archive continues
+    from the backup that the restore took.
+    """
     cluster = trouble.cluster
     server = trouble.use_bucket()
     cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
@@ -250,10 +258,8 @@ def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
 
 
 @pytest.mark.slow
-def test_a_test_restore_when_all_hosts_are_lost(
-    project: NewProject, hosts: Hosts
-) -> None:
-    """It takes the release of the backup, whatever config.yaml says by now."""
+def test_drill_works_when_all_hosts_are_lost(project: NewProject, hosts: Hosts) -> None:
+    """The test restore uses the backup's etcd release, not the configured one."""
     cluster = project(members=members("etcd01"), ssh={"connect_timeout": 1})
     cluster.inv("deploy").ok()
     cluster.etcdctl("etcd01", "put /balance 100")
@@ -266,8 +272,8 @@ def test_a_test_restore_when_all_hosts_are_lost(
 
 
 @pytest.mark.slow
-def test_an_etcd_that_is_too_new_is_named(project: NewProject, hosts: Hosts) -> None:
-    """No such release exists yet, so etcdctl changes the number."""
+def test_unsupported_newer_etcd_is_reported(project: NewProject, hosts: Hosts) -> None:
+    """No such release exists, so a wrapper around etcdctl fakes the version."""
     cluster = project(members=members("etcd01"))
     cluster.inv("deploy").ok()
     hosts.put("etcd01", "/usr/local/sbin/etcdctl", FROM_THE_FUTURE)

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.third_party
 
 ADDRESS = network.address(4)
 GATEWAY = f"{network.IPV4}.1"
-PROGRAM = "/usr/local/bin/rescue tool"  # any name must do
+PROGRAM = "/usr/local/bin/rescue tool"  # any file name must work
 
 
 def commands_in_manual(heading: str) -> str:
@@ -91,7 +91,7 @@ def deploy_on_itself(node: Node) -> None:
     inv(node, "deploy").ok()
 
 
-def test_rescue_then_deploy_backup_and_restore(
+def test_executable_rescues_deploys_backs_up_and_restores(
     cluster: Project, node: Node, bucket: S3Server, tmp_path: Path
 ) -> None:
     cluster.etcdctl("etcd01", "put /rescue in-the-snapshot")

@@ -27,7 +27,7 @@ for path in /root/.cache /var/tmp /srv/disk; do umount $path 2>/dev/null || :; d
 rm -rf /root/.cache /home/ops/.cache /srv/* /var/tmp/lib
 rm -rf /var/tmp/etcdops-* /tmp/etcdops-* /dev/shm/etcdops-[0-9]*
 """
-# Stands for a tree that another user has prepared.
+# Simulates a tree that another user has prepared.
 PLANT = """
 mkdir -p {0}/bin
 printf '#!/bin/sh\\necho planted\\n' >{0}/bin/python
@@ -297,7 +297,7 @@ def test_truncated_file_is_reported(node: Node) -> None:
     ],
     ids=["glibc", "processor"],
 )
-def test_unsupported_system_is_named(
+def test_unsupported_system_is_reported(
     node: Node, program: str, output: str, message: str
 ) -> None:
     node.copy(f"#!/bin/sh\necho {output}\n".encode(), "/srv/fake")
