@@ -18,6 +18,7 @@ from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
 from tests.lab.notifications import add_program
 from tests.lab.restores import nothing_staged
+from tests.phrases import phrase
 
 NAME = "etcd01"
 LIMIT = 10  # seconds
@@ -25,7 +26,11 @@ MB = 1_000_000
 # for values that do not pack, and for those that do
 NOISE = "head -c 1000000 /dev/urandom"
 TEXT = "yes 'phase: Running' | head -c 1000000"
-RATE_AND_TIME = r"etcd01: [\d.]+ MiB of [\d.]+ MiB, [\d.]+ [KM]iB/s, \d+ s left"
+RATE_AND_TIME = r"etcd01: [\d.]+ MiB .* [\d.]+ MiB, [\d.]+ [KM]iB/s, \d+ s"
+
+
+def shows_progress(step: str, output: str) -> bool:
+    return bool(re.search(f"{step} {RATE_AND_TIME}", output))
 
 
 def one_member(project: NewProject, hosts: Hosts, source: str, count: int) -> Project:
@@ -74,7 +79,7 @@ def test_transfers_outlast_the_limit_and_end_at_a_standstill(
     with new.changed("ssh", command_timeout=LIMIT):
         with limited(hosts, "down", "6mbit"):
             backup = new.inv("backup", "--json").ok()
-        assert re.search(f"fetch from {RATE_AND_TIME}", backup.stderr), backup
+        assert shows_progress(phrase("fetch from"), backup.stderr), backup
         kept.fill(new, "later")
         later = kept.keys(new)
         restore = "restore", backup.json()["name"], "--yes"
@@ -85,13 +90,13 @@ def test_transfers_outlast_the_limit_and_end_at_a_standstill(
         # the step that deletes the new files waits for the one that hangs
         hosts.eventually(lambda: hosts.sh(NAME, "pgrep -x flock", check=False))
         held.release()
-        run.end().failed(4, f"no byte has moved for {LIMIT} s", "ssh.command_timeout")
+        run.end().failed(4, phrase("no byte has moved"), "ssh.command_timeout")
         nothing_staged(hosts)
         assert kept.keys(new) == later
 
         with limited(hosts, "up", "4mbit"):
             restored = new.inv(*restore).ok()
-        assert re.search(f"send to {RATE_AND_TIME}", restored.stderr), restored
+        assert shows_progress(phrase("send to"), restored.stderr), restored
     assert kept.keys(new) == then
 
 
@@ -132,8 +137,8 @@ def test_a_replay_on_a_host_takes_few_bytes(
             limited(hosts, "down", "1gbit") as down,
         ):
             said = new.inv("snapshot.verify", "latest", "--drill").ok()
-        assert f"with etcd {version} on {NAME}" in said.stderr, said
-        assert "confirmed by" in said.stderr, said
+        assert phrase(f"etcd {version} on {NAME}") in said.stderr, said
+        assert phrase("confirmed by") in said.stderr, said
         print(f"{up[0]:,} bytes up, {down[0]:,} down")
         return up[0] + down[0]
 
@@ -156,4 +161,4 @@ def test_a_whole_wal_shows_the_time_that_is_left(
     hosts.lab.off("etcd02")
     with limited(hosts, "down", "12mbit"):
         said = new.inv("recover", "--yes").ok()
-    assert re.search(f"fetch the WAL from {RATE_AND_TIME}", said.stderr), said
+    assert shows_progress(phrase("fetch the WAL from"), said.stderr), said

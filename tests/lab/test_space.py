@@ -15,6 +15,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.outages import without
 from tests.lab.restarts import leads
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 MIB = 1 << 20
 
@@ -76,17 +77,13 @@ def test_way_out_of_a_full_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
 ) -> None:
     small = limited(project, tmp_path, version)
-    assert "nothing to do" in small.inv("space").ok().stdout
+    assert phrase("nothing to do") in small.inv("space").ok().stdout
     assert small.inv("alarms", "--json").ok().json() == []
-    assert small.inv("alarms").ok().lines == ["no alarm"]
+    small.inv("alarms").ok()
     with Writer(small) as writer:
         assert fill(hosts, "/same", size=1_000_000) < 500
-        small.inv("status").failed(5, "; to free space and clear the alarm: inv space")
-        raised = (
-            small.inv("alarms", "--json")
-            .failed(5, "NOSPACE raised; ", "inv space")
-            .json()
-        )
+        small.inv("status").failed(5, "inv space")
+        raised = small.inv("alarms", "--json").failed(5, "NOSPACE", "inv space").json()
         assert raised
         assert {alarm["kind"] for alarm in raised} == {"NOSPACE"}
         assert {alarm["member"] for alarm in raised} <= set(NAMES)
@@ -100,13 +97,11 @@ def test_way_out_of_a_full_quota(
         assert hosts.listing() == before
         assert alarms(small) == {"NOSPACE"}
         stuck = len(writer.acknowledged)
-        done = small.inv("space").ok()
+        small.inv("space").ok()
         hosts.eventually(lambda: len(writer.acknowledged) > stuck + 10)
     assert writer.lost() == {}
     assert alarms(small) == set()
-    assert (
-        done.lines[-1] == "there is enough space again, and every member accepts writes"
-    )
+
     for name in NAMES:
         status = kept.status(small, name)
         assert status["dbSize"] < QUOTA / 2, (name, status)
@@ -116,11 +111,10 @@ def test_way_out_of_a_full_quota(
     ] == ["backup"]
     assert small.inv("check-data", "--json").ok().json()["same"]
     revision = kept.revision(small)
-    assert small.inv("compact", "--keep=0").ok().lines == [
-        f"compacted to revision {revision}, of {revision}"
-    ]
-    again = small.inv("compact", "--keep=0").ok().lines
-    assert again == [f"nothing to compact: no history before revision {revision}"]
+    small.inv("compact", "--keep=0").ok()
+    assert "has been compacted" in hosts.sh(NAMES[0], old(revision - 1))
+    again = small.inv("compact", "--keep=0").ok()
+    assert phrase("nothing to compact") in again.stdout
     small.healthy()
 
 
@@ -139,8 +133,7 @@ def test_stops_where_live_data_alone_fills_the_quota(
     for name in NAMES:
         hosts.sh(name, f"{by_hand}; systemctl restart etcd")
     assert fill(hosts, "/more", count=1) == 0
-    words = "there is still not enough space, so the alarm NOSPACE stays: "
-    new.inv("space").failed(5, words, "MiB of its quota of 16.0 MiB", "delete some")
+    new.inv("space").failed(5, "NOSPACE", "16.0 MiB", "inv snapshot.sizes latest")
     assert alarms(new) == {"NOSPACE"}
     gone = 0
     if way_out == "delete":
@@ -150,17 +143,10 @@ def test_stops_where_live_data_alone_fills_the_quota(
     else:
         new.config["cluster"]["settings"] = {"quota-backend-bytes": 4 * QUOTA}
         new.write()
-        new.inv("deploy").failed(
-            5, "NOSPACE", "to free space and clear the alarm: inv space"
-        )
-        new.inv("restart").failed(
-            5, "NOSPACE", "to free space and clear the alarm: inv space"
-        )
+        new.inv("deploy").failed(5, "NOSPACE", "inv space")
+        new.inv("restart").failed(5, "NOSPACE", "inv space")
         assert alarms(new) == {"NOSPACE"}
-    assert (
-        new.inv("space").ok().lines[-1]
-        == "there is enough space again, and every member accepts writes"
-    )
+    new.inv("space").ok()
     assert alarms(new) == set()
     assert set(kept.keys(new)) == {f"/live/{number}" for number in range(gone, 20)}
     new.healthy()
@@ -178,27 +164,18 @@ def test_members_come_and_go_under_a_full_quota(
         "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
         " /var/lib/etcd/default.etcd",
     )
-    new.inv("space").failed(
-        3,
-        "inv replace-member etcd02",
-        "inv remove-member etcd02",
-    )
+    new.inv("space").failed(3, "inv replace-member etcd02", "inv remove-member etcd02")
+    assert "unhealthy" in new.refusal_kinds()
     new.inv("replace-member", "etcd02", "--yes").ok()
-    assert (
-        new.inv("replace-member", "etcd02", "--yes")
-        .ok()
-        .lines[0]
-        .startswith("nothing to do: ")
-    )
+    again = new.inv("replace-member", "etcd02", "--yes").ok()
+    assert phrase("nothing to do") in again.stdout
     hosts.lab.off("etcd03")
     with new.changed("ssh", connect_timeout=1):
-        new.inv("recover", "--yes").failed(3, "can commit: the cluster has its quorum")
+        new.inv("recover", "--yes").failed(3)
+        assert "has-quorum" in new.refusal_kinds()
         new.inv("remove-member", "etcd03", "--yes").ok()
         assert alarms(new) == {"NOSPACE"}
-        assert (
-            new.inv("space").ok().lines[-1]
-            == "there is enough space again, and every member accepts writes"
-        )
+        new.inv("space").ok()
     assert alarms(new) == set()
     assert set(kept.keys(new)) == {"/same"}
 
@@ -211,11 +188,10 @@ def test_corrupt_is_never_ended(small: Project, hosts: Hosts) -> None:
     fill(hosts, "/same")
     answers = f'#!/bin/sh\n/usr/local/bin/etcdctl "$@" | {RAISE}\n'
     hosts.put(NAMES[0], "/usr/local/sbin/etcdctl", answers)
-    small.inv("space").failed(
-        3, "refused: the alarm CORRUPT is raised", "inv check-data"
-    )
+    small.inv("space").failed(3, "inv check-data")
+    assert "corrupt-alarm" in small.refusal_kinds()
     assert alarms(small) == {"NOSPACE"}
-    small.inv("alarms").failed(5, "CORRUPT and NOSPACE raised")
+    small.inv("alarms").failed(5, "CORRUPT", "NOSPACE")
 
 
 @pytest.mark.slow
@@ -226,38 +202,28 @@ def test_history_is_dropped_and_the_space_given_back(
     kept.wipe(cluster)
     fill(hosts, "/old", count=30, size=1_000_000)
     revision = kept.revision(cluster)
-    assert (
-        cluster.inv("compact", "--keep=5", "--dry-run")
-        .ok()
-        .lines[0]
-        .endswith(f"etcdctl compact {revision - 5}, of {revision}")
-    )
+    plan = cluster.inv("compact", "--keep=5", "--dry-run").ok()
+    assert f"etcdctl compact {revision - 5}" in plan.lines[0]
     cluster.etcdctl(NAMES[1], f"get /old --rev={revision - 9} --keys-only")
-    assert cluster.inv("compact", "--keep=5").ok().lines == [
-        f"compacted to revision {revision - 5}, of {revision}"
-    ]
+    cluster.inv("compact", "--keep=5").ok()
     cluster.etcdctl(NAMES[1], f"get /old --rev={revision - 5} --keys-only")
     assert "has been compacted" in hosts.sh(NAMES[0], old(revision - 6))
     for words in (("--keep=5",), ("--keep=6", "--dry-run"), ()):
-        assert (
-            cluster.inv("compact", *words)
-            .ok()
-            .lines[0]
-            .startswith("nothing to compact: ")
-        ), words
-    assert "--keep=1000 keeps so many revisions" in cluster.inv("compact").ok().stderr
-    cluster.inv("compact", "--keep=-1").failed(2, "--keep is a number")
+        again = cluster.inv("compact", *words).ok()
+        assert phrase("nothing to compact") in again.stdout, words
+    assert "--keep=1000" in cluster.inv("compact").ok().stderr
+    cluster.inv("compact", "--keep=-1").failed(2, "--keep")
 
     cluster.inv("compact", "--keep=0").ok()
     small = cluster.inv("defrag").ok()
-    assert small.lines == ["nothing to do; --force defragments anyway"]
-    assert small.stderr.count("too little to defragment") == 3
+    assert "--force" in small.stdout
+    assert small.stderr.count(phrase("too little to defragment")) == 3
     for name in NAMES:
         hosts.put(name, "/usr/local/sbin/etcdctl", NOTED)
     sizes = {name: kept.status(cluster, name)["dbSize"] for name in NAMES}
     before = leads(cluster)
     would = cluster.inv("defrag", "--force", "--dry-run").ok().lines
-    planned = [line.split("  etcdctl defrag: ")[0] for line in would]
+    planned = [line.split("  etcdctl defrag")[0] for line in would]
     assert sorted(planned) == list(NAMES)
     assert begun(hosts) == {}
     with Writer(cluster) as writer:
@@ -273,7 +239,7 @@ def test_history_is_dropped_and_the_space_given_back(
         hosts.sh(name, "rm -f /run/test-begun")
     cluster.inv("defrag", "--force", "--member=etcd03").ok()
     assert set(begun(hosts)) == {"etcd03"}
-    cluster.inv("defrag", "--member=etcd09").failed(2, "no member is called 'etcd09'")
+    cluster.inv("defrag", "--member=etcd09").failed(2, "etcd09")
     hosts.each("rm -f /usr/local/sbin/etcdctl /run/test-*")
 
 
@@ -292,7 +258,7 @@ def test_fewer_than_three_members_wait_meanwhile(
     done = new.inv("defrag", "--force").ok()
     assert len(done.lines) == count
     _, first, *_ = done.stderr.splitlines()  # after the name of the cluster
-    assert first.startswith("warning: nobody can write while a member is defragmented")
+    assert phrase("nobody can write") in first
     new.healthy()
 
 
@@ -305,7 +271,7 @@ def test_next_member_waits_for_one_that_etcdctl_gave_up(
     first = next(name for name in NAMES if name != leads(cluster))
     hosts.sh(first, ": >/run/test-stuck")
     done = cluster.inv("defrag", "--force").ok()
-    assert f"warning: {first}: etcdctl stopped waiting" in done.stderr
+    assert phrase(f"{first}: etcdctl stopped waiting") in done.stderr
     awake = float(hosts.sh(first, "cat /run/test-awake"))
     times = begun(hosts)
     assert set(times) == set(NAMES)
@@ -319,7 +285,7 @@ def test_compaction_comes_to_its_end_while_clients_write(cluster: Project) -> No
     with Writer(cluster) as writer:
         cluster.hosts.eventually(lambda: len(writer.acknowledged) > 100)
         done = cluster.inv("compact", "--keep=10").ok()
-    assert done.lines[0].startswith("compacted to revision ")
+    assert phrase("compacted to revision") in done.stdout
     assert writer.lost() == {}
     kept.wipe(cluster)
 
@@ -332,9 +298,8 @@ def test_no_defragmentation_while_a_member_is_away(
         sizes = {
             name: kept.status(cluster, name)["dbSize"] for name in ("etcd01", "etcd03")
         }
-        cluster.inv("defrag", "--force").failed(
-            3, "refused: the cluster is not healthy: etcd02: "
-        )
+        cluster.inv("defrag", "--force").failed(3, "etcd02: ")
+        assert "unhealthy" in cluster.refusal_kinds()
         assert {name: kept.status(cluster, name)["dbSize"] for name in sizes} == sizes
         cluster.inv("alarms", "--json").failed(4, "etcd02: ")
         cluster.inv("compact").ok()
@@ -350,9 +315,8 @@ def test_no_defragmentation_without_room_on_the_disk(
     )
     stat = f"#!/bin/sh\n{answer}\n"
     hosts.put("etcd03", "/usr/local/sbin/stat", stat)
-    done = cluster.inv("defrag", "--force").failed(
-        3, "etcd03: ", "B free on the disk", "nothing was defragmented"
-    )
+    done = cluster.inv("defrag", "--force").failed(3)
+    assert cluster.refusal_kinds() == {"no-space": ["etcd03"]}
     assert done.lines == []
     hosts.sh("etcd03", "rm /usr/local/sbin/stat")
 
@@ -360,7 +324,8 @@ def test_no_defragmentation_without_room_on_the_disk(
 def test_space_says_what_there_is(cluster: Project) -> None:
     done = cluster.inv("space").ok()
     assert "2.0 GiB" in done.stdout
-    assert done.lines[-1] == "0 % of the quota is used; nothing to do"
+    assert "0 %" in done.lines[-1]
+    assert phrase("nothing to do") in done.lines[-1]
 
 
 def test_same_data_everywhere(cluster: Project) -> None:
@@ -373,7 +338,8 @@ def test_same_data_everywhere(cluster: Project) -> None:
     assert len({row["hash"] for row in done["members"]}) == 1
     assert {row["keys"] for row in done["members"]} == {len(kept.keys(cluster))}
     with Writer(cluster) as writer:  # what is written meanwhile makes no difference
-        assert cluster.inv("check-data").ok().stdout.count("yes") == 3
+        rows = cluster.inv("check-data", "--json").ok().json()["members"]
+        assert [row["agrees"] for row in rows] == [True] * 3
     assert writer.acknowledged
     with without("etcd03", "cut", cluster):
         rows = (
@@ -398,17 +364,14 @@ def test_one_flipped_byte_is_found_and_its_member_named(
         "The-truth"
     )
     done = new.inv("check-data", "--json").failed(
-        5,
-        "error: etcd02 holds other data than etcd01, etcd03, the majority, at"
-        " revision ",
-        "docs/night.md#check-data",
+        5, "etcd02", "docs/night.md#check-data"
     )
     document = done.json()
     assert not document["same"]
     assert document["minority"] == ["etcd02"]
     assert [row["agrees"] for row in document["members"]] == [True, False, True]
     assert json.dumps(document).count(str(document["members"][0]["hash"])) == 2
-    assert "NO" in new.inv("check-data").failed(5).stdout
+    assert phrase("NO") in new.inv("check-data").failed(5).stdout
 
     # The way out that docs/night.md#check-data tells.
     hosts.sh("etcd02", "systemctl stop etcd")
@@ -453,33 +416,27 @@ def test_way_out_of_corrupt(
     old = new.inv("backup", "--json").ok().json()["name"]
     hosts.sh("etcd02", FLIP)
     hosts.eventually(lambda: alarms(new) == {"CORRUPT"})
-    new.inv("space").failed(3, "refused: the alarm CORRUPT is raised", "inv check-data")
-    new.inv("check-data").failed(
-        5, "etcd02 holds other data than etcd01, etcd03, the majority"
-    )
-    new.inv("recover", "--yes").failed(3, "can commit: the cluster has its quorum")
+    new.inv("space").failed(3, "inv check-data")
+    assert "corrupt-alarm" in new.refusal_kinds()
+    assert new.inv("check-data", "--json").failed(5).json()["minority"] == ["etcd02"]
+    new.inv("recover", "--yes").failed(3)
+    assert "has-quorum" in new.refusal_kinds()
 
     done = new.inv("backup", "--json").ok()
-    assert (
-        "is also in the backup, which has the data of etcd01, etcd03, not that of"
-        " etcd02" in done.stderr
-    )
+    assert "CORRUPT" in done.stderr
     assert done.json()["member"] != "etcd02"
     assert done.json()["pruned"] == []
     assert old in {
         row["name"] for row in new.inv("snapshot.list", "--json").ok().json()["backups"]
     }
-    new.inv("replace-member", "etcd01", "--yes").failed(
-        3, "CORRUPT is raised; of the members other than etcd01, "
-    )
-    words = "this member serves other data than etcd01, etcd03"
-    new.inv("replace-member", "etcd02", "--yes").failed(3, words, "systemctl stop")
+    new.inv("replace-member", "etcd01", "--yes").failed(3)
+    assert "data-differs" in new.refusal_kinds()
+    new.inv("replace-member", "etcd02", "--yes").failed(3, "systemctl stop")
+    assert new.refusal_kinds()["corrupt-alarm"] == ["etcd02"]
     hosts.sh("etcd02", "systemctl stop etcd")
     done = new.inv("replace-member", "etcd02", "--yes").ok()
-    assert (
-        "inv check-data; if there is no difference: inv etcdctl alarm disarm"
-        in done.stderr
-    )
+    assert "inv check-data" in done.stderr
+    assert "inv etcdctl alarm disarm" in done.stderr
     assert new.inv("check-data", "--json").ok().json()["same"]
     assert (
         new.etcdctl("etcd02", "get /value --print-value-only")

@@ -34,6 +34,7 @@ from tests.lab.directories import (
 from tests.lab.members import address
 from tests.lab.notifications import Listener
 from tests.lab.operators_host import OPERATOR, install_program, send
+from tests.phrases import phrase
 from tests.unit import keystore
 
 pytestmark = pytest.mark.slow
@@ -160,7 +161,7 @@ def test_every_task_from_a_stale_directory(project: NewProject, safe: Path) -> N
         shutil.copytree(safe / "snapshot", stale.folder, dirs_exist_ok=True)
         done = stale.start(*task.split()).end(400)
         codes[task] = done.code
-        assert "updated this directory" in done.stderr, done
+        assert phrase("updated this directory") in done.stderr, done
         if not task.startswith(("stop", "destroy")):
             assert admitted(ours, *probes) == {"shop", "added", "late"}, done
             assert quota(ours) == wanted, done
@@ -188,7 +189,7 @@ def test_diverged_directory_only_repairs(project: NewProject, safe: Path) -> Non
         if policy is not None and not policy & goes_on:
             stale.refuses(3, task=task.split(), kind="stale-directory")
     stale.inv("config", "backup.compress", "true").failed(3)
-    stale.inv("backup").failed(5, "the backup is complete")
+    stale.inv("backup").failed(5, phrase("the backup is complete, but"))
     run_all(stale, "rotate-certs", "restart", "defrag")
     assert not gets_in(ours, "dropped") and quota(ours) == wanted
 
@@ -231,7 +232,7 @@ def test_restore_knows_what_a_lost_laptop_did_during_an_outage(
         if has_copies:
             laptop.refuses(3, task=["deploy"], kind="no-terminal")
         run_all(laptop, "deploy --yes")
-    server.inv("upkeep").failed(5, "whom the hosts trust")
+    server.inv("upkeep").failed(5, phrase("whom the hosts trust"))
     server.inv("restart").ok()
     assert admitted(server, "gone", "dropped") == {"gone"}
     with store_away(safe):
@@ -242,7 +243,9 @@ def test_restore_knows_what_a_lost_laptop_did_during_an_outage(
         record.unlink()  # the backup alone must be enough
 
     server.hosts.bare()
-    done = server.inv("restore", "latest", "--yes").failed(5, "had stopped trusting")
+    done = server.inv("restore", "latest", "--yes").failed(
+        5, phrase("had stopped trusting")
+    )
     assert not gets_in(server, "gone") and "client.add gone" not in done.stderr
 
 
@@ -296,7 +299,7 @@ def test_archiver_never_encrypts_for_a_removed_key(
     with ArchiverProcess(server, safe / "store") as archiver:
         archiver.catches_up()
         laptop.inv("config", "notify.command", f"touch {safe}/ran").ok()
-        server.hosts.eventually(lambda: "still archived" in failures())
+        server.hosts.eventually(lambda: phrase("still archived") in failures())
         archiver.catches_up()
         server.inv("upkeep").failed(5, "sync")
         assert not (safe / "ran").exists()
@@ -306,15 +309,16 @@ def test_archiver_never_encrypts_for_a_removed_key(
         (safe / "both.txt").write_text(f"{(safe / 'age.txt').read_text()}{new}\n")
         run_all(laptop, f"config backup.age.identity {safe}/both.txt")
         run_all(laptop, f"config backup.age.recipients [{new.to_public()}]")
-        server.hosts.eventually(lambda: "not archived" in failures())
+        server.hosts.eventually(lambda: phrase("not archived") in failures())
         stored = {*safe.glob("store/**/*.age")}
         kept.fill(server, "after-the-rotation")
-        server.inv("backup").failed(3, "recipients has changed")
+        server.inv("backup").failed(3, "backup.age.recipients")
+        assert "stale-directory" in server.refusal_kinds()
         done = server.inv("upkeep").failed(5, "sync")
         assert {*safe.glob("store/**/*.age")} == stored
 
         shutil.copy(safe / "both.txt", safe / "age.txt")
-        archiver.says("updated this directory")
+        archiver.says(phrase("updated this directory"))
         archiver.catches_up()
     assert old not in (server.folder / "config.yaml").read_text(), done
 

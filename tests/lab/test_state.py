@@ -16,6 +16,7 @@ from etcdops.recovery.replay.replay_input import Logged
 from tests.hosts import NEW, OLD, PATCH
 from tests.lab.random_requests import RandomClient, coded
 from tests.lab.recorded import Recorded, held_in, put, txn
+from tests.phrases import phrase
 from tests.unit.states import state_in, whole
 
 pytestmark = pytest.mark.slow
@@ -141,7 +142,7 @@ def test_python_goes_on_while_users_change(live: Recorded, capsys) -> None:
                 break
     assert rejected()
     live.check()
-    assert "takes over" not in capsys.readouterr().err
+    assert phrase("etcd itself takes over") not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("version", ["3.4.23"])

@@ -13,6 +13,7 @@ import pytest
 from tests.hosts import NAMES
 from tests.lab.alarms import QUOTA, fill
 from tests.lab.members import address
+from tests.phrases import phrase
 from tests.stores.conftest import KEY, SECRET, age
 
 pytestmark = pytest.mark.slow
@@ -34,7 +35,7 @@ def mounted(directory, options):
 def assert_only_a_file_is_written(cluster, directory, plain_exit_code):
     cluster.inv("backup").failed(plain_exit_code, "inv backup FILE")
     done = cluster.inv("backup", f"{directory}/", "--json")
-    document = done.failed(5, "warning: the backup is only in").json()
+    document = done.failed(5, phrase("the backup is only in")).json()
     (file,) = directory.glob("*.db*")
     assert (document["stored"], document["file"]) == (False, str(file))
     if keys := cluster.config["backup"].get("age"):
@@ -99,7 +100,7 @@ def test_space_and_upkeep_repair_a_full_database_without_the_store(project, host
     cluster.inv("deploy").ok()
     for number, task in enumerate(["space", "upkeep"], 1):
         assert fill(hosts, "/same", size=1_000_000) < 500
-        cluster.inv(task).failed(5, "the repair is complete, but the backup is only in")
+        cluster.inv(task).failed(5, phrase("the repair is complete"))
         assert not cluster.etcdctl(NAMES[0], "alarm list").strip()
         kept = sorted(cluster.folder.glob(".etcdops/rescues/*.db"))
         assert len(kept) == number

@@ -30,8 +30,10 @@ from tests.lab.directories import (
 from tests.lab.members import address
 from tests.lab.postgres import Postgres
 from tests.lab.releases import archives
+from tests.phrases import phrase
 
 NEWER = NEWEST["3.6"]
+LOCKED_OUT = phrase("is locked out")
 CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
 
@@ -48,9 +50,9 @@ def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> 
     lost.inv("snapshot.schedule").ok()
     with (lost.folder / "config.yaml").open("a") as file:
         file.write("\n# by hand\n")
-    assert "older than this directory" in lost.inv("status").ok().stderr
+    assert phrase("older than this directory") in lost.inv("status").ok().stderr
     lost.inv("deploy").ok()
-    assert "older than this directory" not in lost.inv("status").ok().stderr
+    assert phrase("older than this directory") not in lost.inv("status").ok().stderr
     command = way_back(lost)
     text = (lost.folder / "config.yaml").read_text()
     lost.hosts.bare()
@@ -78,29 +80,32 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     rotated = new.hosts.sh(HOST, CERTIFICATES)
     for _ in range(2):  # the first run notes the serial numbers
         done = old.inv("deploy").ok()
-        assert done.stdout.startswith("nothing to do")
-        assert f"the certificates on {HOST} stay" in done.stderr
+        assert phrase("nothing to do") in done.stdout
+        assert phrase("of a later generation") in done.stderr
     assert new.hosts.sh(HOST, CERTIFICATES) == rotated
     assert old.inv("client.list", "--json").ok().json()["other_users"] == ["shop"]
-    old.inv("client.revoke", "shop", "--yes").failed(2, "etcd has a user shop")
+    old.inv("client.revoke", "shop", "--yes").failed(2, phrase("etcd has a user"))
 
     before = new.inv("backup", "--json").ok().json()["name"]
     run_all(new, "client.renew patroni --password", "client.revoke laptop --yes")
     run_all(new, "auth-enable --yes", "backup")
     password = (new.folder / "pki/clients/patroni/password").read_text().strip()
     log_in = f"--user=patroni:{password} put /service/a 1"
-    assert "old password of patroni" in old.inv("status").stderr
-    assert "is an old copy" in old.inv("client.renew", "patroni").ok().stderr
+    assert phrase("old password of") + " patroni" in old.inv("status").stderr
+    assert phrase("is an old copy") in old.inv("client.renew", "patroni").ok().stderr
     new.hosts.bare()
     done = old.inv("restore", "latest", "--yes").ok()
-    assert "is an old copy" in done.stderr and "client.add laptop" not in done.stderr
+    assert (
+        phrase("is an old copy") in done.stderr
+        and "client.add laptop" not in done.stderr
+    )
     assert old.etcdctl(HOST, log_in) == "OK"
-    assert "laptop is revoked" in old.inv("client.renew").ok().stderr
+    assert "laptop " + phrase("is revoked, so") in old.inv("client.renew").ok().stderr
     old.refuses(3, task=("client.renew", "laptop"), kind="client-revoked")
     assert gets_in(old, "shop")
 
     # in this backup authentication is off, so only the revocation keeps laptop out
-    old.inv("restore", before, "--yes").failed(5, "patroni is locked out")
+    old.inv("restore", before, "--yes").failed(5, f"patroni {LOCKED_OUT}")
     assert gets_in(old, "shop") and not gets_in(old, "laptop")
 
 
@@ -123,7 +128,7 @@ def test_two_copies_take_turns(project: NewProject, safe: Path) -> None:
     run_all(first, "backup", "client.add shop --prefix=/shop/")
     keep_files(first, "shop")
     first.hosts.bare()
-    done = second.inv("restore", "latest", "--yes").failed(5, "shop is locked out")
+    done = second.inv("restore", "latest", "--yes").failed(5, f"shop {LOCKED_OUT}")
     assert not gets_in(second, "shop")
     (command,) = re.findall("inv (client.add shop .*)", done.stderr)
     run_all(second, command.replace("PREFIX", "/shop/"))
@@ -141,7 +146,7 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
     run_all(new, "rotate-ca --yes", "client.renew")
     keep_files(new, "shop")
     new.hosts.bare()
-    done = old.inv("restore", "latest", "--yes").failed(5, "are locked out")
+    done = old.inv("restore", "latest", "--yes").failed(5, phrase("are locked out"))
     assert old.inv("get", "/a").ok().stdout == "1"
     assert not gets_in(old, "shop")
 
@@ -167,7 +172,7 @@ def test_other_hosts_are_stored_only_after_a_restore(
     assert {*safe.glob("store/folder/*")} == records
 
     new.hosts.bare()
-    old.inv("restore", "latest", "--yes").failed(5, "patroni is locked out")
+    old.inv("restore", "latest", "--yes").failed(5, f"patroni {LOCKED_OUT}")
     new.hosts.bare()
     other.inv("restore", "latest", "--yes", "--as-it-is").ok()
     assert {*safe.glob("store/folder/*")} > records
@@ -224,7 +229,7 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
     assert f"-> {NEWER}" in plan("cluster.version", NEWER)
     # deploy does not make these changes, and names the task that does
     for key, value, way in [
-        ("cluster.name", "other", "correct cluster.name"),
+        ("cluster.name", "other", "cluster.name"),
         ("cluster.tls", "false", "inv disable-tls"),
         ("cluster.peer_port", "12380", "inv move-member"),
         ("cluster.data_dir", "/srv/etcd", "inv replace-member"),
@@ -243,8 +248,8 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
     new.as_planned("deploy")
     timer = "systemctl show -P TimersCalendar etcdops-backup.timer"
     assert "*-*-* *:" in new.hosts.sh(HOST, timer)
-    assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
-    assert f"remove {paths.NOTIFY}" in plan()
+    assert new.inv("deploy", "--dry-run").ok().lines == [phrase("nothing to do")]
+    assert phrase(f"remove {paths.NOTIFY}") in plan()
 
 
 @pytest.mark.slow

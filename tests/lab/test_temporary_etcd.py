@@ -27,15 +27,16 @@ from etcdops.recovery.replay.rewind import rewind
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, held_in, programs_of, put
+from tests.phrases import phrase
 from tests.unit.build import config
 
 pytestmark = pytest.mark.slow
 WAITS = """
 import sys
 from pathlib import Path
-from etcdops.recovery.replay.sites import Site
+from etcdops.recovery.replay.etcd_locator import ReplaySite
 from etcdops.recovery.replay.temporary_etcd import running
-with running(Site(*sys.argv[1:]), None, Path(sys.argv[-1])):
+with running(ReplaySite(*sys.argv[1:]), None, Path(sys.argv[-1])):
     print("runs", flush=True)
     input()
 """
@@ -84,7 +85,7 @@ def test_another_release_takes_over(live: Recorded, other: str, capsys) -> None:
     live.put("/c")
     live.look()
     result = live.replayed(recording=replace(live.recording, releases=releases))
-    assert f"with etcd {other} on this machine" in capsys.readouterr().err
+    assert phrase(f"etcd {other} on ") in capsys.readouterr().err
     restored = Etcd(programs, result.with_name("restored"))
     restored.restore(result)
     with restored.running():
@@ -95,8 +96,9 @@ def test_another_release_takes_over(live: Recorded, other: str, capsys) -> None:
 @pytest.mark.parametrize("version", [VERSION])
 def test_a_release_that_cannot_be_had(live: Recorded, capsys) -> None:
     live.put("/a")
-    result = live.replayed(recording=replace(live.recording, release="3.6.999"))
-    assert f"etcd {VERSION} is used in place of 3.6.999" in capsys.readouterr().err
+    missing = "3.6.999"
+    result = live.replayed(recording=replace(live.recording, release=missing))
+    assert phrase(f"{VERSION} is used in place of {missing}") in capsys.readouterr().err
     assert [change.key for change in read_changes(result)] == [b"/a"]
 
 
@@ -164,7 +166,7 @@ def test_no_lease_ends_and_a_dead_etcd_is_named(live: Recorded) -> None:
         etcd.apply([b""])
         assert etcd.gauges.keys == 1
         os.kill(processes_in(work)["etcd"], signal.SIGKILL)
-        with pytest.raises(EtcdFailed, match="on this machine: it has stopped"):
+        with pytest.raises(EtcdFailed, match="it has stopped"):
             etcd.apply([b""])
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.hosts import Hosts, Project
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 from tests.terminal import visible_lines
 
 WIDTH = 60
@@ -84,9 +85,9 @@ def test_space_asks_while_clients_can_write(project: NewProject) -> None:
     ours.inv("deploy").ok()
     for _ in range(25):
         ours.inv("put", "/large", "-", stdin=b"x" * (400 << 10)).ok()
-        if "nothing to do" not in ours.inv("space", "--dry-run").stdout:
+        if phrase("nothing to do") not in ours.inv("space", "--dry-run").stdout:
             break
-    declined = ours.terminal("space", answers={"Go on? [yes/no]": "no"})
+    declined = ours.terminal("space", answers={phrase("[yes/no]"): "no"})
     print(declined.stdout)
     assert declined.code == 3
     ours.etcdctl("etcd01", "get /large --keys-only --rev=2")

@@ -17,6 +17,7 @@ from etcdops.paths import ROOT
 from tests.hosts import Hosts, Project, members
 from tests.lab import kept
 from tests.lab.minio import ADMIN, Minio
+from tests.phrases import phrase
 from tests.stores.conftest import (  # noqa: F401
     BUCKET,
     SECRET,
@@ -85,7 +86,9 @@ def test_old_versions_and_the_identity_outlast_the_control_machine(
     control.inv("backup").ok()
     kept.fill(control, "in-a-backup")
     assert control.inv("backup", "--json").ok().json()["pruned"]
-    control.inv("get", "/a", "--snapshot=latest").failed(2, "no secret key")
+    control.inv("get", "/a", "--snapshot=latest").failed(
+        2, phrase("no secret key is configured")
+    )
 
     with control.changed("backup", continuous={"keep": "7d", "every": "6h"}):
         jobs = control.inv("upkeep", "--json").failed(5).json()["jobs"]
@@ -131,7 +134,7 @@ def test_credentials_that_cannot_delete(hosts: Hosts, minio: Minio) -> None:
     control.inv("backup").ok()
     kept.fill(control, "later")
     with control.changed("backup", keep={"last": 1}):
-        control.inv("backup").failed(1, "a deletion was refused")
+        control.inv("backup").failed(1, phrase("a deletion was refused"))
     control.inv("backup").ok()
     assert len(snapshots(bucket)) == 3
 

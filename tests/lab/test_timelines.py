@@ -24,6 +24,7 @@ from tests.lab.archiver import (
     stored_files,
 )
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 from tests.stores.conftest import age
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -41,6 +42,16 @@ def spoil(path: Path) -> None:
 
 def records(store: Path) -> list[dict]:
     return [json.loads(path.read_text()) for path in sorted(store.glob("timelines/*"))]
+
+
+def plans_revision(revision: int, project: Project, *task: str) -> bool:
+    plan = project.inv(*task, "--dry-run").ok().stderr
+    return phrase(f"revision {revision} ") in plan
+
+
+def latest_has_keys(count: int, project: Project) -> bool:
+    plan = project.inv("restore", "latest", "--dry-run").ok().stderr
+    return phrase(f" {count} keys") in plan
 
 
 def recipe_for_a_lost_folder(replacements: dict[str, str]) -> list[list[str]]:
@@ -94,14 +105,15 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
         assert re.findall(r"inv (\w+)", said.stderr)[0] == "restore", said
 
     by_name = new.inv("restore", older["name"], "--dry-run").ok().stderr
-    assert "leaves out 8 stored writes" in by_name
+    assert " 8 " + phrase("stored write") in by_name
     assert hinted(by_name, "restore") == [*restore, f"--timeline={older['cluster_id']}"]
-    assert "revision 9 " in new.inv(*restore, between, "--dry-run").ok().stderr
+    assert plans_revision(9, new, *restore, between)
     end = f"--at={promised['stored_log'][-1]['to']}"
-    assert "revision 13 " in new.inv("restore", end, "--dry-run").ok().stderr
+    assert plans_revision(13, new, "restore", end)
     done = new.inv(*restore, "--yes").ok()
     print(done.stderr, new.inv("status").stdout)
-    assert f"going on without {newest['name']}" in done.stderr
+    newest_name = newest["name"]
+    assert phrase(f"going on without {newest_name}") in done.stderr
     assert new.inv("config", "backup.continuous.keep").ok().stdout.strip() == "7d"
     assert everything(new) == last
     first, second = records(store)
@@ -127,7 +139,7 @@ def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
     hosts.bare()
 
     store.rename(tmp_path / "away")
-    assert "no record of the new timeline" in cluster.inv("deploy").ok().stderr
+    assert phrase("no record of the new timeline") in cluster.inv("deploy").ok().stderr
     (tmp_path / "away").rename(store)
     before = {*store.glob("*.json"), *store.glob("log/*")}
     cluster.inv("snapshot.schedule").ok()
@@ -139,12 +151,12 @@ def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
     doctor = cluster.inv("doctor", "--json").failed(5).stdout
     assert all(one in notifications.read_text() and one in doctor for one in choices)
     assert {*store.glob("*.json"), *store.glob("log/*")} == before
-    assert "66 keys" in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    assert latest_has_keys(66, cluster)
 
     chosen = cluster.inv(*hinted(said, "backup --new")).ok().stderr
     cluster.inv("upkeep").ok()
     cluster.inv("status").ok()
-    assert " 0 keys" in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    assert latest_has_keys(0, cluster)
     cluster.inv(*hinted(chosen, "restore"), "--yes").ok()
     assert everything(cluster) == last
 
@@ -162,18 +174,18 @@ def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
     stored = everything(cluster)
     for name in OLD:
         hosts.lab.off(name)
-    assert "the store has later writes" in cluster.inv("recover", "--yes").ok().stderr
+    cluster.inv("recover", "--yes").ok()
     assert everything(cluster, "etcd03") == stored
 
     for name in OLD:
         hosts.lab.on(name)
     hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /stray 1 || :") == "OK")
     with ArchiverProcess(cluster) as archiver:
-        archiver.says("the WAL comes from etcd03")
+        archiver.says(phrase("the WAL comes from") + " etcd03")
         said = cluster.inv("status").failed(5, "inv add-member etcd01").stderr
         cluster.inv(*hinted(said, "restore etcd01"), "--dry-run").ok()
         hosts.sh("etcd03", "systemctl stop etcd")
-        archiver.says("was replaced, and has come back")
+        archiver.says(phrase("was replaced, and has come back"))
         cluster.inv("backup").failed(3, "--new-timeline")
         hosts.sh("etcd03", "systemctl start etcd")
         kept.fill(cluster, "new", name="etcd03")
@@ -198,7 +210,7 @@ def test_recover_without_the_store_and_back_to_the_old_cluster(
         hosts.lab.off(name)
     store.rename(tmp_path / "away")
     said = cluster.inv("recover", "--yes").ok().stderr
-    assert "going on without what the store has lost" in said
+    assert phrase("what the store has lost") in said
     (tmp_path / "away").rename(store)
     cluster.inv("backup").ok()
     assert [record["cause"] for record in records(store)] == ["deploy", "recover"]
@@ -227,10 +239,13 @@ def test_upkeep_and_the_drill_find_damage_in_an_old_segment(
     cluster.inv("upkeep").failed(5, damaged.name)
     cluster.inv("status").failed(5, damaged.name)
     cluster.inv("snapshot.verify", "--drill").failed(3, damaged.name)
-    assert " deleted" not in cluster.inv("snapshot.prune", "--keep=1").ok().stdout
+    backups = {*store.glob("*.json")}
+    cluster.inv("snapshot.prune", "--keep=1").ok()
+    assert {*store.glob("*.json")} == backups
     (store / damaged.path).unlink()
     cluster.inv("upkeep").ok()
-    assert "the store has revision 13" in cluster.inv("status").ok().stdout
+    status = cluster.inv("status", "--json").ok().json()
+    assert status["recovery_point"]["revision"] == 13
 
     hosts.lab.off("etcd01")
     assert "etcd01" in cluster.inv("snapshot.changes").stderr

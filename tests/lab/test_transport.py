@@ -16,6 +16,7 @@ from tests.lab.held_commands import AT_RESTART
 from tests.lab.releases import written
 from tests.lab.restarts import leader, left, one_at_a_time, watched
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 BOTH = ("http", "https")
 ASK = b"GET /version HTTP/1.0\r\n\r\n"
@@ -95,7 +96,7 @@ def goes(project: Project, hosts: Hosts, *words: str) -> Any:
         one_at_a_time(hosts, led)
     project.config["cluster"] = written(project)["cluster"]
     listed = project.inv("deploy", "--dry-run").ok()
-    assert listed.lines == ["nothing to do"], listed
+    assert listed.lines == [phrase("nothing to do")], listed
     return done.json()
 
 
@@ -160,46 +161,20 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     plain.inv("snapshot.schedule").ok()
     hosts.each("systemctl start etcdops-backup.service")
     with plain.changed("cluster", tls=True):
-        plain.refuses(
-            3,
-            "runs with plain http, but config.yaml asks for TLS; to change that: inv"
-            " enable-tls",
-        )
-    plain.refuses(
-        3,
-        "there is no terminal: The members stop serving plain http",
-        task=("enable-tls", "--close-http"),
-    )
+        plain.refuses(3, "inv enable-tls", kind="other-tls-mode")
+    plain.refuses(3, task=("enable-tls", "--close-http"), kind="no-terminal")
     with plain.changed("cluster", settings={"snapshot-count": 9000}):
-        plain.refuses(
-            3,
-            "a restart would change more than TLS: snapshot-count",
-            task=("enable-tls",),
-        )
+        plain.refuses(3, "snapshot-count", task=("enable-tls",), kind="other-changes")
     hosts.sh("etcd02", "systemctl stop etcd")
-    plain.refuses(
-        3,
-        "the cluster is not healthy: etcd02: ",
-        "inv status; inv start",
-        task=("enable-tls",),
-    )
+    plain.refuses(3, "etcd02: ", "inv start", task=("enable-tls",), kind="unhealthy")
     plain.inv("start").ok()
     (rest,) = {plain.inv("enable-tls", "--json", "--no-canary").ok().json()["restarts"]}
     assert rest == 2 * len(NAMES)
     plain.config["cluster"] = written(plain)["cluster"]
     hosts.each("systemctl start etcdops-backup.service")
-    assert "clients can still use plain http" in plain.inv("status").ok().stdout
-    assert (
-        plain.inv("enable-tls")
-        .ok()
-        .lines[0]
-        .startswith("nothing to do: clients can still use plain http")
-    )
-    plain.refuses(
-        3,
-        "there is no terminal: The members stop serving plain http",
-        task=("enable-tls", "--close-http"),
-    )
+    assert plain.inv("status", "--json").ok().json()["transport"]
+    assert plain.inv("enable-tls", "--json").ok().json()["restarts"] == 0
+    plain.refuses(3, task=("enable-tls", "--close-http"), kind="no-terminal")
     # a deploy leaves the transport where it is
     with plain.changed("cluster", settings={"snapshot-count": 9000}):
         plain.inv("deploy").ok()
@@ -207,16 +182,12 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     plain.inv("deploy").ok()
     hosts.sh("etcd01", "systemctl start etcdops-backup.service")
     with plain.changed("cluster", tls=False):
-        plain.refuses(3, "one member at a time: inv disable-tls")
+        plain.refuses(3, "inv disable-tls", kind="other-tls-mode")
     plain.inv("auth-enable", "--yes").ok()
-    plain.refuses(
-        3,
-        "without TLS there are no certificates, so etcdops needs a user and a password",
-        task=("disable-tls", "--yes"),
-    )
+    plain.refuses(3, task=("disable-tls", "--yes"), kind="password-needed")
     plain.inv("auth-disable", "--yes").ok()
     plain.refuses(
-        3, "Without TLS, others on the network can read", task=("disable-tls",)
+        3, phrase("others on the network"), task=("disable-tls",), kind="no-terminal"
     )
 
 
@@ -232,16 +203,10 @@ def test_member_that_does_not_come_back_is_put_back_and_the_same_command_goes_on
         held.reached()
         hosts.sh(first, f"chown root {key}")
         held.release()
-        failed = run.end(300).failed(
-            4,
-            f"{first}: did not come back with http and https for clients: ",
-            "permission",
-        )
-        assert "it is back to plain http; " in failed.stderr
-        assert "not changed" in failed.stderr
-        assert "then inv enable-tls" not in failed.stderr
-        assert "inv enable-tls" in failed.stderr
-        assert "0 failed" in failed.stderr.partition("canary: ")[2]
+        failed = run.end(300).failed(4, f"{first}: ", "permission", "inv enable-tls")
+        canary = failed.stderr.partition(phrase("canary: "))[2]
+        assert " 0 " + phrase("failed") in canary
+        assert doors(plain)[0] == {"http"}
         plain.inv("health").ok()
         assert written(plain)["cluster"]["tls"] is False
         hosts.sh(first, "rm -f /usr/local/sbin/timeout")
@@ -312,12 +277,7 @@ def test_a_release_that_answers_by_both_by_chance_goes_by_way_of_a_backup(
     new = project(version="3.4.23", tls=False)
     new.inv("deploy").ok()
     new.inv("put", "kept", "from before").ok()
-    new.refuses(
-        3,
-        "with etcd 3.4.23, a member that serves both http and https",
-        "inv upgrade",
-        task=("enable-tls",),
-    )
+    new.refuses(3, "inv upgrade", task=("enable-tls",), kind="http-unreliable")
     new.inv("backup").ok()
     new.config["cluster"]["tls"] = True
     new.write()

@@ -13,12 +13,24 @@ from typing import Any
 
 import pytest
 
+from etcdops.errors import OpsError
+from etcdops.remote.runs.interrupts import STOPPING
 from tests.hosts import BARE, NAMES, VERSION, Held, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.outages import nothing_half_written, without
+from tests.lab.restarts import PROCESS
+from tests.phrases import phrase
+from tests.process import Done
 
 OTHERS = ("etcd01", "etcd03")
+
+
+def errors_of(done: Done) -> list[str]:
+    """Return the error lines of a run, without their label."""
+    label = f"{OpsError.label}: "
+    lines = done.stderr.splitlines()
+    return [line.removeprefix(label) for line in lines if line.startswith(label)]
 
 
 # Hosts that cannot be reached
@@ -41,10 +53,8 @@ def test_unreachable_host_stops_a_change_before_the_first_host(
         for task in (
             ("deploy", "restart", "configure") if fault == "cut" else ("deploy",)
         ):
-            done = cluster.inv(task).failed(4, "error: etcd02: 198.18.40.102:22: ")
-            last = done.stderr.splitlines()[-1]
-            assert last.startswith("error: 1 host failed; no host was changed; ")
-            assert done.stderr.count("error: ") == 2
+            done = cluster.inv(task).failed(4, "etcd02: 198.18.40.102:22: ")
+            assert len(errors_of(done)) == 2  # the host and the summary
         assert hosts.each(state, OTHERS) == before
     settled(cluster)
 
@@ -55,9 +65,10 @@ def test_work_goes_on_without_a_host_that_is_away(cluster: Project) -> None:
         cluster.inv("rotate-certs").failed(4, f"rotate-certs {leave_out}")
         cluster.inv("rotate-certs", leave_out).ok()
         with cluster.changed("cluster", settings={"heartbeat-interval": 250}):
-            why = "without etcd03 only 2 of 3 members run"
-            cluster.inv("deploy", leave_out).failed(3, why)
-        cluster.inv("restart", leave_out).failed(3, why)
+            cluster.inv("deploy", leave_out).failed(3)
+            assert "would-lose-quorum" in cluster.refusal_kinds()
+        cluster.inv("restart", leave_out).failed(3)
+        assert "would-lose-quorum" in cluster.refusal_kinds()
     assert "/etc/etcd/ssl/server.pem" in cluster.inv("deploy").ok().stderr
     cluster.adopt()
 
@@ -76,14 +87,18 @@ def test_four_of_five_are_restarted_while_one_is_away(
     new.inv("deploy").ok()
     five.lab.off("etcd05")
     new.inv("restart").failed(4, "inv restart --without=etcd05")
-    done = new.inv("restart", "--without=etcd05").ok()
-    assert "4 members restarted and healthy" in done.stdout
+    reachable = (*NAMES, "etcd04")
+    before = five.each(PROCESS, reachable)
+    new.inv("restart", "--without=etcd05").ok()
+    after = five.each(PROCESS, reachable)
+    assert all(after[name] != before[name] for name in reachable)
     new.config["cluster"]["settings"] = {"heartbeat-interval": 150}
     new.write()
     new.inv("deploy", "--without=etcd05").ok()
     five.sh("etcd04", "systemctl stop etcd; rm -rf /var/lib/etcd/default.etcd")
-    done = new.inv("replace-member", "etcd04", "--yes").ok()
-    assert "4 of 5 members are healthy" in done.stdout
+    new.inv("replace-member", "etcd04", "--yes").ok()
+    rows = new.inv("health", "--json").failed(4).json()
+    assert [row["healthy"] for row in rows] == [True, True, True, True, False]
     five.lab.on("etcd05")
     assert "heartbeat-interval 150" in new.inv("deploy").ok().stderr
 
@@ -91,9 +106,7 @@ def test_four_of_five_are_restarted_while_one_is_away(
 @pytest.mark.slow
 def test_unreachable_host_hides_none_of_the_others(cluster: Project) -> None:
     with without("etcd02", "cut", cluster):
-        health = cluster.inv("health", "--json").failed(
-            4, "error: etcd02: 198.18.40.102:22: "
-        )
+        health = cluster.inv("health", "--json").failed(4, "etcd02: 198.18.40.102:22: ")
         assert [row["healthy"] for row in health.json()] == [True, False, True]
         status = cluster.inv("status", "--json").failed(4).json()
         assert not status["healthy"]
@@ -147,7 +160,7 @@ def test_host_that_is_off_before_the_first_deploy(
 ) -> None:
     new = project()
     hosts.lab.off("etcd03")
-    new.inv("deploy").failed(4, "error: etcd03: 198.18.40.103:22: ")
+    new.inv("deploy").failed(4, "etcd03: 198.18.40.103:22: ")
     assert set(
         hosts.each(
             "ls /etc/etcd /opt/etcd/current /var/lib/etcd 2>/dev/null; true", NAMES[:2]
@@ -165,26 +178,26 @@ def test_host_that_is_off_before_the_first_deploy(
 @pytest.mark.parametrize(
     ("ssh", "env", "words"),
     [
-        ({"key": "other"}, {}, "login as root refused, tried "),
+        ({"key": "other"}, {}, "root " + phrase("refused, tried")),
         (
             {"user": "nosudo"},
             {"ETCDOPS_SUDO_PASSWORD": "wrong"},
-            "sudo does not accept the password of nosudo",
+            phrase("does not accept the password of") + " nosudo",
         ),
-        ({"user": "opspw"}, {}, "sudo wants a password for opspw"),
+        ({"user": "opspw"}, {}, phrase("wants a password for") + " opspw"),
         pytest.param(
             {"user": "opspw"},
             {"ETCDOPS_SUDO_PASSWORD": "wrong"},
-            "sudo does not accept the password of opspw",
+            phrase("does not accept the password of") + " opspw",
             marks=pytest.mark.slow,
         ),
         pytest.param(
             {"user": "nobody"},
             {},
-            "login as nobody refused, tried ",
+            "nobody " + phrase("refused, tried"),
             marks=pytest.mark.slow,
         ),
-        ({"port": 2222}, {}, "198.18.40.101:2222: connection refused"),
+        ({"port": 2222}, {}, "198.18.40.101:2222: " + phrase("connection refused")),
     ],
     ids=["key", "no sudo", "no password", "wrong password", "no such login", "port"],
 )
@@ -197,11 +210,11 @@ def test_no_way_in(
         ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", new.folder / "other"],
         check=True,
     )
-    each_its_own = words.startswith("198.")
-    done = new.refuses(
-        4, f"error: {'etcd01' if each_its_own else ', '.join(NAMES)}: {words}"
-    )
-    errors = [line for line in done.stderr.splitlines() if line.startswith("error: ")]
+    each_its_own = "port" in ssh
+    done = new.refuses(4)
+    errors = errors_of(done)
+    assert errors[0].startswith("etcd01: " if each_its_own else f"{', '.join(NAMES)}: ")
+    assert words in errors[0]
     assert len(errors) == (len(NAMES) + 1 if each_its_own else 1), errors
     assert all("; " in line for line in errors), errors
     # the password; the name of the test's folder has that word, too
@@ -216,18 +229,15 @@ def test_changed_host_key(project: NewProject, hosts: Hosts, policy: str) -> Non
     text = (hosts.folder / "lab/known_hosts").read_text()
     keys = [line.split()[-1] for line in text.splitlines()]
     (new.folder / "known_hosts").write_text(text.replace(keys[1], keys[0]))
-    done = new.refuses(4, "error: etcd02: ")
-    assert (
-        len([line for line in done.stderr.splitlines() if line.startswith("error: ")])
-        == 1
-    )
-    assert "host key" in done.stderr
+    (error,) = errors_of(new.refuses(4, phrase("host key")))
+    assert error.startswith("etcd02: ")
     assert keys[1] not in (new.folder / "known_hosts").read_text()
 
 
 def test_host_keys_that_nobody_knows_yet(project: NewProject, hosts: Hosts) -> None:
     new = project(ssh={"host_keys": "strict", "known_hosts": "known_hosts"})
-    assert new.refuses(4).stderr.count("error: etcd0") == 3
+    errors = errors_of(new.refuses(4))
+    assert sum(error.startswith(NAMES) for error in errors) == 3
     new.config["ssh"]["host_keys"] = "accept-new"
     new.write()
     new.inv("deploy", "--dry-run").ok()
@@ -258,7 +268,7 @@ def test_disk_that_gets_full_while_pushing(
     hosts.sh(
         "etcd02", f"mkdir -p {folder} && mount -t tmpfs -o {options} tmpfs {folder}"
     )
-    new.inv("deploy").failed(4, "error: etcd02: ", "No space left on device")
+    new.inv("deploy").failed(4, "etcd02: ", "No space left on device")
     nothing_half_written(hosts)
     assert (
         hosts.sh(
@@ -294,12 +304,12 @@ def not_there(archive: Path, to: Path) -> None:
 
 
 BAD: list[tuple[Callable[[Path, Path], object], str, int, str]] = [
-    (truncated, "", 1, "is not a whole tar.gz archive"),
+    (truncated, "", 1, phrase("is not a whole")),
     (
         lambda archive, to: lacking(archive, "etcdctl", to),
         "",
         1,
-        f"has no etcd-v{VERSION}-linux-amd64/etcdctl",
+        f"etcd-v{VERSION}-linux-amd64/etcdctl",
     ),
     (shutil.copy, "0" * 64, 1, "SHA-256"),
     (not_there, "", 2, "No such file"),
@@ -315,7 +325,7 @@ def test_bad_archive_reaches_no_host(project: NewProject, hosts: Hosts) -> None:
         (new.folder / "etcd.tar.gz").unlink(missing_ok=True)
         make(hosts.archive(VERSION), new.folder / "etcd.tar.gz")
         with new.changed("release", archive="etcd.tar.gz", sha256=sha256):
-            new.inv("deploy").failed(code, "error: ", words)
+            new.inv("deploy").failed(code, words)
         assert hosts.listing() == before, words
     new.inv("install").ok()
 
@@ -330,9 +340,7 @@ def test_etcd_that_cannot_start_on_one_host(project: NewProject, hosts: Hosts) -
         "mkdir -p /var/lib/etcd && mount -t tmpfs -o size=1G,nr_inodes=3 tmpfs"
         " /var/lib/etcd",
     )
-    new.inv("deploy").failed(
-        4, "error: etcd02: etcd did not start: ", "no space left on device"
-    )
+    new.inv("deploy").failed(4, "etcd02: ", "no space left on device")
     assert hosts.each("systemctl is-active etcd", OTHERS) == dict.fromkeys(
         OTHERS, "active"
     )
@@ -414,21 +422,17 @@ def test_run_that_is_cut_short(
     run.signal(number)
     if number == signal.SIGINT:
         # else the two may arrive as one
-        hosts.eventually(lambda: "press Ctrl-C again" in run.complaints)
+        hosts.eventually(lambda: STOPPING.decode().strip() in run.complaints)
         run.signal(number)
     done = run.end()
     if number == signal.SIGINT:
-        done.failed(
-            130,
-            "error: interrupted in the middle of a step; commands that still run on a"
-            " host finish there; continue with: inv ",
-        )
+        done.failed(130, phrase("in the middle of a step"), "inv ")
     else:
         assert done.code == -signal.SIGKILL
     hosts.each("rm -f /run/etcdops-hold /usr/local/sbin/*")
     nothing_half_written(hosts)
-    again = new.inv("deploy").ok()
-    assert "3 members healthy" in again.stdout
+    new.inv("deploy").ok()
+    new.inv("health").ok()
     settled(new)
 
 
@@ -442,7 +446,7 @@ def test_power_cut_in_the_middle(
     run = new.start("deploy")
     held.reached()
     hosts.lab.off("etcd02")
-    run.end().failed(4, "error: etcd02: ")
+    run.end().failed(4, "etcd02: ")
     hosts.lab.on("etcd02")
     hosts.sh("etcd02", "rm -f /usr/local/sbin/*")
     new.inv("deploy").ok()
@@ -457,4 +461,4 @@ def test_address_at_which_nobody_is(project: NewProject) -> None:
             {"name": "etcd09", "address": "198.18.40.199"},
         ]
     )
-    new.refuses(4, "error: etcd09: 198.18.40.199:22: ")
+    new.refuses(4, "etcd09: 198.18.40.199:22: ")

@@ -30,6 +30,7 @@ from tests.lab.kubernetes_objects import (
     pod_template,
     wait_for_garbage_collector,
 )
+from tests.phrases import phrase
 from tests.process import Done
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
@@ -50,7 +51,7 @@ PARTS = {
     "pvc/data": "persistentvolumeclaims",
     "secret/db-password": "secrets",
 }
-QUESTION = "Go on? [yes/no]"
+QUESTION = phrase("[yes/no]")
 
 
 @dataclass(frozen=True)
@@ -203,7 +204,7 @@ def test_a_new_volume_stays_until_somebody_gives_it_up(
     kept = shop.undo(shop.flag).ok().stderr
     assert "--overwrite" not in kept
     way_out = line_with(volume, kept)
-    assert "the old volume is gone" in way_out
+    assert phrase("the old volume is gone") in way_out
     for words in (
         [shop.flag],
         [shop.flag, "--object=widget/db"],
@@ -235,7 +236,8 @@ def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
     key = f"/registry/persistentvolumes/{name}"
     try:
         for words in (key, f"--object={volume}"):
-            shop.undo(words, before, "--overwrite").failed(3, "its claim is deleted")
+            shop.undo(words, before, "--overwrite").failed(3)
+            assert "owner-is-deleted" in shop.cluster.project.refusal_kinds()
     finally:  # no other test expects a volume without its claim
         shop.kubectl(f"delete {volume} --ignore-not-found")
 
@@ -249,15 +251,16 @@ def test_nothing_is_written_into_a_deleted_namespace(shop):
     old = shop.contents()
     before = shop.delete()
     done = shop.undo(f"/registry/persistentvolumeclaims/{shop.name}/", before)
+    assert "owner-is-deleted" in shop.cluster.project.refusal_kinds()
     assert not shop.get("pvc")["items"]
-    assert shop.type(done.failed(3, "is deleted").stderr) == 1
+    assert shop.type(done.failed(3).stderr) == 1
     assert shop.contents()["Secret db-password"] == old["Secret db-password"]
 
 
 def test_a_prefix_without_its_owner_is_no_success(shop):
     before = shop.delete("deployment/web")
     done = shop.undo(f"/registry/replicasets/{shop.name}/", before)
-    done.failed(1, "its owner, Deployment web, was not restored with it")
+    done.failed(1, "Deployment web", phrase("was not restored with it"))
     assert not shop.get("replicasets")["items"]
 
 
@@ -268,8 +271,10 @@ def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
     shop.delete("node/old")
     kubernetes.create(document("Node", "new", spec=spec))
     done = shop.undo("--object=node/old")
+    kinds = kubernetes.project.refusal_kinds()
     shop.delete("nodes --all")
-    done.failed(3, "Node new has its pod network")
+    done.failed(3, "Node new")
+    assert "service-address-taken" in kinds
 
 
 def test_an_address_or_a_port_is_not_given_twice(shop: Shop) -> None:
@@ -351,11 +356,13 @@ def test_all_objects_of_a_deleted_file_come_back(shop: Shop) -> None:
     before = shop.moment()
     cluster.with_file("delete", *shop.manifest(), role)
     cluster.hosts.eventually(lambda: is_tidy(cluster))
-    printed = changes_since(shop, before).partition("to go back")[2]
-    printed = printed.partition("etcd cannot tell")[0]  # without the general form
+    printed = changes_since(shop, before).partition(phrase("to go back to before"))[2]
+    printed = printed.partition(phrase("etcd cannot tell"))[
+        0
+    ]  # without the general form
     whole = printed.split()[-1]
     key = f"/registry/configmaps/{shop.name}/settings"
-    assert shop.undo(key, whole, "--dry-run").ok().lines == [f"{key}  missing"]
+    assert shop.undo(key, whole, "--dry-run").ok().lines == [phrase(f"{key}  missing")]
     assert shop.type(printed) == 4
     assert shop.contents() == old
     assert shop.get(f"clusterrole/{shop.name}")
@@ -445,7 +452,8 @@ def test_random_undos_harm_nothing(shop: Shop) -> None:
         before = everything(cluster)
         done = shop.undo(*words, moment, *["--overwrite"] * overwrite)
         assert done.code in (0, 1, 3) and "Traceback" not in done.stderr
-        if re.search("--overwrite (replaces|writes)", done.stderr):
+        offers = phrase("--overwrite replaces"), phrase("--overwrite writes")
+        if any(offer in done.stderr for offer in offers):
             assert shop.undo(*words, moment, "--overwrite", "--dry-run").code != 3
         if done.code != 3:
             restart_controllers(cluster)

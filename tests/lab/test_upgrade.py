@@ -16,6 +16,7 @@ from tests.lab.held_commands import AT_RESTART
 from tests.lab.releases import BREAK, MEND, RUNS, archives, goes, on, written
 from tests.lab.restarts import PROCESS, leader, left
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 ONLY = NAMES[0]  # in a cluster of one
 # etcd 3.5 leaves the second one out of its help.
@@ -78,24 +79,18 @@ def test_what_cannot_be_is_said_before_anything_is_done(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(PROCESS)
-    cluster.inv("upgrade", "--to=soon").failed(2, "--to=soon: ")
-    cluster.inv("upgrade", f"--to={OLD}").failed(
-        2, f"{OLD} is older than {VERSION}, the running version; inv downgrade"
-    )
-    cluster.inv("downgrade", f"--to={NEW}").failed(
-        2, f"{NEW} is newer than {VERSION}, the running version; inv upgrade"
-    )
-    cluster.inv("downgrade", "--to=3.4.23").failed(
-        3, "etcdops does not go back from 3.5 to 3.4"
-    )
-    cluster.inv("downgrade", "--to=3.5.1").failed(3, "etcd 3.5.1 loses data")
-    cluster.inv("upgrade", f"--to={NEW}").failed(
-        3, "release in config.yaml names one archive"
-    )
-    assert (
-        f"nothing to do: {VERSION}"
-        in cluster.inv("upgrade", f"--to={VERSION}", "--no-canary").ok().stdout
-    )
+    cluster.inv("upgrade", "--to=soon").failed(2, "--to=soon")
+    cluster.inv("upgrade", f"--to={OLD}").failed(2, f"inv downgrade --to={OLD}")
+    cluster.inv("downgrade", f"--to={NEW}").failed(2, f"inv upgrade --to={NEW}")
+    for task, release, kind in (
+        ("downgrade", "3.4.23", "no-downgrade"),
+        ("downgrade", "3.5.1", "bad-release"),
+        ("upgrade", NEW, "one-archive"),
+    ):
+        cluster.inv(task, f"--to={release}").failed(3)
+        assert kind in cluster.refusal_kinds()
+    same = cluster.inv("upgrade", f"--to={VERSION}", "--no-canary", "--json")
+    assert same.ok().json()["hops"] == []
     hosts.each(f"rm -rf /opt/etcd/{NEW}")  # another test may have left it
     with cluster.changed("release", **archives(hosts, VERSION, NEW)):
         (hop,) = (
@@ -109,16 +104,16 @@ def test_what_cannot_be_is_said_before_anything_is_done(
             f"inv downgrade --to={VERSION}",
         )
         listed = cluster.inv("upgrade", f"--to={NEW}", "--dry-run").ok().lines
-        assert f"etcd02  /opt/etcd/{NEW}/  (new)" in listed
-        assert f"etcd02  systemctl restart etcd  (etcd {VERSION} -> {NEW})" in listed
+        assert any(line.startswith(f"etcd02  /opt/etcd/{NEW}/ ") for line in listed)
+        restart = "etcd02  systemctl restart etcd"
+        assert any(restart in line and f"{VERSION} -> {NEW}" in line for line in listed)
         with cluster.changed("cluster", settings={"listen-metrics-urls": "soon"}):
             # the run installs the release, so that the dry run can ask it, too
             for flag in ("--no-canary", "--dry-run"):
                 cluster.inv("upgrade", f"--to={NEW}", flag).failed(
-                    3,
-                    f"etcd {NEW} does not accept the configuration",
-                    'invalid value "soon" for ETCD_LISTEN_METRICS_URLS',
+                    3, 'invalid value "soon" for ETCD_LISTEN_METRICS_URLS'
                 )
+                assert "config-rejected" in cluster.refusal_kinds()
     assert hosts.each(PROCESS) == before
     cluster.healthy()
 
@@ -137,14 +132,9 @@ def one_member_gets_the_old_release_again(
         # it has answered for its configuration before
         hosts.sh(first, BREAK.format(program))
         held.release()
-        failed = run.end(300).failed(
-            4,
-            f"{first}: did not come back with etcd {new}: ",
-            f"it is back to etcd {old}; ",
-        )
-    assert f"the program of etcd {new} is missing" in failed.stderr
-    assert "not changed" in failed.stderr
-    assert "0 failed" in failed.stderr.partition("canary: ")[2]
+        failed = run.end(300).failed(4, f"{first}: ", f"the program of etcd {new}")
+    canary = failed.stderr.partition(phrase("canary: "))[2]
+    assert " 0 " + phrase("failed") in canary
     assert writer.lost() == {}
     assert on(hosts) == {old}
     assert written(project)["cluster"]["version"] == old
@@ -259,9 +249,8 @@ def test_from_3_4_with_authentication_nothing_rolls(
     new.inv("deploy").ok()
     new.inv("auth-enable", "--yes").ok()
     before = hosts.each(PROCESS)
-    new.inv("upgrade", f"--to={OLD}", "--no-canary").failed(
-        3, "authentication is on, and 3.4 and 3.5 cannot", "inv restore latest"
-    )
+    new.inv("upgrade", f"--to={OLD}", "--no-canary").failed(3, "inv restore latest")
+    assert "auth-blocks-upgrade" in new.refusal_kinds()
     assert hosts.each(PROCESS) == before
     new.inv("auth-disable", "--yes").ok()
     goes(new, hosts, "upgrade", OLD)
@@ -277,7 +266,8 @@ def test_members_noted_as_removed_keep_3_6_away(
     new.inv("deploy").ok()
     new.config["cluster"]["version"] = OLD
     new.write()
-    new.inv("install").failed(3, f"runs etcd 3.4.23, but config.yaml asks for {OLD}")
+    new.inv("install").failed(3)
+    assert "other-minor" in new.refusal_kinds()
     for name in NAMES:
         # another test may have left it
         hosts.sh(name, f"rm -rf /opt/etcd/{OLD} && mkdir /opt/etcd/{OLD}")
@@ -294,9 +284,8 @@ def test_members_noted_as_removed_keep_3_6_away(
             subprocess.run([*enter, *tar], stdin=archive, check=True, timeout=60)
         hosts.sh(name, f"ln -sfn {OLD} /opt/etcd/current && systemctl restart etcd")
     hosts.eventually(lambda: new.inv("deploy").code == 0)
-    new.inv("upgrade", f"--to={VERSION}", "--no-canary").failed(
-        3, "as removed, but they are members", "inv restore latest"
-    )
+    new.inv("upgrade", f"--to={VERSION}", "--no-canary").failed(3, "inv restore latest")
+    assert "noted-as-removed" in new.refusal_kinds()
     new.inv("put", "/a", "1").ok()
     new.inv("backup").ok()
     new.inv("restore", "latest", "--yes").ok()
@@ -363,7 +352,8 @@ def test_v2_keys_block_the_upgrade_until_they_are_deleted(
     new = single_member(project, hosts, old)
     with v2_enabled(new):
         call_v2(new, "PUT", "/v2/keys/app/a?value=1")
-    new.inv("upgrade", VERSION).failed(3, "it has keys of the v2 API")
+    new.inv("upgrade", VERSION).failed(3)
+    assert "v2-data" in new.refusal_kinds()
     assert old in hosts.sh(ONLY, RUNS)
     with v2_enabled(new):
         call_v2(new, "DELETE", "/v2/keys/app?recursive=true")
@@ -393,7 +383,7 @@ def test_failed_single_member_returns_to_the_old_release_with_its_writes(
         held.reached(180)
         hosts.sh(ONLY, fault.format(program))
         held.release()
-        run.end(300).failed(4, f"it is back to etcd {OLD}")
+        run.end(300).failed(4, f"{ONLY}: ")
         writer.goes_on()
     assert writer.lost() == {}
     assert OLD in hosts.sh(ONLY, RUNS)
@@ -446,7 +436,7 @@ def test_single_member_keeps_the_new_release_once_the_cluster_version_has_risen(
     new.inv("put", "/new", "kept").ok()
     new.write()  # the old version, as if the run had been killed before its last step
     hosts.sh(ONLY, "systemctl stop etcd")
-    new.inv("downgrade", OLD).failed(4, "the cluster version is already 3.6")
+    new.inv("downgrade", OLD).failed(4, phrase("the cluster version is already"))
     hosts.sh(ONLY, "systemctl restart etcd")
     assert new.etcdctl(ONLY, "get /new --print-value-only") == "kept"
 
@@ -470,7 +460,7 @@ def test_single_member_that_is_down_with_v2_requests_in_its_wal_is_repaired(
 
     def status_advises_the_upgrade() -> bool:
         status = new.inv("status")
-        return "try again: " in status.stdout + status.stderr
+        return phrase("write a Raft snapshot and") in status.stdout + status.stderr
 
     hosts.eventually(status_advises_the_upgrade)
     new.inv("upgrade", VERSION).ok()

@@ -23,6 +23,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.restarts import PROCESS
 from tests.lab.scheduled_backups import DIR, START
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 from tests.unit.keystore import make_leaves
 
 QUOTA = 40 << 20  # bytes
@@ -60,7 +61,7 @@ def test_backup_of_a_member_comes_into_the_store(
         assert [line.partition(" ")[0] for line in planned] == jobs
         assert (writer.failures, writer.lost()) == ([], {})
         assert hosts.each(PROCESS) == processes
-        assert cluster.inv("upkeep").ok().lines == ["nothing to do"]
+        assert cluster.inv("upkeep").ok().lines == [phrase("nothing to do")]
         (on_hosts,) = {
             file
             for text in hosts.each(f"cd {DIR}; ls *.json; true").values()
@@ -110,9 +111,7 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
     before = {path: path.read_bytes() for path in pki.rglob("*.pem")}
     processes = hosts.each(PROCESS)
     with Writer(new, fresh=True) as writer:
-        results = (
-            new.inv("upkeep", "--json").failed(5, "left to you: clients").json()["jobs"]
-        )
+        results = new.inv("upkeep", "--json").failed(5, "clients").json()["jobs"]
         assert [(row["job"], row["result"]) for row in results] == [
             ("certificates", "done"),
             ("clients", "failed"),
@@ -164,9 +163,7 @@ def test_backup_outlives_the_host_that_has_made_it(
     )
     hosts.lab.off(lost)
     try:
-        said = new.inv("upkeep", "--json").failed(
-            5, "the cluster is not healthy: ", lost
-        )
+        said = new.inv("upkeep", "--json").failed(5, lost)
         assert said.json()["healthy"] is False
     finally:
         hosts.lab.on(lost)

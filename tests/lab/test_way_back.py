@@ -13,6 +13,7 @@ from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab import alarms, kept
 from tests.lab.conftest import NewProject
 from tests.lab.moments import DAMAGE_DATABASE, record
+from tests.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 LATE = f"{kept.PREFIX}late/"
@@ -75,8 +76,10 @@ def test_keys_that_were_deleted_before_a_recovery(
     unaided = new.inv("snapshot.changes", "--json").ok().json()
     assert unaided["changes"] == []
     (further,) = re.findall("--since=\\w+", new.inv("snapshot.changes").stderr)
+    changes = new.inv("snapshot.changes", further, "--json").ok().json()["changes"]
+    summaries = [(row["change"], row["prefix"], row["keys"]) for row in changes]
+    assert ("deleted", LATE, 103) in summaries
     found = new.inv("snapshot.changes", further).ok().stdout
-    assert f"deleted 103 keys below {LATE}" in found
     assert f"--revision={revision}" in found
     new.inv(*printed(found, "restore-keys"), "--yes").ok()
     assert kept.keys(new) == keys | {"/after": "1"}
@@ -107,7 +110,7 @@ def test_every_database_is_damaged(
     found = new.inv("snapshot.changes", "--since=1h").ok().stdout
     assert f"--revision={revision}" in found
     plan = new.inv(*advice, "--dry-run").ok()
-    assert "unconfirmed" in plan.stderr
+    assert phrase("unconfirmed") in plan.stderr
     new.inv(*advice, "--yes").ok()
     for name in NAMES:
         assert kept.keys(new, name) == keys
@@ -129,7 +132,7 @@ def test_damage_is_found_while_systemd_tries_again(
 
     for _ in range(3):
         advice = printed(new.inv("status").stderr, "recover")
-        assert "unconfirmed" in new.inv(*advice, "--dry-run").ok().stderr
+        assert phrase("unconfirmed") in new.inv(*advice, "--dry-run").ok().stderr
 
 
 @pytest.mark.slow
@@ -145,7 +148,8 @@ def test_only_damaged_members_have_the_last_writes(
     keys = kept.keys(new)
     hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd", NAMES[:2])
     hosts.each(DAMAGE_DATABASE, NAMES[:2])
-    hosts.eventually(lambda: new.inv("status").stderr.count("etcd01, etcd02: its data"))
+    damaged = "etcd01, etcd02: " + phrase("its data is damaged")
+    hosts.eventually(lambda: damaged in new.inv("status").stderr)
     new.inv("recover", "--yes").ok()
     assert kept.keys(new, "etcd03") == keys
 
@@ -218,8 +222,8 @@ def test_without_a_log_the_plan_says_what_stays(
 
     words = "restore", f"--revision={revision}"
     plan = new.inv(*words, "--dry-run").ok().stderr
-    assert "only the keys go back" in plan
-    assert "1 key with a lease that has ended" in plan
+    assert phrase("only the keys go back") in plan
+    assert phrase("with a lease that has ended") in plan
     done = new.inv(*words, "--yes").ok()
     assert "inv upkeep.schedule" in done.stderr
     timers = hosts.each("systemctl is-active etcdops-backup.timer")

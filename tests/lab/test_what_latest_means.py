@@ -24,6 +24,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.held_commands import let_go
 from tests.lab.members import address
 from tests.lab.restores import KILL_SCRIPTS
+from tests.phrases import phrase
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -55,7 +56,7 @@ def test_a_rehearsal_in_a_copy_of_the_store_does_not_become_latest(
         archiver.catches_up()
         shutil.copytree(store, copy, ignore=shutil.ignore_patterns("*.part", ".*"))
         said = rehearsal.inv("restore", "latest", "--yes").ok().stderr
-        assert "this is no rehearsal" in said
+        assert phrase("this is no rehearsal") in said
         kept.fill(production, "later")
         later = f"--at={archiver.catches_up():%FT%TZ}"
         archiver.catches_up()
@@ -95,7 +96,7 @@ def test_other_hosts_take_over_only_with_the_flag_and_production_gets_its_time_b
         kept.fill(production, "between")
         between = f"--at={archiver.catches_up():%FT%TZ}"
     other.inv("restore", "latest", "--dry-run").ok()
-    said = production.inv("status").failed(5, "if that was a rehearsal").stderr
+    said = production.inv("status").failed(5, phrase("if that was a rehearsal")).stderr
     assert "inv restore" not in said
 
     production.inv(*hinted(said, "backup")).ok()
@@ -127,7 +128,7 @@ def test_a_wrong_clock_loses_nothing_and_printed_commands_work_afterwards(
 
     said = cluster.inv("restore", f"--revision={early}", "--yes").ok().stderr
     too_early = everything(cluster)
-    assert f"timeline {old} (stored up to" in cluster.inv("snapshot.list").ok().stdout
+    assert phrase(f"{old} (stored up to") in cluster.inv("snapshot.list").ok().stdout
     cluster.inv(*hinted(said, "restore"), "--yes").ok()
     assert everything(cluster) == last
 
@@ -148,15 +149,16 @@ def test_a_gap_is_filled_a_missing_folder_is_named_and_a_killed_restore_is_compl
         lost = [file for file in stored_files(store) if file.first <= file.end.entry]
         (store / lost[-1].path).unlink()
         kept.fill(cluster, "after")
-        archiver.says("the store lacked the WAL")
+        archiver.says(phrase("the store lacked the WAL"))
         archiver.catches_up()
     last = everything(cluster)
     hosts.sh(HOST, BARE)
 
     new = new_folder(hosts, tmp_path / "new", store, HOST)
     away = store.rename(tmp_path / "away")
-    new.inv("status").failed(5, "does not exist", "mount its disk")
-    new.inv("restore", "latest", "--yes").failed(1, "does not exist", "mount its disk")
+    advice = phrase("if the backups are there")
+    new.inv("status").failed(5, str(store), advice)
+    new.inv("restore", "latest", "--yes").failed(1, str(store), advice)
     assert not store.exists()
     away.rename(store)
 
@@ -169,7 +171,9 @@ def test_a_gap_is_filled_a_missing_folder_is_named_and_a_killed_restore_is_compl
     run.end()
     hosts.sh(HOST, KILL_SCRIPTS)
     let_go(hosts, "sync")
-    assert "is complete now" in new.inv("restore", "latest", "--yes").ok().stdout
+    assert (
+        phrase("is complete now") in new.inv("restore", "latest", "--yes").ok().stdout
+    )
     assert everything(new) == last
     first, second = (
         json.loads(one.read_text()) for one in sorted(store.glob("timelines/*"))

@@ -11,6 +11,7 @@ from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.application import FILES
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 
 # Each line: who, through which member, and what. Both clients send the same requests. A
 # condition is not met, and a deletion meets nothing.
@@ -102,7 +103,8 @@ def test_who_reports_progress_and_leaves_no_process_when_interrupted(
         run = new.start("who")
         hosts.eventually(lambda: hosts.sh(name, "pgrep -fx 'sleep 171' || :"))
         run.signal(signal.SIGINT)
-        assert re.search(rf"read the WAL of {name}: .* MiB of", run.end().stderr)
+        step = phrase("read the WAL of")
+        assert re.search(rf"{step} {name}: .* MiB", run.end().stderr)
         left = "pgrep -f '[s]leep 171|[w]ho-writes' || :"
         hosts.eventually(lambda: not hosts.sh(name, left), 10)
     finally:
