@@ -4,6 +4,7 @@ the result back. etcd and the API server run on loopback, without hosts."""
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import re
@@ -132,7 +133,8 @@ class Server:
 def encryption() -> Document:
     resources = []
     for resource, provider in PROVIDERS.items():
-        key = {"name": KEY_NAME, "secret": base64.b64encode(os.urandom(32)).decode()}
+        secret = hashlib.sha256(resource.encode()).digest()
+        key = {"name": KEY_NAME, "secret": base64.b64encode(secret).decode()}
         providers = [{provider: {"keys": [key]}}, {"identity": {}}]
         resources.append({"resources": [resource], "providers": providers})
     return {

@@ -92,6 +92,9 @@ TASKS = {
 # These lock the probes out on purpose, or install units on the test machine. They sync
 # in the other tests of this file, and in test_stored_folder.py.
 NOT_IN_MATRIX = {"rotate-ca", "disable-tls", "upkeep.schedule"}
+# No task from `backup` on depends on a task before it, so the two halves can run apart.
+SPLIT = [*TASKS].index("backup")
+HALVES = {"setup": [*TASKS][:SPLIT], "operation": [*TASKS][SPLIT:]}
 
 
 @pytest.fixture
@@ -136,7 +139,10 @@ def test_matrix_has_every_task_that_syncs() -> None:
 
 
 @pytest.mark.timeout(2400)
-def test_every_task_from_a_stale_directory(project: NewProject, safe: Path) -> None:
+@pytest.mark.parametrize("half", HALVES)
+def test_every_task_from_a_stale_directory(
+    project: NewProject, safe: Path, half: str
+) -> None:
     """Each task runs in a copy from before a colleague's changes and all later ones."""
     ours = project(members=members(HOST), backup=stored_in(safe))
     run_all(ours, "deploy", "put /kept/a 1", "backup")
@@ -156,7 +162,7 @@ def test_every_task_from_a_stale_directory(project: NewProject, safe: Path) -> N
     assert wanted
 
     codes = {}
-    for number, task in enumerate(TASKS):
+    for number, task in enumerate(HALVES[half]):
         stale = elsewhere(ours, safe / f"stale-{number}")
         shutil.copytree(safe / "snapshot", stale.folder, dirs_exist_ok=True)
         done = stale.start(*task.split()).end(400)
@@ -165,7 +171,7 @@ def test_every_task_from_a_stale_directory(project: NewProject, safe: Path) -> N
         if not task.startswith(("stop", "destroy")):
             assert admitted(ours, *probes) == {"shop", "added", "late"}, done
             assert quota(ours) == wanted, done
-    assert codes == TASKS
+    assert codes == {task: TASKS[task] for task in HALVES[half]}
     run_all(ours, "deploy")
     assert admitted(ours, *probes) == {"shop", "added", "late"}
     assert ours.inv("config", QUOTA).ok().lines == ["3GiB"]

@@ -76,10 +76,8 @@ def test_backup_to_a_file_does_not_need_the_store(cluster, tmp_path):
         cluster.write()
 
 
-def test_backup_to_a_file_does_not_need_the_bucket(project, tmp_path):
-    cluster = project()
-    cluster.inv("deploy").ok()
-    cluster.env |= {
+def test_backup_to_a_file_does_not_need_the_bucket(cluster, tmp_path):
+    cluster.env = {
         "AWS_ACCESS_KEY_ID": KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET,
         "AWS_EC2_METADATA_DISABLED": "true",
@@ -88,8 +86,13 @@ def test_backup_to_a_file_does_not_need_the_bucket(project, tmp_path):
         closed.bind(("127.0.0.1", 0))
         endpoint = f"http://127.0.0.1:{closed.getsockname()[1]}"
         cluster.config["backup"] = {"s3": {"bucket": "backups", "endpoint": endpoint}}
-        cluster.write()
-        assert_only_a_file_is_written(cluster, tmp_path / "copy", 4)
+        try:
+            cluster.write()
+            assert_only_a_file_is_written(cluster, tmp_path / "copy", 4)
+        finally:
+            cluster.env = {}
+            del cluster.config["backup"]
+            cluster.write()
 
 
 def test_space_and_upkeep_repair_a_full_database_without_the_store(project, hosts):

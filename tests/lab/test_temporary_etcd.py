@@ -46,7 +46,7 @@ def processes_in(folder: Path) -> dict[str, int]:
     """Those whose working directory is below the folder, by name."""
     pids = {}
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
+        with suppress(OSError):  # The process may have exited since the listing.
             if (process / "cwd").readlink().is_relative_to(folder):
                 pids[(process / "comm").read_text().strip()] = int(process.name)
     return pids

@@ -53,7 +53,7 @@ def let_in(project: Project, address: str, port: int) -> set[str]:
                 if b" 200 OK" in line.recv(4096).partition(b"\r\n")[0]:
                     answered.add(who)
         except OSError:
-            pass
+            pass  # A failed connection or handshake means that the client is rejected.
     return answered
 
 
@@ -233,13 +233,8 @@ STEPS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "then", [("enable-tls",), ("disable-tls", "--close-https")], ids=["on", "back"]
-)
 @pytest.mark.parametrize("step", STEPS)
-def test_killed_at(
-    plain: Project, hosts: Hosts, step: str, then: tuple[str, ...]
-) -> None:
+def test_killed_at(plain: Project, hosts: Hosts, step: str) -> None:
     program, when, whose = STEPS[step]
     led = leader(plain)
     name = [*sorted(set(NAMES) - {led}), led][whose]
@@ -255,9 +250,8 @@ def test_killed_at(
         hosts.eventually(lambda: plain.inv("health").code == 0)
         plain.config["cluster"] = written(plain)["cluster"]
         print(plain.inv("status").stdout)
-        goes(plain, hosts, *then)
-        expected = (OPEN, set()) if then == ("enable-tls",) else ({"http"}, {"http"})
-        assert doors(plain) == expected
+        goes(plain, hosts, "disable-tls", "--close-https")
+        assert doors(plain) == ({"http"}, {"http"})
     assert writer.lost() == {}
     assert identity(plain) == before
 

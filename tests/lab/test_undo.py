@@ -1,18 +1,17 @@
 """An undo in a Kubernetes that has gone on since the mistake: somebody has deployed the
 application again, and controllers act on each write.
 
-The random test prints its seed. To repeat it, set ETCDOPS_WALK_SEED.
+The random test prints its seed. To repeat it, set ETCDOPS_SEED.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
-import os
 import random
 import re
 import shlex
 import time
-import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -35,7 +34,7 @@ from tests.process import Done
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
-SEED = int(os.environ.get("ETCDOPS_WALK_SEED") or random.randrange(10**6))
+SHOP_NUMBERS = itertools.count()
 UNDOS = 12
 CLAIM = {
     "accessModes": ["ReadWriteOnce"],
@@ -185,7 +184,7 @@ def kubernetes(
 
 @pytest.fixture
 def shop(kubernetes: Kubernetes) -> Shop:
-    new = Shop(kubernetes, f"shop-{uuid.uuid4().hex[:4]}")
+    new = Shop(kubernetes, f"shop-{next(SHOP_NUMBERS):04}")
     new.deploy()
     return new
 
@@ -418,9 +417,8 @@ def has_harmed_nothing(
     assert len(given) == len(set(given))
 
 
-def test_random_undos_harm_nothing(shop: Shop) -> None:
-    print(f"ETCDOPS_WALK_SEED={SEED}")
-    dice = random.Random(SEED)
+def test_random_undos_harm_nothing(shop: Shop, seed: int) -> None:
+    dice = random.Random(seed)
     cluster = shop.cluster
     mistakes: list[tuple[str, str]] = []
 

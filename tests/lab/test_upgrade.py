@@ -66,15 +66,6 @@ def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_to_the_next_minor_and_back(project: NewProject, hosts: Hosts) -> None:
-    new = of_3_5(project, hosts, "3.5.30")
-    goes(new, hosts, "upgrade", VERSION)
-    goes(new, hosts, "downgrade", "3.5.30")
-    assert written(new)["cluster"]["settings"] == OLD_SETTINGS
-    assert left(new) == (0, 0)
-
-
-@pytest.mark.slow
 def test_what_cannot_be_is_said_before_anything_is_done(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -143,12 +134,23 @@ def one_member_gets_the_old_release_again(
 
 
 @pytest.mark.slow
-def test_to_the_next_patch_release_and_back(project: NewProject, hosts: Hosts) -> None:
-    new = project(release=archives(hosts, VERSION, PATCH))
-    new.inv("deploy").ok()
-    one_member_gets_the_old_release_again(new, hosts, VERSION, PATCH)
-    goes(new, hosts, "upgrade", PATCH)
-    goes(new, hosts, "downgrade", VERSION)
+@pytest.mark.parametrize("step", ["patch", "minor"])
+def test_upgrade_and_downgrade_by_one_step(
+    project: NewProject, hosts: Hosts, step: str
+) -> None:
+    if step == "patch":
+        old, target = VERSION, PATCH
+        new = project(release=archives(hosts, old, target))
+        new.inv("deploy").ok()
+        one_member_gets_the_old_release_again(new, hosts, old, target)
+    else:
+        old, target = "3.5.30", VERSION
+        new = of_3_5(project, hosts, old)
+    goes(new, hosts, "upgrade", target)
+    goes(new, hosts, "downgrade", old)
+    if step == "minor":
+        assert written(new)["cluster"]["settings"] == OLD_SETTINGS
+        assert left(new) == (0, 0)
 
 
 @pytest.mark.slow
