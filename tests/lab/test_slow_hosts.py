@@ -1,4 +1,4 @@
-"""A slow host is not taken for one on which etcd hangs."""
+"""A slow host is not mistaken for a host on which etcd hangs."""
 
 from __future__ import annotations
 
@@ -7,15 +7,16 @@ import pytest
 from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
 
-# As on an emulated machine: etcdctl needs longer for its start than etcd gets for an
-# answer.
+# As on an emulated machine, etcdctl takes longer to start than etcd has to respond.
 SLOW_ETCDCTL = '#!/bin/sh\nsleep 5\nexec /usr/local/bin/etcdctl "$@"'
 PID = "systemctl show etcd --property=MainPID --value"
 
 
 @pytest.mark.slow
-def test_etcdctl_takes_long_to_start(project: NewProject, hosts: Hosts) -> None:
-    """`deploy` works, and `start` restarts only the member that really hangs."""
+def test_slow_etcdctl_is_not_mistaken_for_a_hung_member(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """`deploy` succeeds, and `start` restarts only the member that is frozen."""
     slow = project(ssh={"command_timeout": 60})
     for name in NAMES:
         hosts.put(name, "/usr/local/sbin/etcdctl", SLOW_ETCDCTL)

@@ -1,5 +1,7 @@
-"""keys, get and snapshot.rebuild with data that a real API server has written. It takes
-the result back. etcd and the API server run on loopback, without hosts."""
+"""`keys`, `get` and `snapshot.rebuild` on data written by a real API server.
+
+The API server must accept the results. It runs on loopback with etcd, without hosts.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +34,10 @@ from tests.phrases import phrase
 
 pytestmark = pytest.mark.third_party
 
-KEY_NAME = "key-2026-01-02T03:04:05Z"  # as k3s names it after a rotation
+KEY_NAME = "key-2026-01-02T03:04:05Z"  # the name that k3s uses after a rotation
 PROVIDERS = {"secrets": "secretbox", "configmaps": "aescbc", DEFINITION: "aesgcm"}
 BYTES = base64.b64encode(bytes(range(256))).decode()
-# What YAML could take for something else
+# Strings that YAML could misinterpret.
 TEXTS = [
     *["no", "y", "On", "null", "~", "010", "1e3", "1_0", "12:30", "2026-01-02", "="],
     *["", " a", "a: b #c", "a\nb", "a\n  b \n---\n", "\n a\nb\n\n", "a\r\n\tb\n"],
@@ -45,7 +47,7 @@ TEXTS = [
 
 
 class Server:
-    """An API server with its files in ``folder``."""
+    """A Kubernetes API server that keeps its files in ``folder``."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -88,7 +90,7 @@ class Server:
 
     @contextmanager
     def proxy(self) -> Iterator[str]:
-        """The address of a `kubectl proxy`."""
+        """Run `kubectl proxy` and yield its address."""
         argv = self._kubectl("proxy --port=0")
         home = {"HOME": str(self.folder)}
         with subprocess.Popen(
@@ -120,7 +122,7 @@ class Server:
         return done.stdout
 
     def contents(self, name: str) -> Any:
-        """The object without what differs for a new one."""
+        """Return the object without the fields that change when it is recreated."""
         one = json.loads(self.kubectl(f"get {name} --output=json"))
         one.pop("status", None)
         metadata = one["metadata"]
@@ -145,7 +147,7 @@ def encryption() -> Document:
 
 
 def definition(webhook_url: str) -> Document:
-    """With all fields that are stored in another place than v1 has them."""
+    """Return a CRD with every field whose stored location differs from API v1."""
     schema = {
         "type": "object",
         "x-kubernetes-preserve-unknown-fields": True,
@@ -212,7 +214,7 @@ def objects(server: Server) -> dict[str, Document]:
     }
 
 
-def test_objects_come_back(tmp_path: Path) -> None:
+def test_objects_from_a_snapshot_can_be_applied_again(tmp_path: Path) -> None:
     def inv(*words: str, code: int = 0) -> subprocess.CompletedProcess[bytes]:
         argv = [ROOT / "inv", "-f", "none", *words, "--snapshot=a.db"]
         done = subprocess.run(argv, cwd=tmp_path, capture_output=True, timeout=120)
@@ -247,7 +249,7 @@ def test_objects_come_back(tmp_path: Path) -> None:
         said = inv(*get, f"--object={resource}/db", code=1).stderr.decode()
         assert provider in said and KEY_NAME in said
 
-    # the member's own database
+    # A member's own database is readable too, although it has no checksum.
     (etcd.data / "member/snap/db").replace(tmp_path / "a.db")
     done = inv("get", base64.b64decode(theirs["key"]).decode(), "--json")
     assert b"SHA-256" in done.stderr
@@ -311,7 +313,7 @@ def test_an_api_server_serves_data_rebuilt_without_a_base(tmp_path: Path) -> Non
     assert contents(serve("--allow-damage")) == contents(before)
 
 
-def test_a_dead_folder_and_a_whole_namespace_come_back(tmp_path: Path) -> None:
+def test_rebuilt_snapshot_restores_the_data_and_a_namespace(tmp_path: Path) -> None:
     programs = unpack(VERSION, tmp_path / "release")
     etcd = Etcd(programs, tmp_path / "data")
     server = Server(tmp_path)

@@ -1,5 +1,4 @@
-"""Room in the databases of real members: compact, defrag, alarms, and the way out of a
-full quota."""
+"""Database space on real members: compaction, defragmentation, alarms and quotas."""
 
 from __future__ import annotations
 
@@ -20,8 +19,8 @@ from tests.phrases import phrase
 MIB = 1 << 20
 
 
-# In front of etcdctl: notes each defrag; where it is so wanted, etcd stands still, for
-# longer than one look at it may take, and etcdctl does not wait for it.
+# An etcdctl wrapper that records each defrag. If /run/test-stuck exists, it freezes
+# etcd for longer than one health probe may take, and reports a timeout at once.
 NOTED = """#!/bin/sh
 case " $* " in
 *' defrag '*)
@@ -40,7 +39,7 @@ exec /usr/local/bin/etcdctl "$@"
 
 @pytest.fixture
 def small(project: NewProject, tmp_path: Path) -> Project:
-    """A cluster with a small quota and a store of its own."""
+    """Deploy a cluster with a small quota and its own store."""
     return limited(project, tmp_path)
 
 
@@ -53,7 +52,7 @@ def limited(project: NewProject, tmp_path: Path, version: str = VERSION) -> Proj
 
 
 def alarms(project: Project) -> set[str]:
-    """The kinds of alarms, as etcdctl knows them."""
+    """Return the kinds of active alarms, as reported by etcdctl."""
     return {
         line.partition("alarm:")[2].strip()
         for line in project.etcdctl(NAMES[0], "alarm list").splitlines()
@@ -61,7 +60,7 @@ def alarms(project: Project) -> set[str]:
 
 
 def begun(hosts: Hosts) -> dict[str, float]:
-    """When each member was told to defragment."""
+    """Return the time at which each member was told to defragment."""
     times = hosts.each("cat /run/test-begun 2>/dev/null || echo 0")
     return {name: float(time) for name, time in times.items() if float(time)}
 
@@ -73,7 +72,7 @@ def begun(hosts: Hosts) -> dict[str, float]:
         *(pytest.param(version, marks=pytest.mark.slow) for version in ("3.5.30", NEW)),
     ],
 )
-def test_way_out_of_a_full_quota(
+def test_space_recovers_from_a_full_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
 ) -> None:
     small = limited(project, tmp_path, version)
@@ -120,7 +119,7 @@ def test_way_out_of_a_full_quota(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way_out", ["delete", "larger quota"])
-def test_stops_where_live_data_alone_fills_the_quota(
+def test_space_keeps_the_alarm_if_live_data_fills_the_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path, way_out: str
 ) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
@@ -153,10 +152,10 @@ def test_stops_where_live_data_alone_fills_the_quota(
 
 
 @pytest.mark.slow
-def test_members_come_and_go_under_a_full_quota(
+def test_members_can_be_replaced_and_removed_under_a_full_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """Which is the way on where a host is lost besides: no room is made without it."""
+    """`space` refuses to run while a member is lost, so these tasks must work first."""
     new = limited(project, tmp_path)
     fill(hosts, "/same")
     hosts.sh(
@@ -183,8 +182,8 @@ def test_members_come_and_go_under_a_full_quota(
 RAISE = r"""sed 's/"errors":\[/"errors":["memberID:1 alarm:CORRUPT ",/'"""
 
 
-def test_corrupt_is_never_ended(small: Project, hosts: Hosts) -> None:
-    """etcdctl would end both alarms at once."""
+def test_space_never_clears_the_corrupt_alarm(small: Project, hosts: Hosts) -> None:
+    """`etcdctl alarm disarm` would clear CORRUPT along with NOSPACE."""
     fill(hosts, "/same")
     answers = f'#!/bin/sh\n/usr/local/bin/etcdctl "$@" | {RAISE}\n'
     hosts.put(NAMES[0], "/usr/local/sbin/etcdctl", answers)
@@ -195,10 +194,8 @@ def test_corrupt_is_never_ended(small: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_history_is_dropped_and_the_space_given_back(
-    cluster: Project, hosts: Hosts
-) -> None:
-    """Leader last, and not as the leader; no write is lost."""
+def test_compact_and_defrag_reclaim_space(cluster: Project, hosts: Hosts) -> None:
+    """The leader goes last, after handing over leadership, and no write is lost."""
     kept.wipe(cluster)
     fill(hosts, "/old", count=30, size=1_000_000)
     revision = kept.revision(cluster)
@@ -244,26 +241,26 @@ def test_history_is_dropped_and_the_space_given_back(
 
 
 def old(revision: int) -> str:
-    """A read of history, and what etcdctl says of it."""
+    """Return a script that reads an old revision and prints any error."""
     return f"{CLIENT}\netcdctl get /old --rev={revision} 2>&1 || true"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
-def test_fewer_than_three_members_wait_meanwhile(
+def test_defrag_of_fewer_than_three_members_warns_of_blocked_writes(
     project: NewProject, count: int
 ) -> None:
     new = project(members=members(*NAMES[:count]))
     new.inv("deploy").ok()
     done = new.inv("defrag", "--force").ok()
     assert len(done.lines) == count
-    _, first, *_ = done.stderr.splitlines()  # after the name of the cluster
+    _, first, *_ = done.stderr.splitlines()  # The first line names the cluster.
     assert phrase("nobody can write") in first
     new.healthy()
 
 
 @pytest.mark.slow
-def test_next_member_waits_for_one_that_etcdctl_gave_up(
+def test_defrag_waits_for_a_member_after_etcdctl_times_out(
     cluster: Project, hosts: Hosts
 ) -> None:
     for name in NAMES:
@@ -280,8 +277,8 @@ def test_next_member_waits_for_one_that_etcdctl_gave_up(
 
 
 @pytest.mark.slow
-def test_compaction_comes_to_its_end_while_clients_write(cluster: Project) -> None:
-    """Their data grows all the time then, so that it never stands still."""
+def test_compaction_finishes_while_clients_write(cluster: Project) -> None:
+    """The database size never settles, because the data keeps growing."""
     with Writer(cluster) as writer:
         cluster.hosts.eventually(lambda: len(writer.acknowledged) > 100)
         done = cluster.inv("compact", "--keep=10").ok()
@@ -291,7 +288,7 @@ def test_compaction_comes_to_its_end_while_clients_write(cluster: Project) -> No
 
 
 @pytest.mark.slow
-def test_no_defragmentation_while_a_member_is_away(
+def test_defrag_is_refused_while_a_member_is_down(
     cluster: Project, hosts: Hosts
 ) -> None:
     with without("etcd02", "off", cluster):
@@ -306,7 +303,7 @@ def test_no_defragmentation_while_a_member_is_away(
 
 
 @pytest.mark.slow
-def test_no_defragmentation_without_room_on_the_disk(
+def test_defrag_is_refused_without_free_disk_space(
     cluster: Project, hosts: Hosts
 ) -> None:
     answer = (
@@ -321,14 +318,14 @@ def test_no_defragmentation_without_room_on_the_disk(
     hosts.sh("etcd03", "rm /usr/local/sbin/stat")
 
 
-def test_space_says_what_there_is(cluster: Project) -> None:
+def test_space_reports_quota_usage(cluster: Project) -> None:
     done = cluster.inv("space").ok()
     assert "2.0 GiB" in done.stdout
     assert "0 %" in done.lines[-1]
     assert phrase("nothing to do") in done.lines[-1]
 
 
-def test_same_data_everywhere(cluster: Project) -> None:
+def test_check_data_confirms_identical_data(cluster: Project) -> None:
     kept.fill(cluster, "same")
     done = cluster.inv("check-data", "--json").ok().json()
     assert done["same"]
@@ -337,7 +334,7 @@ def test_same_data_everywhere(cluster: Project) -> None:
     assert [row["agrees"] for row in done["members"]] == [True] * 3
     assert len({row["hash"] for row in done["members"]}) == 1
     assert {row["keys"] for row in done["members"]} == {len(kept.keys(cluster))}
-    with Writer(cluster) as writer:  # what is written meanwhile makes no difference
+    with Writer(cluster) as writer:  # Concurrent writes must not affect the result.
         rows = cluster.inv("check-data", "--json").ok().json()["members"]
         assert [row["agrees"] for row in rows] == [True] * 3
     assert writer.acknowledged
@@ -349,7 +346,7 @@ def test_same_data_everywhere(cluster: Project) -> None:
 
 
 @pytest.mark.slow
-def test_one_flipped_byte_is_found_and_its_member_named(
+def test_check_data_identifies_the_member_with_a_flipped_byte(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project()
@@ -373,7 +370,7 @@ def test_one_flipped_byte_is_found_and_its_member_named(
     assert json.dumps(document).count(str(document["members"][0]["hash"])) == 2
     assert phrase("NO") in new.inv("check-data").failed(5).stdout
 
-    # The way out that docs/night.md#check-data tells.
+    # Follow the procedure in docs/night.md#check-data.
     hosts.sh("etcd02", "systemctl stop etcd")
     assert new.inv("backup", "--json").ok().json()["member"] != "etcd02"
     new.inv("restore", "latest", "--yes").ok()
@@ -395,11 +392,11 @@ OLD = {
     ("version", "settings"),
     [
         (VERSION, {**UNLIKE, "corrupt-check-time": "2s"}),
-        ("3.4.23", OLD),  # whose `endpoint health` tells no alarm
+        ("3.4.23", OLD),  # Its `endpoint health` does not report alarms.
         ("3.5.30", OLD),
     ],
 )
-def test_way_out_of_corrupt(
+def test_replacing_the_corrupt_member_repairs_the_cluster(
     project: NewProject,
     hosts: Hosts,
     tmp_path: Path,

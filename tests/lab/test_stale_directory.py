@@ -1,4 +1,7 @@
-"""A stale project directory never acts: real tasks, two laptops and a server."""
+"""No task applies outdated state from a stale project directory.
+
+The tests run real tasks from directories that represent laptops and a server.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ from tests.unit import keystore
 pytestmark = pytest.mark.slow
 
 QUOTA = "cluster.settings.quota-backend-bytes"
-# Every task that syncs, in an order in which each one can run, with its exit code.
+# Every task that syncs, with its expected exit code, in an order in which all can run.
 TASKS = {
     "deploy": 0,
     "install": 0,
@@ -99,12 +102,12 @@ HALVES = {"setup": [*TASKS][:SPLIT], "operation": [*TASKS][SPLIT:]}
 
 @pytest.fixture
 def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A place that outlasts the control machine, for the store and the key."""
+    """Return a directory for the store and the key, outside the project."""
     return tmp_path_factory.mktemp("safe")
 
 
 def foreign_ca(project: Project, safe: Path, name: str) -> Path:
-    """Create the CA of another organization, and give its client ``name`` files."""
+    """Create a foreign CA, and put the files of its client ``name`` on the host."""
     other = Keystore(safe / name, PkiSection())
     keystore.make_ca(other, keystore.NOW, name)
     other.update(keystore.NOW, {"client": LeafRequest("client", "root")})
@@ -140,10 +143,10 @@ def test_matrix_has_every_task_that_syncs() -> None:
 
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("half", HALVES)
-def test_every_task_from_a_stale_directory(
+def test_every_task_updates_a_stale_directory_first(
     project: NewProject, safe: Path, half: str
 ) -> None:
-    """Each task runs in a copy from before a colleague's changes and all later ones."""
+    """Each task runs in a copy that predates a colleague's changes."""
     ours = project(members=members(HOST), backup=stored_in(safe))
     run_all(ours, "deploy", "put /kept/a 1", "backup")
     run_all(ours, "client.add shop /shop/", "client.add gone /gone/")
@@ -178,7 +181,9 @@ def test_every_task_from_a_stale_directory(
 
 
 @pytest.mark.timeout(1200)
-def test_diverged_directory_only_repairs(project: NewProject, safe: Path) -> None:
+def test_diverged_directory_runs_only_repair_tasks(
+    project: NewProject, safe: Path
+) -> None:
     ours = project(members=members(HOST), backup=stored_in(safe))
     run_all(ours, "deploy", "backup")
     run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}", "deploy --yes")
@@ -222,7 +227,7 @@ def test_revocation_includes_a_colleagues_renewal(
 
 
 @pytest.mark.parametrize("has_copies", [True, False])
-def test_restore_knows_what_a_lost_laptop_did_during_an_outage(
+def test_restore_honors_revocations_made_during_a_store_outage(
     project: NewProject, safe: Path, has_copies: bool
 ) -> None:
     server = project(
@@ -246,7 +251,7 @@ def test_restore_knows_what_a_lost_laptop_did_during_an_outage(
     manifest = server.inv("backup", "--json").ok().json()
     assert (len(manifest["trust"]["revoked"]), len(manifest["trust"]["cas"])) == (1, 2)
     for record in sorted(safe.glob("store/folder/*"))[1:]:
-        record.unlink()  # the backup alone must be enough
+        record.unlink()  # The backup alone must be sufficient.
 
     server.hosts.bare()
     done = server.inv("restore", "latest", "--yes").failed(
@@ -333,7 +338,7 @@ def test_archiver_never_encrypts_for_a_removed_key(
 def test_team_with_a_server_survives_a_total_loss(
     project: NewProject, hosts: Hosts, safe: Path
 ) -> None:
-    """The server runs the units of upkeep.schedule, and nobody updates by hand."""
+    """The server runs the `upkeep.schedule` units, and nobody syncs by hand."""
     sshd = "/etc/ssh/sshd_config"
     hosts.sh(
         "etcd03",

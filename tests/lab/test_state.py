@@ -1,5 +1,7 @@
-"""Both kinds of replay against real releases: requests that they treat differently, and
-random ones."""
+"""Both replay implementations, compared with real etcd releases.
+
+The tests send random requests, and requests that releases treat differently.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from tests.phrases import phrase
 from tests.unit.states import state_in, whole
 
 pytestmark = pytest.mark.slow
-# between each two, a rule has changed
+# Each of these releases applies some request differently from the previous one.
 RELEASES = ["3.4.23", "3.5.1", "3.5.16", "3.5.30", "3.6.14", "3.7.1"]
 
 
@@ -82,7 +84,7 @@ def thirteen_permissions(live: Recorded) -> None:
     assert live.grant("READWRITE", "/a/", "/a0")
     assert live.grant("READWRITE", "/a/")
     assert live.grant("READ", "/a/", "/a0")
-    live.send("kv/put", put("/a/x"), "app")  # the answer depends on the version of Go
+    live.send("kv/put", put("/a/x"), "app")  # The result depends on the Go version.
 
 
 def empty_ranges(live: Recorded) -> None:
@@ -91,8 +93,10 @@ def empty_ranges(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", RELEASES)
-def test_requests_that_releases_treat_differently(live: Recorded) -> None:
-    """Without any witness, so Python must notice its doubt by itself."""
+def test_replay_handles_requests_that_releases_treat_differently(
+    live: Recorded,
+) -> None:
+    """There is no witness, so the Python replayer must detect ambiguity by itself."""
     live.put("/balance", "100")
     for sequence in (
         nested_put_while_full,
@@ -113,11 +117,11 @@ def test_requests_that_releases_treat_differently(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.6.14"])
-def test_python_goes_on_while_users_change(live: Recorded, capsys) -> None:
-    """etcd rejects a transaction that was on its way during a change of users."""
+def test_python_replay_continues_while_users_change(live: Recorded, capsys) -> None:
+    """etcd rejects a transaction that was in flight while users changed."""
 
     def rejected() -> int:
-        """Those with an older auth revision than the change of users before them."""
+        """Count transactions whose auth revision predates the preceding role change."""
         requests = filter(None, map(parse_request, live.etcd.entries()))
         number = changed_at = 0
         for request in requests:
@@ -146,7 +150,7 @@ def test_python_goes_on_while_users_change(live: Recorded, capsys) -> None:
 
 
 @pytest.mark.parametrize("version", ["3.4.23"])
-def test_a_backup_whose_index_is_too_low(live: Recorded) -> None:
+def test_replay_onto_a_backup_whose_index_is_too_low(live: Recorded) -> None:
     live.put("/a")
     with live.full():
         assert live.send("kv/deleterange", {"key": coded("/a")})
@@ -161,7 +165,7 @@ def test_a_backup_whose_index_is_too_low(live: Recorded) -> None:
     live.put("/c")
     live.check()
 
-    # The same two requests after a backup: only a witness tells the difference.
+    # After a backup, only a witness can distinguish the outcomes of these requests.
     live.back_up()
     live.put("/x", lease=7)
     assert not live.send("lease/grant", {"ID": 7, "TTL": 3600})
@@ -171,9 +175,12 @@ def test_a_backup_whose_index_is_too_low(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", ["3.5.1"])
-def test_a_backup_whose_index_is_too_high(live: Recorded) -> None:
-    """About one backup in twenty of a busy cluster is so. Here the index is raised by
-    hand. If the missing write equals the one before it, it takes a witness."""
+def test_replay_onto_a_backup_whose_index_is_too_high(live: Recorded) -> None:
+    """About one in twenty backups of a busy cluster has an index that is too high.
+
+    This test raises the index by hand. A witness is required if the missing write
+    equals the previous one.
+    """
     live.put("/a", "first")
     for needs_witness in (False, True):
         live.back_up()
@@ -188,7 +195,7 @@ def test_a_backup_whose_index_is_too_high(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", ["3.6.14"])
-def test_the_result_is_no_larger_than_etcds_database(live: Recorded) -> None:
+def test_replayed_database_is_no_larger_than_the_original(live: Recorded) -> None:
     live.back_up()
     for first in range(0, 4000, 20):
         puts = [put(f"/{first + number}", "v" * 4200) for number in range(20)]
@@ -200,8 +207,7 @@ def test_the_result_is_no_larger_than_etcds_database(live: Recorded) -> None:
 
 
 def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) -> int:
-    """Send requests until Python has a doubt or has agreed with ``count``. Returns with
-    how many."""
+    """Send up to ``count`` requests, and return how many replay without a ``Doubt``."""
     client.end_alarms()
     live.put("/start")
     base = live.snapshot("start")
@@ -230,7 +236,7 @@ def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) ->
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.16", OLD, PATCH, NEW])
-def test_random_requests(live: Recorded) -> None:
+def test_replay_of_random_requests_matches_etcd(live: Recorded) -> None:
     client = RandomClient(live.etcd, seed=2)
     for action in ("enable", "disable", "enable"):
         client.send(200)

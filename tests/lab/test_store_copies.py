@@ -1,4 +1,4 @@
-"""Types the commands of docs/stores.md that move and mirror a store."""
+"""The commands in docs/stores.md that move and mirror a store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MOVE, MIRROR = re.findall(r"(?m)(?:^    .*\n)+", SECTION)
 
 
 def types(lines: str, project: Project, endpoint: str) -> None:
-    """The bucket and the remote `new` are those of the server at ``endpoint``."""
+    """Run ``lines``, with the bucket and the rclone remote `new` at ``endpoint``."""
     remote = {
         "TYPE": "s3",
         "PROVIDER": "Rclone",
@@ -51,7 +51,7 @@ def types(lines: str, project: Project, endpoint: str) -> None:
             subprocess.run(words, cwd=project.folder, env=env, check=True, timeout=120)
 
 
-def test_a_store_is_moved_and_its_mirror_brings_the_cluster_back(
+def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
     project: NewProject,
     hosts: Hosts,
     s3: S3Server,  # noqa: F811

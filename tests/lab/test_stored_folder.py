@@ -1,4 +1,4 @@
-"""The store brings back the cluster's folder, and an old copy of it is found out."""
+"""The store restores the project directory, and outdated copies are detected."""
 
 from __future__ import annotations
 
@@ -39,11 +39,13 @@ CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
 @pytest.fixture
 def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A place that outlasts the control machine, for the store and the key."""
+    """Return a directory for the store and the key, outside the project."""
     return tmp_path_factory.mktemp("safe")
 
 
-def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> None:
+def test_init_and_restore_recover_from_a_total_loss(
+    project: NewProject, safe: Path
+) -> None:
     lost = project(members=members(HOST), backup=stored_in(safe))
     run_all(lost, "deploy", "backup", "client.add shop --prefix=/shop/")
     keep_files(lost, "shop")
@@ -68,8 +70,10 @@ def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> 
 
 
 @pytest.mark.slow
-def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> None:
-    """The store has no copy of the folder, and no key is involved."""
+def test_outdated_directory_does_no_silent_harm(
+    project: NewProject, safe: Path
+) -> None:
+    """The store has no copy of the project directory, and no age key is configured."""
     new = project(members=members(HOST), backup={"dir": f"{safe}/store"})
     run_all(new, "deploy", "client.add patroni", "client.add laptop --prefix=/laptop/")
     keep_files(new, "laptop")
@@ -78,7 +82,7 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     run_all(new, "rotate-certs", "client.add shop --prefix=/shop/")
     keep_files(new, "shop")
     rotated = new.hosts.sh(HOST, CERTIFICATES)
-    for _ in range(2):  # the first run notes the serial numbers
+    for _ in range(2):  # The first run records the serial numbers.
         done = old.inv("deploy").ok()
         assert phrase("nothing to do") in done.stdout
         assert phrase("of a later generation") in done.stderr
@@ -104,15 +108,19 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     old.refuses(3, task=("client.renew", "laptop"), kind="client-revoked")
     assert gets_in(old, "shop")
 
-    # in this backup authentication is off, so only the revocation keeps laptop out
+    # Authentication is off in this backup, so only the revocation blocks laptop.
     old.inv("restore", before, "--yes").failed(5, f"patroni {LOCKED_OUT}")
     assert gets_in(old, "shop") and not gets_in(old, "laptop")
 
 
 @pytest.mark.slow
-def test_two_copies_take_turns(project: NewProject, safe: Path) -> None:
-    """Each replaces the certificates of the other only if it is told to. Then one adds
-    an application that has no password, and the other restores."""
+def test_two_directories_keep_each_others_certificates(
+    project: NewProject, safe: Path
+) -> None:
+    """Only `rotate-certs` replaces the certificates that the other directory issued.
+
+    Then one directory adds an application without a password, and the other restores.
+    """
     first = project(members=members(HOST), backup={"dir": f"{safe}/store"})
     run_all(first, "deploy", "auth-enable --yes")
     second = elsewhere(first, safe / "second", copied=True)
@@ -136,7 +144,7 @@ def test_two_copies_take_turns(project: NewProject, safe: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_from_before_rotate_ca_ends_with_5(
+def test_restore_from_a_directory_with_old_cas_reports_a_lockout(
     project: NewProject, safe: Path
 ) -> None:
     new = project(members=members(HOST), backup=stored_in(safe))
@@ -156,10 +164,10 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
 
 
 @pytest.mark.slow
-def test_other_hosts_are_stored_only_after_a_restore(
+def test_directory_for_other_hosts_is_stored_only_after_a_restore(
     project: NewProject, safe: Path
 ) -> None:
-    """On the way, Patroni is newer than both the backup and an old copy."""
+    """Also covers a Patroni user that is newer than the backup and the directory."""
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "auth-enable --yes", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
@@ -187,10 +195,10 @@ def textfiles(hosts: Hosts) -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_a_clone_sees_each_change_that_reaches_a_host(
+def test_dry_run_in_a_clone_shows_every_change_to_a_host(
     project: NewProject, hosts: Hosts, safe: Path, textfiles: str
 ) -> None:
-    """tests/lab/test_bans.py does the same for the firewall."""
+    """tests/lab/test_bans.py covers changes to the firewall."""
     new = project(
         members=members(HOST),
         monitoring={"textfiles": f"{textfiles}/a"},
@@ -210,7 +218,7 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
         return "\n".join(document["plan"])
 
     assert plan() == ""
-    assert plan("notify.url", "env:NOT_SET") != ""  # the unit has no OnFailure yet
+    assert plan("notify.url", "env:NOT_SET") != ""  # The unit has no OnFailure yet.
     for key, value, path in [
         ("cluster.client_port", "12379", paths.CONF),
         ("cluster.listen", "[0.0.0.0]", paths.CONF),
@@ -227,7 +235,7 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
     ]:
         assert path in plan(key, value), key
     assert f"-> {NEWER}" in plan("cluster.version", NEWER)
-    # deploy does not make these changes, and names the task that does
+    # `deploy` refuses these changes and names the task that makes them.
     for key, value, way in [
         ("cluster.name", "other", "cluster.name"),
         ("cluster.tls", "false", "inv disable-tls"),
@@ -253,7 +261,9 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
 
 
 @pytest.mark.slow
-def test_the_metrics_come_back(project: NewProject, safe: Path, textfiles: str) -> None:
+def test_restore_reinstalls_the_metrics_export(
+    project: NewProject, safe: Path, textfiles: str
+) -> None:
     lost = project(
         members=members(HOST),
         backup=stored_in(safe),
@@ -271,10 +281,10 @@ def test_the_metrics_come_back(project: NewProject, safe: Path, textfiles: str) 
 
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
-def test_patroni_comes_back_with_the_files_that_it_has(
+def test_patroni_reconnects_with_its_existing_files_after_a_restore(
     project: NewProject, hosts: Hosts, safe: Path
 ) -> None:
-    """All changes come after the last backup."""
+    """All changes are made after the last backup."""
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
         lost = project(backup=stored_in(safe, continuous=CONTINUOUS))
@@ -293,7 +303,7 @@ def test_patroni_comes_back_with_the_files_that_it_has(
             )
             keep_files(lost, "laptop")
             assert gets_in(lost, "laptop")
-            # its user comes back, so only the revocation keeps the old certificate out
+            # The user is recreated, so only the revocation blocks the old certificate.
             run_all(lost, "client.revoke laptop --yes")
             run_all(lost, "client.add laptop --prefix=/laptop/")
             postgres = Postgres(lost, "etcd04", "etcd05")
@@ -324,6 +334,6 @@ def test_patroni_comes_back_with_the_files_that_it_has(
 
 
 def of_others(project: Project) -> dict[object, object]:
-    """The keys that are not Patroni's, in base64, with their values."""
+    """Return the base64-encoded keys and values that do not belong to Patroni."""
     pairs = {pair["key"]: pair.get("value") for pair in everything(project)}
     return {key: pairs[key] for key in pairs if not str(key).startswith("L3NlcnZpY2Uv")}

@@ -12,7 +12,7 @@ import pytest
 from tests.lab.newcomer import Newcomer, copy_project
 
 NOBODY = 65534
-# the quickest task that installs the test tools
+# The fastest task that installs the test tools.
 WITH_TOOLS = "./inv dev.format"
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Unlike those of pytest, every user can enter it."""
+    """Yield a directory that every user can enter, unlike pytest's tmp_path."""
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)
         yield Path(name)
@@ -38,7 +38,7 @@ def owner(folder: Path) -> Newcomer:
 
 @pytest.fixture
 def clone(owner: Newcomer) -> Path:
-    """Its test tools are only the two that ``WITH_TOOLS`` needs."""
+    """Create a clone that locks only the two test tools that ``WITH_TOOLS`` needs."""
     clone = copy_project(owner.home / "etcdops")
     lock = clone / "requirements-dev.lock"
     tools = re.findall(r"(?m)^(?:ruff|uv)==.*\n(?:[ #].*\n)*", lock.read_text())
@@ -47,13 +47,13 @@ def clone(owner: Newcomer) -> Path:
     return clone
 
 
-def test_the_owner_goes_on_with_what_root_has_set_up(
+def test_owner_can_use_and_update_a_venv_created_by_root(
     root: Newcomer, owner: Newcomer, clone: Path
 ) -> None:
     root.types("./inv --list", clone).ok()
     owner.types(WITH_TOOLS, clone).ok()
 
-    # after a `git pull`, the owner replaces a .venv in which root has compiled modules
+    # After a `git pull`, the owner replaces a .venv that has root's compiled modules.
     root.types("PYTHONDONTWRITEBYTECODE= ./inv status --help", clone).ok()
     owner.types("echo >>requirements.lock && ./inv --list", clone).ok()
 
@@ -62,10 +62,10 @@ def test_the_owner_goes_on_with_what_root_has_set_up(
     assert root.types("find . ! -user root").ok().stdout == ""
 
 
-def test_a_venv_that_belongs_to_root_is_named_with_the_way_out(
+def test_root_owned_venv_is_reported_with_a_working_fix(
     root: Newcomer, owner: Newcomer, clone: Path
 ) -> None:
-    """Earlier releases have left it so."""
+    """Earlier releases left .venv owned by root."""
     root.types("./inv --list && chown -hR 0:0 .venv .venv.lock", clone).ok()
     (line,) = owner.types(WITH_TOOLS, clone).failed(2).stderr.splitlines()
     root.types(line.partition(": sudo ")[2]).ok()

@@ -1,5 +1,4 @@
-"""The etcd of a replay, on this machine: where it stops, what it leaves behind, and how
-it changes a snapshot."""
+"""The temporary local etcd of a replay: stop points, snapshot edits and cleanup."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ with running(ReplaySite(*sys.argv[1:]), None, Path(sys.argv[-1])):
 
 
 def processes_in(folder: Path) -> dict[str, int]:
-    """Those whose working directory is below the folder, by name."""
+    """Return the PIDs, by name, of processes that run in or below ``folder``."""
     pids = {}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # The process may have exited since the listing.
@@ -53,7 +52,7 @@ def processes_in(folder: Path) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("version", [VERSION])
-def test_it_stops_right_after_a_revision(live: Recorded) -> None:
+def test_replay_stops_right_after_the_target_revision(live: Recorded) -> None:
     live.put("/a")
     live.back_up()
     assert live.send("lease/grant", {"ID": 7, "TTL": 600})
@@ -76,7 +75,9 @@ def test_it_stops_right_after_a_revision(live: Recorded) -> None:
         ("3.7.1", VERSION),
     ],
 )
-def test_another_release_takes_over(live: Recorded, other: str, capsys) -> None:
+def test_replay_switches_release_where_the_cluster_did(
+    live: Recorded, other: str, capsys
+) -> None:
     programs = programs_of(live.sites, other)
     live.put("/a")
     live.back_up()
@@ -94,7 +95,7 @@ def test_another_release_takes_over(live: Recorded, other: str, capsys) -> None:
 
 
 @pytest.mark.parametrize("version", [VERSION])
-def test_a_release_that_cannot_be_had(live: Recorded, capsys) -> None:
+def test_unavailable_release_is_substituted(live: Recorded, capsys) -> None:
     live.put("/a")
     missing = "3.6.999"
     result = live.replayed(recording=replace(live.recording, release=missing))
@@ -132,8 +133,8 @@ def test_keys_are_changed_despite_users_and_alarms(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", ["3.4.23", VERSION])
-def test_keys_go_back_with_their_revisions_and_versions(live: Recorded) -> None:
-    """The history has three levels of pages, and is cut at its ends and in between."""
+def test_rewind_restores_key_revisions_and_versions(live: Recorded) -> None:
+    """The history spans three levels of pages, and is cut at both ends and between."""
     earlier = []
     for number in range(400):
         if number in (0, 1, 250):
@@ -145,7 +146,7 @@ def test_keys_go_back_with_their_revisions_and_versions(live: Recorded) -> None:
         assert held_in(saved.path) == held_in(then.path)
         assert saved.keys == min(then.info.revision - 1, 7)
 
-    # as if the snapshot was taken while a compaction to revision 200 ran
+    # Simulate a snapshot taken during a compaction to revision 200.
     assert live.send("kv/compaction", {"revision": 2, "physical": True})
     later = live.snapshot("compacting")
     with Database(later.path) as db, later.path.open("r+b") as file:
@@ -156,7 +157,7 @@ def test_keys_go_back_with_their_revisions_and_versions(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", [VERSION])
-def test_no_lease_ends_and_a_dead_etcd_is_named(live: Recorded) -> None:
+def test_leases_do_not_expire_and_a_crash_is_reported(live: Recorded) -> None:
     work = live.sites.work
     with temporary_etcd.running(live.sites.find(VERSION), None, work) as etcd:
         grant = own_request("lease grant", (1, 2), (2, 7))
@@ -171,7 +172,7 @@ def test_no_lease_ends_and_a_dead_etcd_is_named(live: Recorded) -> None:
 
 
 @pytest.mark.parametrize("version", [VERSION])
-def test_it_is_gone_after_any_signal(live: Recorded) -> None:
+def test_temporary_etcd_is_removed_after_any_signal(live: Recorded) -> None:
     work = live.sites.work
     argv = [sys.executable, "-c", WAITS, VERSION, live.etcd.programs, work]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -198,6 +199,6 @@ def test_history_that_would_fill_the_quota_is_dropped(live: Recorded) -> None:
     smaller = restored_snapshot._within_quota(executor, saved)
     assert smaller.info.size < 2_000_000
     assert held_in(smaller.path)["keys"] == keys
-    # by which a restore that was interrupted knows its data again
+    # An interrupted restore recognizes its data by this fingerprint.
     first, second = (restored_snapshot.rewritten(full, one) for one in (saved, smaller))
     assert first.fingerprint == second.fingerprint

@@ -1,4 +1,4 @@
-"""What an operator copies from a narrow terminal works."""
+"""Terminal output: copying from a narrow window, colors, completion and prompts."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ def shown(cluster: Project, *words: str) -> list[str]:
 
 
 @pytest.mark.slow
-def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> None:
+def test_names_and_commands_can_be_copied_from_a_narrow_terminal(
+    cluster: Project, hosts: Hosts
+) -> None:
     cluster.inv("backup").ok()
     words = " ".join(shown(cluster, "snapshot.list")).split()
     name = next(word for word in words if word.startswith("test-"))
@@ -48,7 +50,9 @@ def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> N
 
 
 @pytest.mark.slow
-def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> None:
+def test_colors_escaping_and_completion_work_on_a_real_cluster(
+    cluster: Project, tmp_path: Path
+) -> None:
     for variables, has_colours in (({}, True), ({"NO_COLOR": "1"}, False)):
         cluster.env = {"TERM": "xterm", "COLUMNS": "80", **variables}
         shown = cluster.terminal("doctor", "--all", answers={}).stdout
@@ -80,7 +84,9 @@ def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_space_asks_while_clients_can_write(project: NewProject) -> None:
+def test_space_asks_for_confirmation_while_clients_can_write(
+    project: NewProject,
+) -> None:
     ours = project(cluster={"settings": {"quota-backend-bytes": 10 << 20}})
     ours.inv("deploy").ok()
     for _ in range(25):

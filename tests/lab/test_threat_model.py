@@ -1,4 +1,4 @@
-"""What docs/security.md recommends for backups, with its policy and its command."""
+"""The backup setup that docs/security.md recommends, with its policy and command."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def minio(hosts: Hosts, tmp_path: Path) -> Iterator[Minio]:
 
 
 def machine(hosts: Hosts, minio: Minio, user: str, **backup: Any) -> Project:
-    """A folder that stands for a machine with the credentials of ``user``."""
+    """Create a project that represents a machine with the credentials of ``user``."""
     folder = minio.folder / user
     folder.mkdir()
     backup["s3"] = {"bucket": BUCKET, "prefix": "etcd/prod", "endpoint": minio.url}
@@ -73,7 +73,7 @@ def copy_as_it_was(minio: Minio, when: datetime, folder: Path) -> None:
     subprocess.run(command.split(), cwd=folder, env=env, check=True, timeout=60)
 
 
-def test_old_versions_and_the_identity_outlast_the_control_machine(
+def test_locked_bucket_survives_a_compromised_control_machine(
     hosts: Hosts, minio: Minio, tmp_path: Path
 ) -> None:
     minio.bucket(ADMIN).create(ObjectLockEnabledForBucket=True)
@@ -125,7 +125,9 @@ def test_old_versions_and_the_identity_outlast_the_control_machine(
     assert kept.keys(second) == data
 
 
-def test_credentials_that_cannot_delete(hosts: Hosts, minio: Minio) -> None:
+def test_backup_works_with_credentials_that_cannot_delete(
+    hosts: Hosts, minio: Minio
+) -> None:
     minio.bucket(ADMIN).create()
     minio.add_user(CONTROL, POLICY.replace('"s3:DeleteObject", ', ""))
     bucket = minio.bucket(CONTROL)
@@ -142,6 +144,6 @@ def test_credentials_that_cannot_delete(hosts: Hosts, minio: Minio) -> None:
     (last,) = snapshots(bucket)
     control.inv("status").ok()
 
-    # the page warns of this
+    # These credentials can still overwrite a backup, as docs/security.md warns.
     last.put(Body=b"")
     assert [file.size for file in snapshots(bucket)] == [0]

@@ -1,4 +1,4 @@
-"""The store gives back the right timeline, with every write that it has."""
+"""A restore from the store uses the right timeline and includes every stored write."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def recipe_for_a_lost_folder(replacements: dict[str, str]) -> list[list[str]]:
     return [shlex.split(line)[1:] for line in block.splitlines()]
 
 
-def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
+def test_restore_after_a_total_loss_skips_a_damaged_backup(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     store = tmp_path / "store"
@@ -96,7 +96,7 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
         {SFTP: str(store), "age.txt": str(new.folder / "age.txt")}
     )
     new.inv(*init).ok()
-    # The lab has an SSH key of its own, and cannot download a release.
+    # The lab has its own SSH key and cannot download a release.
     for section in ("ssh", "release"):
         for name, value in new.config[section].items():
             new.inv("config", f"{section}.{name}", str(value)).ok()
@@ -121,7 +121,7 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
     assert (second["parent"], second["fork_revision"]) == (first["cluster_id"], 13)
 
 
-def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
+def test_empty_cluster_replaces_the_timeline_only_on_request(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     notifications = tmp_path / "notifications"
@@ -161,7 +161,7 @@ def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
     assert everything(cluster) == last
 
 
-def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
+def test_recover_uses_the_store_and_old_hosts_do_not_take_over(
     project: NewProject, hosts: Hosts
 ) -> None:
     cluster = deployed(project)
@@ -199,7 +199,7 @@ def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
     assert everything(cluster) == last
 
 
-def test_recover_without_the_store_and_back_to_the_old_cluster(
+def test_recover_without_the_store_can_return_to_the_old_cluster(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     store = tmp_path / "backups"
@@ -224,7 +224,7 @@ def test_recover_without_the_store_and_back_to_the_old_cluster(
     cluster.inv("status").ok()
 
 
-def test_upkeep_and_the_drill_find_damage_in_an_old_segment(
+def test_upkeep_and_test_restore_find_damage_in_an_old_segment(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     store = tmp_path / "backups"
@@ -253,7 +253,7 @@ def test_upkeep_and_the_drill_find_damage_in_an_old_segment(
     hosts.lab.on("etcd01")
 
 
-def test_no_signal_leaves_a_plain_database(
+def test_signals_leave_no_unencrypted_database_behind(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     backup = {"age": age(tmp_path).model_dump()}
@@ -270,7 +270,7 @@ def test_no_signal_leaves_a_plain_database(
         kept.fill(cluster, "secret")
         process = cluster.start(*task.split())
         until = time.monotonic() + 60
-        while not any(work.glob("*/*.db")):  # the file is there for a short time only
+        while not any(work.glob("*/*.db")):  # The file exists only briefly.
             assert process.runs and time.monotonic() < until, process.end()
         process.signal(number)
         process.end().failed(130)

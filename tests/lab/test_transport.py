@@ -1,4 +1,4 @@
-"""From plain http to TLS and back on real hosts, while clients write by both."""
+"""Switching from plain HTTP to TLS and back while clients write over both."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ OPEN = {"http", "https with a certificate"}
 
 
 def let_in(project: Project, address: str, port: int) -> set[str]:
-    """Who gets an answer at a port: asked from here, as any client on the network.
+    """Return the kinds of client that get a response from a port over the network.
 
-    Peers take a certificate from the address that it names only: that it works there,
-    the run itself has seen.
+    The peer port accepts a certificate only from the address that it names, so this
+    function cannot test it. The task itself verifies that peers can connect.
     """
     pki = project.folder / "pki"
     trust, pair = (
@@ -66,7 +66,7 @@ def _name(project: Project, address: str) -> str:
 
 
 def doors(project: Project) -> tuple[set[str], set[str]]:
-    """Who is let in at both ports; at every member the same."""
+    """Return who can use the client and the peer port, which all members agree on."""
     addresses = [member["address"] for member in project.config["members"]]
     (clients,), (peers,) = (
         {frozenset(let_in(project, address, port)) for address in addresses}
@@ -76,15 +76,17 @@ def doors(project: Project) -> tuple[set[str], set[str]]:
 
 
 def identity(project: Project) -> str:
-    """Of the cluster."""
+    """Return the cluster ID."""
     rows = project.inv("status", "--json").ok().json()["members"]
     (id_,) = {row["cluster_id"] for row in rows}
     return str(id_)
 
 
 def goes(project: Project, hosts: Hosts, *words: str) -> Any:
-    """One change under a canary, the leader last; config.yaml as the tool leaves it,
-    and nothing for deploy to do."""
+    """Run a TLS task, and check its plan, canary and restart order.
+
+    Afterward, `deploy` must have nothing to do with the updated config.yaml.
+    """
     led = leader(project)
     planned = project.inv(*words, "--dry-run").ok().lines
     done = project.start(*words, "--json", "--yes").end(300)
@@ -101,7 +103,7 @@ def goes(project: Project, hosts: Hosts, *words: str) -> Any:
 
 
 def there(project: Project, hosts: Hosts) -> None:
-    """From http to TLS only, by way of both."""
+    """Switch from HTTP to TLS only, through the stage that serves both."""
     assert doors(project)[0] == {"http"}
     goes(project, hosts, "enable-tls")
     assert project.config["cluster"]["tls"] is True
@@ -112,7 +114,7 @@ def there(project: Project, hosts: Hosts) -> None:
 
 
 def there_and_back(project: Project, hosts: Hosts) -> None:
-    """The whole way, and back, with a client that writes by whatever gets an answer."""
+    """Switch to TLS and back while a client writes over whichever scheme works."""
     project.inv("put", "kept", "from before").ok()
     before = identity(project)
     with Writer(project, BOTH) as writer:
@@ -138,13 +140,13 @@ def there_and_back(project: Project, hosts: Hosts) -> None:
 
 @pytest.fixture
 def plain(project: NewProject) -> Project:
-    """A plain-http cluster of the test's own."""
+    """Deploy a dedicated cluster without TLS."""
     new = project(tls=False, backup={"schedule": {"every": "24h"}})
     new.inv("deploy").ok()
     return new
 
 
-def test_tls_comes_while_a_client_writes(plain: Project, hosts: Hosts) -> None:
+def test_enable_tls_loses_no_writes(plain: Project, hosts: Hosts) -> None:
     before = identity(plain)
     with Writer(plain, BOTH) as writer:
         there(plain, hosts)
@@ -155,7 +157,7 @@ def test_tls_comes_while_a_client_writes(plain: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_refused_and_what_goes_on_in_the_middle(
+def test_unsafe_tasks_are_refused_before_and_during_a_tls_switch(
     plain: Project, hosts: Hosts
 ) -> None:
     plain.inv("snapshot.schedule").ok()
@@ -175,7 +177,7 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     assert plain.inv("status", "--json").ok().json()["transport"]
     assert plain.inv("enable-tls", "--json").ok().json()["restarts"] == 0
     plain.refuses(3, task=("enable-tls", "--close-http"), kind="no-terminal")
-    # a deploy leaves the transport where it is
+    # `deploy` does not change the TLS stage.
     with plain.changed("cluster", settings={"snapshot-count": 9000}):
         plain.inv("deploy").ok()
         assert doors(plain) == (OPEN, set())
@@ -192,7 +194,7 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
 
 
 @pytest.mark.slow
-def test_member_that_does_not_come_back_is_put_back_and_the_same_command_goes_on(
+def test_failed_member_is_rolled_back_and_enable_tls_resumes(
     plain: Project, hosts: Hosts
 ) -> None:
     first = sorted(set(NAMES) - {leader(plain)})[0]
@@ -210,7 +212,7 @@ def test_member_that_does_not_come_back_is_put_back_and_the_same_command_goes_on
         plain.inv("health").ok()
         assert written(plain)["cluster"]["tls"] is False
         hosts.sh(first, "rm -f /usr/local/sbin/timeout")
-        goes(plain, hosts, "enable-tls")  # which mends the file, too
+        goes(plain, hosts, "enable-tls")  # This also repairs the file's owner.
     assert writer.lost() == {}
     assert doors(plain) == (OPEN, set())
 
@@ -234,7 +236,9 @@ STEPS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", STEPS)
-def test_killed_at(plain: Project, hosts: Hosts, step: str) -> None:
+def test_disable_tls_reverts_a_killed_enable_tls(
+    plain: Project, hosts: Hosts, step: str
+) -> None:
     program, when, whose = STEPS[step]
     led = leader(plain)
     name = [*sorted(set(NAMES) - {led}), led][whose]
@@ -258,14 +262,16 @@ def test_killed_at(plain: Project, hosts: Hosts, step: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.5.30", VERSION, NEW])
-def test_there_and_back_with(project: NewProject, hosts: Hosts, version: str) -> None:
+def test_switch_to_tls_and_back_loses_no_writes(
+    project: NewProject, hosts: Hosts, version: str
+) -> None:
     new = project(version=version, tls=False)
     new.inv("deploy").ok()
     there_and_back(new, hosts)
 
 
 @pytest.mark.slow
-def test_a_release_that_answers_by_both_by_chance_goes_by_way_of_a_backup(
+def test_release_with_unreliable_http_gets_tls_through_a_restore(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project(version="3.4.23", tls=False)
@@ -281,7 +287,9 @@ def test_a_release_that_answers_by_both_by_chance_goes_by_way_of_a_backup(
 
 
 @pytest.mark.slow
-def test_a_member_is_lost_while_clients_move(plain: Project, hosts: Hosts) -> None:
+def test_member_can_be_replaced_while_both_schemes_are_served(
+    plain: Project, hosts: Hosts
+) -> None:
     plain.inv("enable-tls", "--no-canary").ok()
     plain.config["cluster"] = written(plain)["cluster"]
     name = sorted(set(NAMES) - {leader(plain)})[0]
@@ -292,7 +300,7 @@ def test_a_member_is_lost_while_clients_move(plain: Project, hosts: Hosts) -> No
     )
     replaced = plain.inv("replace-member", name, "--yes").ok()
     assert doors(plain) == (OPEN, set())
-    # The others began with plain http, so they were started without a revocation list.
+    # The other members started with plain HTTP, and so without a revocation list.
     assert "inv deploy" in replaced.stderr
     plain.inv("deploy").ok()
     assert doors(plain) == (OPEN, set())

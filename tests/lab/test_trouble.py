@@ -1,5 +1,4 @@
-"""Bad input and bad luck: unreachable hosts, no way to become root, full disks, broken
-archives, runs interrupted."""
+"""Unreachable hosts, failed logins, full disks, bad archives and interrupted runs."""
 
 from __future__ import annotations
 
@@ -33,7 +32,7 @@ def errors_of(done: Done) -> list[str]:
     return [line.removeprefix(label) for line in lines if line.startswith(label)]
 
 
-# Hosts that cannot be reached
+# Unreachable hosts
 
 
 @pytest.mark.slow
@@ -59,7 +58,7 @@ def test_unreachable_host_stops_a_change_before_the_first_host(
     settled(cluster)
 
 
-def test_work_goes_on_without_a_host_that_is_away(cluster: Project) -> None:
+def test_without_flag_skips_an_unreachable_host(cluster: Project) -> None:
     leave_out = "--without=etcd03"
     with without("etcd03", "cut", cluster):
         cluster.inv("rotate-certs").failed(4, f"rotate-certs {leave_out}")
@@ -74,7 +73,7 @@ def test_work_goes_on_without_a_host_that_is_away(cluster: Project) -> None:
 
 
 @pytest.mark.slow
-def test_four_of_five_are_restarted_while_one_is_away(
+def test_four_of_five_members_restart_while_one_is_down(
     five: Hosts, project: NewProject
 ) -> None:
     five.each(BARE, ("etcd04", "etcd05"))
@@ -121,17 +120,16 @@ def test_unreachable_host_hides_none_of_the_others(cluster: Project) -> None:
 
 
 @pytest.mark.slow
-def test_first_host_of_the_list_is_not_needed_for_keys(cluster: Project) -> None:
+def test_key_tasks_work_without_the_first_host(cluster: Project) -> None:
     with without("etcd01", "cut", cluster):
         cluster.inv("put", "/a", "1").ok()
         assert cluster.inv("get", "/a").ok().stdout == "1"
         assert "etcd01" in cluster.inv("etcdctl", "--", "member", "list").ok().stdout
 
 
-def test_disk_that_gets_full_when_a_running_member_is_changed(
+def test_full_disk_leaves_a_running_members_files_intact(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """What was there stays there, whole."""
     files = "cd /etc/etcd && find . -type f -exec sha256sum {} + | sort"
     before = hosts.sh("etcd02", files)
     hosts.sh(
@@ -155,7 +153,7 @@ def test_disk_that_gets_full_when_a_running_member_is_changed(
     cluster.inv("deploy").ok()
 
 
-def test_host_that_is_off_before_the_first_deploy(
+def test_first_deploy_changes_nothing_while_a_host_is_off(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project()
@@ -201,7 +199,7 @@ def test_host_that_is_off_before_the_first_deploy(
     ],
     ids=["key", "no sudo", "no password", "wrong password", "no such login", "port"],
 )
-def test_no_way_in(
+def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     project: NewProject, ssh: dict[str, Any], env: dict[str, str], words: str
 ) -> None:
     new = project(ssh=ssh)
@@ -217,14 +215,16 @@ def test_no_way_in(
     assert words in errors[0]
     assert len(errors) == (len(NAMES) + 1 if each_its_own else 1), errors
     assert all("; " in line for line in errors), errors
-    # the password; the name of the test's folder has that word, too
+    # The password must not be shown. The test's directory name also contains "wrong".
     assert "wrong" not in done.stderr.replace(str(new.folder), "")
 
 
 @pytest.mark.parametrize(
     "policy", ["strict", pytest.param("accept-new", marks=pytest.mark.slow)]
 )
-def test_changed_host_key(project: NewProject, hosts: Hosts, policy: str) -> None:
+def test_changed_host_key_is_rejected(
+    project: NewProject, hosts: Hosts, policy: str
+) -> None:
     new = project(ssh={"host_keys": policy, "known_hosts": "known_hosts"})
     text = (hosts.folder / "lab/known_hosts").read_text()
     keys = [line.split()[-1] for line in text.splitlines()]
@@ -234,7 +234,9 @@ def test_changed_host_key(project: NewProject, hosts: Hosts, policy: str) -> Non
     assert keys[1] not in (new.folder / "known_hosts").read_text()
 
 
-def test_host_keys_that_nobody_knows_yet(project: NewProject, hosts: Hosts) -> None:
+def test_unknown_host_keys_require_accept_new(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project(ssh={"host_keys": "strict", "known_hosts": "known_hosts"})
     errors = errors_of(new.refuses(4))
     assert sum(error.startswith(NAMES) for error in errors) == 3
@@ -255,12 +257,12 @@ def test_host_keys_that_nobody_knows_yet(project: NewProject, hosts: Hosts) -> N
 @pytest.mark.parametrize(
     ("folder", "options"),
     [
-        # room enough, as far as anybody can tell
+        # The preflight check sees enough space, but the inodes run out.
         ("/opt/etcd", "size=1G,nr_inodes=4,mode=755"),
         ("/etc/etcd", "size=16k,mode=755"),
     ],
 )
-def test_disk_that_gets_full_while_pushing(
+def test_full_disk_during_upload_leaves_no_partial_files(
     project: NewProject, hosts: Hosts, folder: str, options: str
 ) -> None:
     hosts.bare(releases=False)
@@ -284,11 +286,11 @@ def test_disk_that_gets_full_while_pushing(
     settled(new)
 
 
-# Archives that are not what they should be
+# Invalid archives
 
 
 def lacking(archive: Path, program: str, to: Path) -> None:
-    """A copy of ``archive`` that lacks a program."""
+    """Copy ``archive`` without the binary ``program``."""
     with tarfile.open(archive) as old, tarfile.open(to, "w:gz", compresslevel=1) as new:
         for entry in old:
             if not entry.name.endswith(f"/{program}"):
@@ -331,9 +333,10 @@ def test_bad_archive_reaches_no_host(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_etcd_that_cannot_start_on_one_host(project: NewProject, hosts: Hosts) -> None:
-    """Two of three come up; the third says why it did not, and the same command goes on
-    once it can."""
+def test_deploy_resumes_after_etcd_fails_to_start_on_one_host(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Two members start, and the error includes the reason that the third logged."""
     new = project()
     hosts.sh(
         "etcd02",
@@ -350,15 +353,14 @@ def test_etcd_that_cannot_start_on_one_host(project: NewProject, hosts: Hosts) -
     settled(new)
 
 
-# Runs that are cut short
+# Interrupted runs
 
 
 @pytest.mark.slow
-def test_first_start_that_had_made_no_log_yet(
+def test_deploy_accepts_a_data_directory_without_a_wal(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """etcd was killed after its first folders; nothing of that is deleted, and etcd
-    goes on from there."""
+    """Simulate an etcd that was killed after creating its first directories."""
     data = "/var/lib/etcd/default.etcd"
     new = project()
     for name, folder in {"etcd01": "member", "etcd02": "member/snap"}.items():
@@ -390,8 +392,7 @@ def files_are_being_put_in_place(hosts: Hosts) -> Held:
 
 
 def etcd_is_starting(hosts: Hosts) -> Held:
-    """On one host; the others wait for a quorum, which for two of three there is, and
-    for one there is not."""
+    """Hold the start on two hosts, so that the third waits for a quorum."""
     hosts.hold("etcd03", "timeout", when='[ "$2" = systemctl ]')
     return hosts.hold("etcd02", "timeout", when='[ "$2" = systemctl ]')
 
@@ -409,7 +410,7 @@ def etcd_is_starting(hosts: Hosts) -> Held:
         pytest.param(etcd_is_starting, signal.SIGINT, marks=pytest.mark.slow),
     ],
 )
-def test_run_that_is_cut_short(
+def test_interrupted_deploy_can_be_repeated(
     project: NewProject,
     hosts: Hosts,
     moment: Callable[[Hosts], Held],
@@ -421,7 +422,7 @@ def test_run_that_is_cut_short(
     held.reached()
     run.signal(number)
     if number == signal.SIGINT:
-        # else the two may arrive as one
+        # Otherwise, the two signals may be delivered as one.
         hosts.eventually(lambda: STOPPING.decode().strip() in run.complaints)
         run.signal(number)
     done = run.end()
@@ -438,7 +439,7 @@ def test_run_that_is_cut_short(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", [push_is_under_way, files_are_being_put_in_place])
-def test_power_cut_in_the_middle(
+def test_deploy_can_be_repeated_after_a_power_cut(
     project: NewProject, hosts: Hosts, moment: Callable[[Hosts], Held]
 ) -> None:
     new = project()
@@ -454,7 +455,7 @@ def test_power_cut_in_the_middle(
     settled(new)
 
 
-def test_address_at_which_nobody_is(project: NewProject) -> None:
+def test_deploy_to_an_unused_address_changes_nothing(project: NewProject) -> None:
     new = project(
         members=[
             *members("etcd01", "etcd02"),

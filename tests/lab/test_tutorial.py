@@ -1,6 +1,6 @@
-"""Types docs/tutorial.md on a control machine, with three members and a backup host.
+"""Run docs/tutorial.md on a control machine, with three members and a backup host.
 
-To see what each command prints, run it with -s.
+Pass -s to see the output of each command.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ LOSS = "## 5. Lose everything"
 
 
 class Reader:
-    """Types commands as root on the control machine, with the lab's addresses."""
+    """A reader who runs commands as root on the control machine, with lab addresses."""
 
     def __init__(self, hosts: Hosts, listener: Listener) -> None:
         self.hosts = hosts
@@ -48,7 +48,7 @@ class Reader:
         for example, real in self.in_lab.items():
             line = line.replace(example, real)
         enter = ["nsenter", "--target", str(self.hosts.pid(OPERATOR)), "--all"]
-        # Each command has a new shell, so a file remembers the current folder.
+        # Each command runs in a new shell, so a file records the working directory.
         script = f'exec 2>&1; cd "$(cat ~/.folder)"; {line} && pwd >~/.folder'
         return subprocess.run(
             [*enter, "bash", "-c", script],
@@ -76,7 +76,7 @@ def prepare_control_machine(hosts: Hosts) -> None:
 
 
 def prepare_backup_host(hosts: Hosts) -> None:
-    """With the account that docs/stores.md recommends."""
+    """Set up the SFTP account that docs/stores.md recommends."""
     section = (ROOT / "docs/stores.md").read_text().partition("## SFTP\n")[2]
     sshd_config, account, *_ = re.findall(r"(?m)(?:^ {7}.*\n)+", section)
     hosts.sh(BACKUP_HOST, f"echo '{sshd_config}' >>/etc/ssh/sshd_config")
@@ -102,7 +102,7 @@ def reader(hosts: Hosts, listener: Listener) -> Iterator[Reader]:
         yield Reader(hosts, listener)
 
 
-def test_from_empty_hosts_to_their_loss_and_back(
+def test_tutorial_works_from_deploy_to_restore(
     reader: Reader, hosts: Hosts, listener: Listener
 ) -> None:
     before, after = map(tutorial.commands, tutorial.PAGE.split(LOSS))

@@ -1,4 +1,4 @@
-"""The lab, and the hosts of the tests, on a machine that imitates Ubuntu."""
+"""The lab and the test hosts on a machine that simulates Ubuntu."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""An undo in a Kubernetes that has gone on since the mistake: somebody has deployed the
-application again, and controllers act on each write.
+"""`restore-keys` in a Kubernetes cluster that has changed since the accident.
 
-The random test prints its seed. To repeat it, set ETCDOPS_SEED.
+The application may have been redeployed, and controllers react to every write. The
+random test prints its seed; set ETCDOPS_SEED to reproduce it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ CLAIM = {
     "storageClassName": "folders",
     "resources": {"requests": {"storage": "1Mi"}},
 }
-# what a shop has, with the folder of its key
+# The objects of a shop, with the path of their keys below /registry/.
 PARTS = {
     "configmap/settings": "configmaps",
     "deployment/web": "deployments",
@@ -55,8 +55,10 @@ QUESTION = phrase("[yes/no]")
 
 @dataclass(frozen=True)
 class Shop:
-    """An application in the namespace ``name``. Its Widget stands for a database, and
-    owns a claim and a password."""
+    """An application in the namespace ``name``.
+
+    Its Widget represents a database, and owns a volume claim and a password.
+    """
 
     cluster: Kubernetes
     name: str
@@ -73,7 +75,8 @@ class Shop:
 
     def manifest(self, release: str = "1") -> list[Document]:
         pods = pod_template("web", image=f"web:{release}")
-        pods["strategy"] = {"type": "Recreate"}  # no pod ever gets ready here
+        # Pods never become ready in this cluster.
+        pods["strategy"] = {"type": "Recreate"}
         return [
             document("ConfigMap", "settings", self.name, data={"release": release}),
             document("Deployment", "web", self.name, spec=pods),
@@ -101,7 +104,7 @@ class Shop:
         return bool(claims) and len({one["kind"] for one in items}) == 3
 
     def delete(self, part: str = "") -> str:
-        """That, or the namespace. Returns the flag for the moment before."""
+        """Delete ``part`` or the namespace, and return a flag for the time before."""
         before = self.moment()
         self.kubectl(f"delete {part or f'namespace/{self.name}'} --ignore-not-found")
         self.cluster.hosts.eventually(lambda: is_tidy(self.cluster), 120)
@@ -124,7 +127,7 @@ class Shop:
         return self.inv("restore-keys", *words, "--yes")
 
     def type(self, printed: str) -> int:
-        """Type each printed kubectl delete and restore-keys, and count them."""
+        """Run and count the printed `kubectl delete` and `restore-keys` commands."""
         pattern = r"(kubectl delete|inv restore-keys) ([^;\r\n\x1b]+)"
         commands = re.findall(pattern, printed)
         for program, words in commands:
@@ -137,7 +140,7 @@ class Shop:
 
 
 def everything(cluster: Kubernetes) -> dict[str, Document]:
-    """By their UIDs."""
+    """Return all relevant objects by UID."""
     kinds = f"{KINDS},namespaces,persistentvolumes,replicasets,pods"
     items = cluster.get(f"{kinds} --all-namespaces")["items"]
     return {one["metadata"]["uid"]: one for one in items}
@@ -150,7 +153,7 @@ def references(one: Document) -> set[str]:
 
 
 def is_tidy(cluster: Kubernetes) -> bool:
-    """Whether Kubernetes has nothing left to delete."""
+    """Return whether Kubernetes has nothing left to delete."""
     objects = everything(cluster)
     return all(
         references(one) <= objects.keys() and "deletionTimestamp" not in one["metadata"]
@@ -159,7 +162,7 @@ def is_tidy(cluster: Kubernetes) -> bool:
 
 
 def restart_controllers(cluster: Kubernetes) -> None:
-    """A new garbage collector looks at the owners of all objects."""
+    """Restart the garbage collector, so that it checks the owners of all objects."""
     cluster.hosts.sh(HOST, "systemctl restart test-controllers")
     wait_for_garbage_collector(cluster)
     cluster.hosts.eventually(lambda: is_tidy(cluster), 120)
@@ -189,7 +192,7 @@ def shop(kubernetes: Kubernetes) -> Shop:
     return new
 
 
-def test_a_new_volume_stays_until_somebody_gives_it_up(
+def test_new_volume_is_kept_until_the_operator_deletes_it(
     shop: Shop, hosts: Hosts
 ) -> None:
     old = shop.contents()
@@ -223,7 +226,7 @@ def test_a_new_volume_stays_until_somebody_gives_it_up(
 
 
 def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
-    """Its old policy is Delete, and its claim is gone."""
+    """The volume's old reclaim policy is Delete, and its claim has been deleted."""
     name = shop.get("pvc/data")["spec"]["volumeName"]
     volume = f"pv/{name}"
     folder = shop.get(volume)["spec"]["hostPath"]["path"]
@@ -237,7 +240,7 @@ def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
         for words in (key, f"--object={volume}"):
             shop.undo(words, before, "--overwrite").failed(3)
             assert "owner-is-deleted" in shop.cluster.project.refusal_kinds()
-    finally:  # no other test expects a volume without its claim
+    finally:  # Other tests do not expect a volume without a claim.
         shop.kubectl(f"delete {volume} --ignore-not-found")
 
     printed = shop.undo(shop.flag, "--object=pvc/data", before).ok().stderr
@@ -256,14 +259,14 @@ def test_nothing_is_written_into_a_deleted_namespace(shop):
     assert shop.contents()["Secret db-password"] == old["Secret db-password"]
 
 
-def test_a_prefix_without_its_owner_is_no_success(shop):
+def test_restoring_a_prefix_without_its_owner_fails(shop):
     before = shop.delete("deployment/web")
     done = shop.undo(f"/registry/replicasets/{shop.name}/", before)
     done.failed(1, "Deployment web", phrase("was not restored with it"))
     assert not shop.get("replicasets")["items"]
 
 
-def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
+def test_pod_network_is_not_assigned_twice(kubernetes: Kubernetes) -> None:
     shop = Shop(kubernetes, "default")
     spec = {"podCIDR": "10.244.1.0/24"}
     kubernetes.create(document("Node", "old", spec=spec))
@@ -276,7 +279,7 @@ def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
     assert "service-address-taken" in kinds
 
 
-def test_an_address_or_a_port_is_not_given_twice(shop: Shop) -> None:
+def test_service_address_or_port_is_not_assigned_twice(shop: Shop) -> None:
     cluster = shop.cluster
     spec = shop.get("service/web")["spec"]
     before = shop.delete()
@@ -308,7 +311,7 @@ def test_an_address_or_a_port_is_not_given_twice(shop: Shop) -> None:
     assert shop.get("service/web")["spec"] == spec
 
 
-def test_the_old_password_wins_over_the_operators(shop: Shop) -> None:
+def test_old_password_is_restored_before_a_controller_recreates_it(shop: Shop) -> None:
     cluster = shop.cluster
     old = shop.contents()["Secret db-password"]
     shop.delete("widget/db")
@@ -322,7 +325,7 @@ def test_the_old_password_wins_over_the_operators(shop: Shop) -> None:
     assert shop.contents()["Secret db-password"] == old
 
 
-def test_it_fails_if_somebody_was_faster(shop: Shop) -> None:
+def test_undo_fails_if_an_object_is_recreated_during_the_prompt(shop: Shop) -> None:
     cluster = shop.cluster
     old = shop.contents()
     before = shop.delete("widget/db configmap/settings")
@@ -347,7 +350,7 @@ def changes_since(shop: Shop, moment: str) -> str:
     return shop.inv("snapshot.changes", f"--since={since}").ok().stdout
 
 
-def test_all_objects_of_a_deleted_file_come_back(shop: Shop) -> None:
+def test_all_objects_of_a_deleted_manifest_are_restored(shop: Shop) -> None:
     cluster = shop.cluster
     role = document("ClusterRole", shop.name)
     cluster.create(role)
@@ -358,7 +361,7 @@ def test_all_objects_of_a_deleted_file_come_back(shop: Shop) -> None:
     printed = changes_since(shop, before).partition(phrase("to go back to before"))[2]
     printed = printed.partition(phrase("etcd cannot tell"))[
         0
-    ]  # without the general form
+    ]  # Omit the generic command.
     whole = printed.split()[-1]
     key = f"/registry/configmaps/{shop.name}/settings"
     assert shop.undo(key, whole, "--dry-run").ok().lines == [phrase(f"{key}  missing")]
@@ -375,7 +378,7 @@ def test_a_bad_apply_is_undone(shop: Shop, hosts: Hosts) -> None:
         return {pod["spec"]["containers"][0]["image"] for pod in pods}
 
     before = shop.moment()
-    # A host records the revision at each full minute, a busy one a bit later.
+    # A host records the revision every full minute, or slightly later if it is busy.
     good = math.ceil(time.time() / 60) * 60 + 15
     hosts.eventually(lambda: time.time() > good + 1, 90)
     shop.cluster.with_file("apply", *shop.manifest("bad"))
@@ -389,7 +392,7 @@ def test_a_bad_apply_is_undone(shop: Shop, hosts: Hosts) -> None:
     hosts.eventually(lambda: images() == {"web:1"})
 
 
-def test_an_old_pod_does_not_push_out_the_present_one(shop: Shop) -> None:
+def test_old_pod_does_not_displace_the_current_pod(shop: Shop) -> None:
     before = shop.delete("pods --all")
     shop.deploy()
     pods = shop.kubectl("get pods --output=name")
@@ -405,7 +408,10 @@ def place(one: Document) -> tuple[str, str, str]:
 def has_harmed_nothing(
     before: dict[str, Document], after: dict[str, Document], *, overwrite: bool
 ) -> None:
-    """--overwrite may replace an object that nothing refers to."""
+    """Assert that no object was lost and no address or port was assigned twice.
+
+    With --overwrite, an object that nothing refers to may be replaced.
+    """
     needed = {uid for one in before.values() for uid in references(one)}
     places = set(map(place, after.values()))
     for uid, one in before.items():

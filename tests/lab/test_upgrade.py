@@ -1,4 +1,4 @@
-"""Another release on real hosts, from 3.4 to 3.7 and back, while clients write."""
+"""Upgrades and downgrades between etcd 3.4 and 3.7 while clients write."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.lab.restarts import PROCESS, leader, left
 from tests.lab.writer import Writer
 from tests.phrases import phrase
 
-ONLY = NAMES[0]  # in a cluster of one
-# etcd 3.5 leaves the second one out of its help.
+ONLY = NAMES[0]  # the member of a single-member cluster
+# etcd 3.5 omits the second setting from its help.
 OLD_SETTINGS = {
     "experimental-compaction-batch-limit": 500,
     "experimental-snapshot-catchup-entries": 4000,
@@ -27,7 +27,9 @@ OLD_SETTINGS = {
 
 
 @pytest.mark.slow
-def test_from_3_4_to_3_7_and_back(project: NewProject, hosts: Hosts) -> None:
+def test_upgrade_from_3_4_to_3_7_and_downgrade_to_3_5(
+    project: NewProject, hosts: Hosts
+) -> None:
     stops = ("3.4.23", "3.5.16", OLD, VERSION, NEW, "3.5.30")
     new = project(version="3.4.23", release=archives(hosts, *stops))
     new.config["cluster"]["settings"] = {"experimental-compaction-batch-limit": 500}
@@ -46,7 +48,7 @@ def test_from_3_4_to_3_7_and_back(project: NewProject, hosts: Hosts) -> None:
 
 
 def of_3_5(project: NewProject, hosts: Hosts, old: str) -> Project:
-    """A cluster with settings that have another name in 3.6."""
+    """Deploy etcd 3.5 with settings that 3.6 has renamed."""
     new = project(version=old, release=archives(hosts, old, VERSION))
     new.config["cluster"]["settings"] = dict(OLD_SETTINGS)
     new.write()
@@ -54,7 +56,9 @@ def of_3_5(project: NewProject, hosts: Hosts, old: str) -> Project:
     return new
 
 
-def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
+def test_minor_upgrade_rolls_back_a_failed_member_and_resumes(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = of_3_5(project, hosts, OLD)
     one_member_gets_the_old_release_again(new, hosts, OLD, VERSION)
     goes(new, hosts, "upgrade", VERSION)
@@ -66,7 +70,7 @@ def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_what_cannot_be_is_said_before_anything_is_done(
+def test_impossible_upgrade_is_refused_before_any_restart(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(PROCESS)
@@ -82,7 +86,7 @@ def test_what_cannot_be_is_said_before_anything_is_done(
         assert kind in cluster.refusal_kinds()
     same = cluster.inv("upgrade", f"--to={VERSION}", "--no-canary", "--json")
     assert same.ok().json()["hops"] == []
-    hosts.each(f"rm -rf /opt/etcd/{NEW}")  # another test may have left it
+    hosts.each(f"rm -rf /opt/etcd/{NEW}")  # Another test may have installed it.
     with cluster.changed("release", **archives(hosts, VERSION, NEW)):
         (hop,) = (
             cluster.inv("upgrade", f"--to={NEW}", "--plan", "--json")
@@ -99,7 +103,7 @@ def test_what_cannot_be_is_said_before_anything_is_done(
         restart = "etcd02  systemctl restart etcd"
         assert any(restart in line and f"{VERSION} -> {NEW}" in line for line in listed)
         with cluster.changed("cluster", settings={"listen-metrics-urls": "soon"}):
-            # the run installs the release, so that the dry run can ask it, too
+            # The real run installs the release, which lets the dry run query it too.
             for flag in ("--no-canary", "--dry-run"):
                 cluster.inv("upgrade", f"--to={NEW}", flag).failed(
                     3, 'invalid value "soon" for ETCD_LISTEN_METRICS_URLS'
@@ -112,15 +116,14 @@ def test_what_cannot_be_is_said_before_anything_is_done(
 def one_member_gets_the_old_release_again(
     project: Project, hosts: Hosts, old: str, new: str
 ) -> None:
-    """An upgrade from ``old`` ends at the first member: it does not run with
-    ``new``."""
+    """Break ``new`` on the first member, and assert that it returns to ``old``."""
     first = sorted(set(NAMES) - {leader(project)})[0]
     program = f"/opt/etcd/{new}/etcd"
     held = hosts.hold(first, "timeout", when=AT_RESTART)
     with Writer(project) as writer:
         run = project.start("upgrade", f"--to={new}")
-        held.reached(180)  # it begins with a backup
-        # it has answered for its configuration before
+        held.reached(180)  # The upgrade starts with a backup.
+        # The binary has already passed the configuration check.
         hosts.sh(first, BREAK.format(program))
         held.release()
         failed = run.end(300).failed(4, f"{first}: ", f"the program of etcd {new}")
@@ -157,7 +160,7 @@ def test_upgrade_and_downgrade_by_one_step(
 @pytest.mark.parametrize(
     "broken", [False, True], ids=["between two", "while one is down with the new one"]
 )
-def test_killed_in_the_middle_the_same_command_goes_on(
+def test_killed_upgrade_resumes(
     project: NewProject, hosts: Hosts, broken: bool
 ) -> None:
     new = project(version=OLD, release=archives(hosts, OLD, VERSION))
@@ -167,7 +170,7 @@ def test_killed_in_the_middle_the_same_command_goes_on(
     held = hosts.hold(name, "timeout", when=AT_RESTART)
     with Writer(new) as writer:
         run = new.start("upgrade", f"--to={VERSION}")
-        held.reached(180)  # it begins with a backup
+        held.reached(180)  # The upgrade starts with a backup.
         run.signal(signal.SIGKILL)
         run.end()
         if broken:
@@ -188,7 +191,7 @@ def test_killed_in_the_middle_the_same_command_goes_on(
 
 
 @pytest.mark.slow
-def test_member_lost_in_the_middle_is_replaced_and_the_same_command_goes_on(
+def test_upgrade_resumes_after_a_lost_member_is_replaced(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project(version=OLD, release=archives(hosts, OLD, VERSION))
@@ -205,7 +208,8 @@ def test_member_lost_in_the_middle_is_replaced_and_the_same_command_goes_on(
         hosts.eventually(lambda: new.inv("health").code == 0)
         upgraded = {name for name, path in hosts.each(RUNS).items() if VERSION in path}
         assert upgraded and upgraded != set(NAMES)
-        lost = second if first in upgraded else first  # one of each release is left
+        # Leave one member of each release.
+        lost = second if first in upgraded else first
         hosts.sh(
             lost,
             "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
@@ -219,8 +223,10 @@ def test_member_lost_in_the_middle_is_replaced_and_the_same_command_goes_on(
 
 
 @pytest.mark.slow
-def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) -> None:
-    """3.5.1 is what nobody gets from us; who has it gets away from it."""
+def test_upgrade_from_a_release_with_a_data_loss_bug_succeeds(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """etcdops never installs 3.5.1, but must be able to upgrade from it."""
     new = project(version="3.5.16", release=archives(hosts, "3.5.16", "3.5.30"))
     new.inv("deploy").ok()
     for name in NAMES:
@@ -236,7 +242,7 @@ def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) ->
         ]
         with hosts.archive("3.5.1").open("rb") as archive:
             subprocess.run([*enter, *tar], stdin=archive, check=True, timeout=60)
-        hosts.sh(name, "sed -i /COMPACT_HASH/d /etc/etcd/etcd.conf")  # from 3.5.5 on
+        hosts.sh(name, "sed -i /COMPACT_HASH/d /etc/etcd/etcd.conf")  # added in 3.5.5
         hosts.sh(name, "ln -sfn 3.5.1 /opt/etcd/current && systemctl restart etcd")
     hosts.eventually(lambda: new.inv("health").code == 0)
     assert on(hosts) == {"3.5.1"}
@@ -244,7 +250,7 @@ def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) ->
 
 
 @pytest.mark.slow
-def test_from_3_4_with_authentication_nothing_rolls(
+def test_authentication_blocks_the_upgrade_from_3_4(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project(version="3.4.23", release=archives(hosts, "3.4.23", OLD))
@@ -259,11 +265,10 @@ def test_from_3_4_with_authentication_nothing_rolls(
 
 
 @pytest.mark.slow
-def test_members_noted_as_removed_keep_3_6_away(
+def test_members_recorded_as_removed_block_the_upgrade_to_3_6(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """What 3.5.35 notes when it reads the whole log of 3.4, as after an upgrade by
-    hand."""
+    """etcd 3.5.35 records this on reading the 3.4 WAL after a manual upgrade."""
     new = project(version="3.4.23", release=archives(hosts, "3.4.23", OLD, VERSION))
     new.inv("deploy").ok()
     new.config["cluster"]["version"] = OLD
@@ -271,7 +276,7 @@ def test_members_noted_as_removed_keep_3_6_away(
     new.inv("install").failed(3)
     assert "other-minor" in new.refusal_kinds()
     for name in NAMES:
-        # another test may have left it
+        # Another test may have installed it.
         hosts.sh(name, f"rm -rf /opt/etcd/{OLD} && mkdir /opt/etcd/{OLD}")
         enter = ["nsenter", "--target", str(hosts.pid(name)), "--mount"]
         tar = [
@@ -373,7 +378,7 @@ SERVES_BUT_FAILS = (
 @pytest.mark.parametrize(
     "fault", [BREAK, SERVES_BUT_FAILS], ids=["does not start", "accepts writes"]
 )
-def test_failed_single_member_returns_to_the_old_release_with_its_writes(
+def test_failed_single_member_is_rolled_back_with_its_writes(
     project: NewProject, hosts: Hosts, fault: str
 ) -> None:
     new = single_member(project, hosts)
@@ -429,7 +434,7 @@ def test_interrupted_single_member_can_finish_or_return(
 
 
 @pytest.mark.slow
-def test_single_member_keeps_the_new_release_once_the_cluster_version_has_risen(
+def test_single_member_cannot_return_once_the_cluster_version_rises(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = single_member(project, hosts)
@@ -444,7 +449,7 @@ def test_single_member_keeps_the_new_release_once_the_cluster_version_has_risen(
 
 
 @pytest.mark.slow
-def test_single_member_that_is_down_with_v2_requests_in_its_wal_is_repaired(
+def test_upgrade_repairs_a_member_stopped_by_v2_requests_in_its_wal(
     project: NewProject, hosts: Hosts
 ) -> None:
     """Earlier releases of etcdops left a member in this state, without a pin."""

@@ -1,5 +1,4 @@
-"""A cluster that looks after itself: each job is done when it is due, and the next run
-has nothing to do."""
+"""`upkeep` runs each job when it is due, and the next run has nothing to do."""
 
 from __future__ import annotations
 
@@ -31,9 +30,9 @@ TWO_HOURS = {"leaf_lifetime": "2h"}
 
 
 def done(project: Project, *words: str) -> list[str]:
-    """The jobs that upkeep has done.
+    """Run `upkeep` and return the names of its jobs.
 
-    It has done all that were due, and a second run has nothing to do.
+    Every job must succeed, and a second run must have nothing to do.
     """
     results: list[dict[str, Any]] = (
         project.inv("upkeep", "--json", *words).ok().json()["jobs"]
@@ -43,10 +42,10 @@ def done(project: Project, *words: str) -> list[str]:
     return [row["job"] for row in results]
 
 
-def test_backup_of_a_member_comes_into_the_store(
+def test_upkeep_collects_a_members_backup_into_the_store(
     project: NewProject, hosts: Hosts
 ) -> None:
-    # not the shared cluster: what is due depends on all that was done to it before
+    # The shared cluster is unsuitable, because due jobs depend on its whole history.
     cluster = project().deployed()
     cluster.inv("snapshot.schedule").ok()
     try:
@@ -77,7 +76,7 @@ def test_backup_of_a_member_comes_into_the_store(
 
 
 def backdate_certificates(project: Project, age: timedelta) -> None:
-    """Make pki.dir and the hosts look as if they were deployed so long ago."""
+    """Reissue the certificates in pki.dir and on the hosts as of ``age`` ago."""
     pki = project.folder / "pki"
     for path in [*pki.rglob("*.pem")]:
         if path.stem.removesuffix("-key") in {"server", "peer", "client"}:
@@ -90,7 +89,7 @@ def backdate_certificates(project: Project, age: timedelta) -> None:
     for name in NAMES:
         folder = pki / MEMBERS / name
         for role, path in (("server", paths.SERVER), ("peer", paths.PEER)):
-            # on a host, a certificate and its key are one file
+            # On a host, a certificate and its key share one file.
             pem = (folder / f"{role}.pem").read_text()
             pem += (folder / f"{role}-key.pem").read_text()
             write = f"printf %s '{pem}' >{path}; sha256sum {path} >>{paths.WRITTEN}"
@@ -98,8 +97,9 @@ def backdate_certificates(project: Project, age: timedelta) -> None:
 
 
 @pytest.mark.slow
-def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> None:
-    """They are renewed in the middle of their life."""
+def test_short_lived_certificates_are_renewed_at_half_their_lifetime(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project(pki=TWO_HOURS)
     pki = new.folder / "pki"
     old_authorities(pki)
@@ -127,7 +127,9 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
 
 
 @pytest.mark.slow
-def test_database_that_fills_its_quota(project: NewProject, hosts: Hosts) -> None:
+def test_upkeep_reclaims_space_before_the_quota_is_full(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project()
     new.config["cluster"]["settings"] = {"quota-backend-bytes": QUOTA}
     new.write()
@@ -147,7 +149,7 @@ def test_database_that_fills_its_quota(project: NewProject, hosts: Hosts) -> Non
 
 
 @pytest.mark.slow
-def test_backup_outlives_the_host_that_has_made_it(
+def test_collected_backup_survives_the_loss_of_its_host(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project()
@@ -172,7 +174,7 @@ def test_backup_outlives_the_host_that_has_made_it(
 
 
 @pytest.mark.slow
-def test_old_data_of_a_restore_is_deleted_after_its_time(
+def test_set_aside_data_is_deleted_after_the_configured_time(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project()
@@ -189,9 +191,10 @@ def test_old_data_of_a_restore_is_deleted_after_its_time(
 
 
 @pytest.mark.slow
-def test_sixty_runs_beside_a_writer(project: NewProject, hosts: Hosts) -> None:
-    """As if it ran each minute for an hour, while the members make backups and the
-    history grows."""
+def test_sixty_runs_disturb_no_writer_and_leave_no_files(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Simulate an hour of runs, while members take backups and the history grows."""
     new = project(backup={"dir": "store", "keep": {"last": 3}})
     leftovers.temporary(new)
     new.inv("deploy").ok()

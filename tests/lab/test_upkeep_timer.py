@@ -1,5 +1,4 @@
-"""The timer of upkeep, on a host that is no member and has this project, a Python and a
-key for the others."""
+"""The `upkeep` timer on a non-member host with the project, Python and an SSH key."""
 
 from __future__ import annotations
 
@@ -28,13 +27,13 @@ TRACES = (
     "find /etc /home/ops /run -xdev -name 'etcdops-*-test*'; find /var -name"
     " 'stamp-etcdops*'"
 )
-# The hosts have no PAM module that would do this at a login.
+# The hosts have no PAM module that sets this variable at login.
 USER_MANAGER = "[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i"
 
 
 @pytest.fixture
 def operator(hosts: Hosts, project: NewProject) -> Iterator[str]:
-    """The command ./inv there, for a cluster that runs."""
+    """Deploy a cluster, and yield the ./inv command of the operator's host."""
     new = project()
     new.inv("deploy").ok()
     with hosts.more(4):
@@ -43,7 +42,7 @@ def operator(hosts: Hosts, project: NewProject) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("user", ["root", "ops"])
-def test_it_runs_upkeep_and_leaves_nothing(
+def test_timer_runs_upkeep_and_unschedule_leaves_no_files(
     operator: str, hosts: Hosts, user: str
 ) -> None:
     option = "" if user == "root" else "--user"
@@ -90,7 +89,9 @@ def test_it_runs_upkeep_and_leaves_nothing(
 
 
 @pytest.mark.timeout(600)
-def test_a_service_that_does_not_store(operator: str, hosts: Hosts) -> None:
+def test_failing_archiver_service_is_reported_and_restarted(
+    operator: str, hosts: Hosts
+) -> None:
     def sh(script: str) -> str:
         return hosts.sh(OPERATOR, f"export HOME=/root; cd '{HOME}'; {script}")
 
@@ -101,7 +102,7 @@ def test_a_service_that_does_not_store(operator: str, hosts: Hosts) -> None:
         config = json.dumps(json.loads(sh("cat operator.yaml")) | {"backup": backup})
         sh(f"echo {shlex.quote(config)} >operator.yaml")
 
-    # Only the shell finds the program that gives the credentials.
+    # The credential process is on the shell's PATH, but not on the service's.
     sh("systemctl set-environment AWS_EC2_METADATA_DISABLED=true")
     hosts.put(OPERATOR, "/root/bin/vault", "#!/bin/sh\nexit 1")
     hosts.put(OPERATOR, "/root/.aws/config", "[default]\ncredential_process = vault")

@@ -1,6 +1,6 @@
-"""The Vagrantfile describes the machines of config.yaml.
+"""The Vagrantfile describes the machines in config.yaml.
 
-That Vagrant accepts it and starts them: tests/vagrant/.
+tests/vagrant/ verifies that Vagrant accepts the file and starts the machines.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from etcdops.paths import ROOT
 from tests.hosts import install
 
 PROVIDERS = ("virtualbox", "libvirt")
-# Stands in for Vagrant: takes every word of the Vagrantfile, and says what it was given
-# as JSON.
+# A Vagrant stub that accepts every call in the Vagrantfile and prints the settings as
+# JSON.
 RECORDER = """
 require "json"
 require "pathname"
@@ -52,7 +52,7 @@ def ruby() -> None:
 
 
 def described(**environment: str) -> dict[str, Any]:
-    """What the Vagrantfile says with these variables set."""
+    """Return the Vagrantfile's settings with these environment variables set."""
     argv = ["ruby", "-e", RECORDER, ROOT / "Vagrantfile"]
     done = subprocess.run(
         argv,
@@ -76,12 +76,12 @@ def test_config_yaml_describes_the_machines() -> None:
     assert {name: machine["vm"]["hostname"] for name, machine in machines.items()} == {
         name: name for name in machines
     }
-    # or its name were 127.0.2.1 to it
+    # Otherwise, a machine would resolve its own name to 127.0.2.1.
     assert {network["hostname"] for network in networks.values()} == {True}
 
 
 @pytest.mark.usefixtures("ruby")
-def test_the_environment_has_its_way() -> None:
+def test_environment_variables_override_the_defaults() -> None:
     settings = described(
         ETCD_LAB_BOX="mine",
         ETCD_LAB_NODES="5",
@@ -104,6 +104,6 @@ def test_the_environment_has_its_way() -> None:
 @pytest.mark.usefixtures("ruby")
 @pytest.mark.parametrize("provider", PROVIDERS)
 def test_no_default_box_comes_from_the_registry(provider: str) -> None:
-    """Vagrant would ask its registry for a box without an address."""
+    """Vagrant would query its registry for a box without a URL."""
     settings = described()["provider"][provider]["override"]["vm"]
     assert settings["box_url"].endswith(".box")

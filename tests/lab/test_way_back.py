@@ -1,5 +1,4 @@
-"""The way back on the worst day: after a recovery, with damaged databases, after a
-break-in, and after old data has come back."""
+"""Restoring earlier data after a recovery, corruption, a break-in or a rollback."""
 
 from __future__ import annotations
 
@@ -17,9 +16,9 @@ from tests.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 LATE = f"{kept.PREFIX}late/"
-# What a host has beside etcd's own files
+# Lists the temporary files of etcdops on a host.
 WORK_FILES = "find /var/tmp /var/lib/etcd /dev/shm -name '.etcdops-*'"
-# As on a busy host, each start takes some seconds until etcd opens its database.
+# As on a busy host, etcd takes several seconds to open its database.
 START_SLOWLY = """
 mkdir -p /etc/systemd/system/etcd.service.d
 cat >/etc/systemd/system/etcd.service.d/slow.conf <<END
@@ -38,8 +37,10 @@ def compact(project: Project) -> None:
 
 
 def delete_late_keys(project: Project) -> tuple[dict[str, str], int]:
-    """Write keys that no backup has, delete them, and compact. Returns all keys before
-    the deletion, and their revision."""
+    """Write keys that no backup contains, delete them, and compact.
+
+    Return all keys and the revision from before the deletion.
+    """
     kept.fill(project, "late", 100)
     before = kept.keys(project), kept.revision(project)
     project.etcdctl(NAMES[0], f"del --prefix {LATE}")
@@ -49,7 +50,7 @@ def delete_late_keys(project: Project) -> tuple[dict[str, str], int]:
 
 
 def printed(said: str, task: str) -> list[str]:
-    """The words of the last command for this task in an output."""
+    """Return the arguments of the last command for ``task`` in the output."""
     return shlex.split(re.findall(rf"inv ({task}(?: [^;\n]*)?)(?:;|$)", said, re.M)[-1])
 
 
@@ -57,10 +58,10 @@ def back_to(project: Project) -> str:
     return str(project.inv("status", "--json").json()["back_to"])
 
 
-def test_keys_that_were_deleted_before_a_recovery(
+def test_keys_deleted_before_a_recovery_can_be_restored(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """Only the log that `recover` has set aside has them."""
+    """Only the WAL that `recover` set aside contains the keys."""
     new = project(ssh={"connect_timeout": 1})
     new.inv("deploy").ok()
     new.inv("backup").ok()
@@ -90,10 +91,10 @@ def test_keys_that_were_deleted_before_a_recovery(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_backup", [True, False])
-def test_every_database_is_damaged(
+def test_recover_loses_no_write_if_every_database_is_damaged(
     project: NewProject, hosts: Hosts, has_backup: bool
 ) -> None:
-    """The command that `status` names loses no write."""
+    """The test runs the command that `status` recommends."""
     new = project()
     new.inv("deploy").ok()
     kept.fill(new, "early")
@@ -119,10 +120,10 @@ def test_every_database_is_damaged(
 
 
 @pytest.mark.slow
-def test_damage_is_found_while_systemd_tries_again(
+def test_damage_is_found_while_systemd_keeps_restarting_etcd(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """Most of the time there is a process of etcd, which has not failed yet."""
+    """Most of the time, an etcd process exists and has not failed yet."""
     new = project().deployed()
     kept.fill(new, "early")
     hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd")
@@ -136,7 +137,7 @@ def test_damage_is_found_while_systemd_tries_again(
 
 
 @pytest.mark.slow
-def test_only_damaged_members_have_the_last_writes(
+def test_recover_includes_writes_that_only_damaged_members_have(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project().deployed()
@@ -155,9 +156,10 @@ def test_only_damaged_members_have_the_last_writes(
 
 
 @pytest.mark.slow
-def test_back_to_before_a_break_in(project: NewProject, hosts: Hosts) -> None:
-    """Users, rights, passwords and leases are those of the moment, and the database is
-    as large as its data."""
+def test_restore_to_a_revision_undoes_a_break_in(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Users, permissions, passwords and leases return, and the database stays small."""
     new = project(cluster={"settings": {"quota-backend-bytes": alarms.QUOTA}})
     new.inv("deploy").ok()
     new.inv("auth-enable", "--yes").ok()
@@ -193,7 +195,7 @@ def test_back_to_before_a_break_in(project: NewProject, hosts: Hosts) -> None:
     ):
         etcdctl(words)
     hosts.sh(NAMES[0], "head -c 1000000 /dev/zero | tr '\\0' x >/run/big")
-    for _ in range(alarms.QUOTA // 1_000_000 + 4):  # more than the quota in all
+    for _ in range(alarms.QUOTA // 1_000_000 + 4):  # Exceed the quota in total.
         etcdctl("put /big </run/big")
         compact(new)
 
@@ -207,10 +209,10 @@ def test_back_to_before_a_break_in(project: NewProject, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_without_a_log_the_plan_says_what_stays(
+def test_restore_without_a_wal_warns_that_only_keys_are_rewound(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """On new hosts, where the schedule comes back, too."""
+    """The restore runs on new hosts, and also reinstalls the backup schedule."""
     new = project().deployed()
     new.inv("snapshot.schedule").ok()
     lease = new.etcdctl(NAMES[0], "lease grant 86400").split()[1]
@@ -235,9 +237,10 @@ def test_without_a_log_the_plan_says_what_stays(
 
 
 @pytest.mark.slow
-def test_a_quiet_cluster_that_has_restarted(project: NewProject, hosts: Hosts) -> None:
-    """It is compacted to its newest revision. And more than there is can be asked
-    for."""
+def test_deletion_is_found_in_an_idle_cluster_after_a_restart(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """The history is fully compacted, and --since predates the cluster."""
     new = project().deployed()
     new.inv("restore", new.inv("backup", "--json").json()["name"], "--yes").ok()
     keys, revision = delete_late_keys(new)
@@ -251,8 +254,10 @@ def test_a_quiet_cluster_that_has_restarted(project: NewProject, hosts: Hosts) -
 
 
 @pytest.mark.slow
-def test_a_lost_history_is_used_only_by_name(project: NewProject, hosts: Hosts) -> None:
-    """Old data has come back, so the same revisions stand for other writes."""
+def test_backup_from_before_a_rollback_is_used_only_by_name(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """After a rollback, the same revision numbers refer to different writes."""
     new = project().deployed()
     new.inv("stop", "--yes").ok()
     hosts.each(f"rm -rf /var/tmp/old; cp -a {DATA} /var/tmp/old")

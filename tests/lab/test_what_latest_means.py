@@ -1,4 +1,4 @@
-"""A rehearsal, a wrong clock or a killed run does not change what comes back."""
+"""A rehearsal, a wrong clock or a killed run does not change what `latest` restores."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_rehearsal_in_a_copy_of_the_store_does_not_become_latest(
     new.inv("status").ok()
 
 
-def test_other_hosts_take_over_only_with_the_flag_and_production_gets_its_time_back(
+def test_take_over_needs_the_flag_and_production_can_reverse_it(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     production = deployed(project, continuous=CONTINUOUS)
@@ -107,7 +107,7 @@ def test_other_hosts_take_over_only_with_the_flag_and_production_gets_its_time_b
     assert "between0" in production.inv("get", "/", "--prefix", between).ok().stdout
 
 
-def test_a_wrong_clock_loses_nothing_and_printed_commands_work_afterwards(
+def test_wrong_clock_loses_no_writes_and_printed_commands_work(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     cluster = deployed(project, continuous=BY_UPKEEP)
@@ -137,7 +137,7 @@ def test_a_wrong_clock_loses_nothing_and_printed_commands_work_afterwards(
     assert everything(cluster) == too_early
 
 
-def test_a_gap_is_filled_a_missing_folder_is_named_and_a_killed_restore_is_completed(
+def test_restore_survives_an_archive_gap_a_missing_store_and_a_kill(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     store = tmp_path / "share"

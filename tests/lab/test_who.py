@@ -1,4 +1,4 @@
-"""Each write is given to the client that has sent it, on every release."""
+"""Each write is attributed to the client that sent it, on every release."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from tests.lab.application import FILES
 from tests.lab.conftest import NewProject
 from tests.phrases import phrase
 
-# Each line: who, through which member, and what. Both clients send the same requests. A
-# condition is not met, and a deletion meets nothing.
+# Each line names a client, a member and a request. Both clients send the same requests,
+# including a transaction whose condition fails and a deletion that matches no key.
 WRITES = r"""
 send() { # CLIENT MEMBER WORDS: prints the client and the revision that the cluster then has
     client=$1 url=https://198.18.40.$2:2379
@@ -37,7 +37,7 @@ done
 
 
 def check(project: Project, hosts: Hosts) -> None:
-    """Compare what `snapshot.changes` shows with what the clients were told."""
+    """Compare `snapshot.changes` with the revisions that the clients received."""
     hosts.each("systemctl start etcdops-times.service")
     before = reached = kept.revision(project)
     expected = {}
@@ -63,7 +63,7 @@ def check(project: Project, hosts: Hosts) -> None:
 def test_every_write_has_the_right_client(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:
-    """Also after a member has joined, and after a restore."""
+    """The attribution also holds after a member joins and after a restore."""
     new = project(version=version, backup={"dir": "store"})
     new.inv("deploy").ok()
     for client in ("shop", "blog"):
@@ -80,7 +80,7 @@ def test_every_write_has_the_right_client(
     check(new, hosts)
 
 
-# Stands in for an awk that needs minutes: it reports progress, and never finishes.
+# Simulates an awk that takes minutes: it reports progress and does not finish.
 SLOW_AWK = r"""#!/bin/sh
 case $* in *total=*) ;; *) exec /usr/bin/awk "$@" ;; esac
 /usr/bin/awk "$@" | grep ^progress | while read -r line; do echo "$line"; sleep 1; done

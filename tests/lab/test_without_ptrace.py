@@ -1,5 +1,7 @@
-"""Hosts on which root lacks CAP_SYS_PTRACE, as in a container of Podman or Docker. It
-cannot read the program, the environment and the open files of etcd then."""
+"""Hosts on which root has no CAP_SYS_PTRACE, as in a Podman or Docker container.
+
+On such hosts, root cannot read the executable, environment or open files of etcd.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ import pytest
 from etcdops import host_scripts
 from tests.hosts import Hosts, Project
 
-# with one of the last two, root could still read the environment
+# With either of the last two, root could still read the environment.
 DROPPED = "CAP_SYS_PTRACE CAP_SYS_ADMIN CAP_PERFMON"
 DROP_IN = "/etc/systemd/system/ssh.service.d/test-no-ptrace.conf"
 RESTART_SSHD = "systemctl daemon-reload && systemctl restart ssh.service"
@@ -21,14 +23,16 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def without_ptrace(cluster: Project, hosts: Hosts) -> Iterator[Project]:
-    """The shared cluster. All that sshd starts on its hosts lacks ``DROPPED``."""
+    """Yield the shared cluster, with ``DROPPED`` removed from all SSH sessions."""
     text = rf"[Service]\nCapabilityBoundingSet=~{DROPPED}\n"
     hosts.each(f"printf '{text}' >{DROP_IN} && {RESTART_SSHD}")
     yield cluster
     hosts.each(f"rm {DROP_IN} && {RESTART_SSHD}")
 
 
-def test_the_members_are_known_as_ours(without_ptrace: Project, hosts: Hosts) -> None:
+def test_members_are_recognized_without_ptrace(
+    without_ptrace: Project, hosts: Hosts
+) -> None:
     inv = without_ptrace.inv
     pids = hosts.each(ETCD_PID)
     environment = f"/proc/{pids['etcd01']}/environ"
@@ -41,7 +45,7 @@ def test_the_members_are_known_as_ours(without_ptrace: Project, hosts: Hosts) ->
     without_ptrace.healthy()
 
 
-def test_scripts_that_move_data_see_that_etcd_runs(
+def test_scripts_that_move_data_detect_a_running_etcd(
     cluster: Project, hosts: Hosts
 ) -> None:
     hosts.put(

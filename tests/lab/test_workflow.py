@@ -1,4 +1,4 @@
-"""The workflows for GitHub are valid. No test can run them there."""
+"""The GitHub workflows are valid. No test can run them on GitHub."""
 
 from __future__ import annotations
 
