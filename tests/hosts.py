@@ -36,6 +36,7 @@ from etcdops.tasks.lab.nspawn import Nspawn
 from etcdops.tasks.status import history
 from tests.launcher import CLOCK, REFUSALS
 from tests.namespaces import Namespaces, outside
+from tests.phrases import phrase
 from tests.process import Done, Launcher, Process
 
 NAMES = ("etcd01", "etcd02", "etcd03")
@@ -469,7 +470,7 @@ class Project:
         record = max((self.folder / ".etcdops/runs").glob("*.jsonl"))
         events = [json.loads(line) for line in record.read_text().splitlines()]
         decided = [event for event in events if event["event"] == "decided"]
-        plans = [event["lines"] or ["nothing to do"] for event in decided]
+        plans = [event["lines"] or [phrase("nothing to do")] for event in decided]
         assert plans == [planned], (plans, planned)
         named = {line.split()[0] for line in planned}
         changed = {

@@ -21,6 +21,7 @@ from tests.chaos.words import (
 from tests.compatibility.record_sample import SHIFTED_DATE
 from tests.hosts import LISTING
 from tests.lab.members import FIVE, reread
+from tests.phrases import phrase
 
 
 @dataclass(frozen=True)
@@ -98,13 +99,9 @@ def two_operators(walk: Walk) -> tuple[str, str]:
     done = run.end(LONGEST)
     codes = done.code, other.code
     assert codes in {(0, 0), (0, 3), (3, 0)}, (mine, his, done, other)
-    for outcome in (done, other):
-        assert outcome.code == 0 or "another run has locked " in outcome.stderr, (
-            mine,
-            his,
-            done,
-            other,
-        )
+    for project, outcome in ((ours, done), (second, other)):
+        if outcome.code:
+            assert "locked" in project.refusal_kinds(), (mine, his, done, other)
     if done.code:
         walk.inv(*mine).ok()
     return "two operators at once", (
@@ -142,7 +139,9 @@ def old_folder(walk: Walk) -> tuple[str, str]:
         walk.restored(words[1])
     ours = walk.inv("deploy")
     if ours.code:
-        assert "pki.dir on the control machine" in ours.failed(3).stderr, (words, ours)
+        ours.failed(3)
+        kinds = walk.project.refusal_kinds().keys()
+        assert kinds & {"pki-of-other-cluster", "new-ca-not-loaded"}, (words, ours)
         take_keys(theirs, walk.project)
         walk.inv("deploy").ok()
     return f"{words[0]} with an old folder", "done"
@@ -179,7 +178,8 @@ def backup_by_wrong_clock(walk: Walk) -> tuple[str, str]:
     walk.clients.go_on()
     walk.inv("backup").ok()
     status = walk.inv("status")
-    assert "lost writes" not in status.stderr, status
+    for false_alarm in (phrase("has lost writes"), phrase("had lost writes")):
+        assert false_alarm not in status.stderr, status
     walk.inv("restore", "latest", "--dry-run").ok()
     return "a backup by a wrong clock", "done"
 
@@ -188,8 +188,7 @@ def lost_folder(walk: Walk) -> tuple[str, str]:
     """The folder that comes back from the store fits the hosts."""
     walk.inv("backup").ok()  # the walk also edits config.yaml by hand
     walk.lose_folder()
-    done = walk.inv("deploy").ok()
-    assert done.stdout.startswith("nothing to do in "), done
+    assert walk.inv("deploy", "--json").ok().json()["changes"] == []
     return "folder lost, init --from", "done"
 
 

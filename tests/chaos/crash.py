@@ -186,8 +186,7 @@ class Matrix:
             self._bring_back()
         end = self._end(before, clients)
         # so nothing is left to do wherever the end is the same
-        deploy = self.project.inv("deploy").ok().stdout
-        assert deploy.startswith("nothing to do in "), deploy
+        assert self.project.inv("deploy", "--json").ok().json()["changes"] == []
         places = boundaries(log.read_text(), chance)
         chosen = sample(places, count, chance)
         self.say(

@@ -3,6 +3,7 @@ of them all."""
 
 from __future__ import annotations
 
+import copy
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -35,6 +36,7 @@ from tests.lab import kept
 from tests.lab.addresses import CHANGE, FURTHER, new_address
 from tests.lab.members import address
 from tests.lab.moments import DAMAGE_DATABASE
+from tests.phrases import phrase
 from tests.process import Process
 
 # Tasks on a whole cluster
@@ -51,8 +53,7 @@ def simple(name: str, *words: str) -> Callable[[Walk], tuple[str, str]]:
 
 
 def deploy(walk: Walk) -> tuple[str, str]:
-    done = walk.inv(*a_setting(walk)).ok()
-    assert "nothing to do" not in done.stdout, done
+    assert walk.inv(*a_setting(walk), "--json").ok().json()["changes"]
     return "deploy with a changed setting", "done"
 
 
@@ -211,7 +212,7 @@ def _recover_from_damage(walk: Walk, names: list[str]) -> None:
     walk.hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd", names)
     walk.hosts.each(DAMAGE_DATABASE, names)
     words = "recover", "--dry-run"
-    damaged = "its data is damaged"
+    damaged = phrase("its data is damaged")
     walk.hosts.eventually(lambda: walk.inv(*words).stderr.count(damaged) == len(names))
     walk.inv("recover", "--yes").ok()
 
@@ -244,10 +245,8 @@ def away_during_a_restore(walk: Walk) -> tuple[str, str]:
     walk.project.write()
     for name in away:
         walk.hosts.lab.on(name)
-    walk.hosts.eventually(
-        lambda: "is still in the cluster from before" in walk.inv("status").stderr,
-        PATIENCE,
-    )
+    in_old_cluster = phrase("still in the cluster from before")
+    walk.hosts.eventually(lambda: in_old_cluster in walk.inv("status").stderr, PATIENCE)
     for name in away:
         walk.inv("add-member", name, "--yes").ok()
     return "hosts off during a restore, add-member", "done"
@@ -306,9 +305,11 @@ def by_cron(walk: Walk) -> tuple[str, str]:
         [move for move in MOVES if move.make not in left_out and move.may(walk)]
     )
     runs: list[Process] = []
+    # Start from a copy, so that refusal_kinds() still refers to the move's own run.
+    for_cron = copy.copy(walk.project)
     cron = threading.Timer(
         walk.chance.uniform(0, 5),
-        lambda: runs.append(walk.project.start("backup", "--json")),
+        lambda: runs.append(for_cron.start("backup", "--json")),
     )
     cron.start()
     name, outcome = move.make(walk)

@@ -13,6 +13,7 @@ from tests.chaos.meanwhile import ANY, suffering
 from tests.chaos.walk import LONGEST, PATIENCE, Walk
 from tests.chaos.words import a_backup, a_replacement
 from tests.lab.members import reread
+from tests.phrases import phrase
 
 
 @dataclass(frozen=True)
@@ -20,7 +21,7 @@ class Question:
     """A task that asks, without its --yes, and how its question ends."""
 
     words: Callable[[Walk, str], Sequence[str]]
-    prompt: str = "Go on? [yes/no]"
+    prompt: str = phrase("[yes/no]")
     answer: str = "yes"
     may: Callable[[Walk], bool] = lambda walk: True
 
@@ -28,7 +29,7 @@ class Question:
 QUESTIONS = (
     Question(
         lambda walk, name: a_backup(walk)[:-1],
-        "Type 'test' to go on:",
+        phrase("Type '") + "test'",
         "test",
         lambda walk: bool(walk.backups),
     ),

@@ -28,9 +28,7 @@ def test_two_hosts_are_lost_while_the_members_start(
     )
     for name in NAMES[1:]:
         hosts.lab.off(name)
-    done = run.end().failed(
-        4, "error: etcd01: etcd did not start: not ready after 30 s"
-    )
+    done = run.end().failed(4, "error: etcd01: ", "not ready after 30 s")
     told = [
         line.split(": ")[1]
         for line in done.stderr.splitlines()
@@ -55,7 +53,7 @@ def test_members_cannot_call_each_other(project: NewProject, hosts: Hosts) -> No
     for name in NAMES:
         hosts.firewall(name, "iifname host0 tcp dport 2380 drop")
     try:
-        new.refuses(3, "nftables: tcp dport 2380 accept")
+        new.refuses(3, "tcp dport 2380 accept")
         assert new.refusal_kinds() == {"port-closed": [*NAMES]}
         findings = new.inv("doctor", "--json").failed(5).json()["findings"]
         reach = [
@@ -64,8 +62,7 @@ def test_members_cannot_call_each_other(project: NewProject, hosts: Hosts) -> No
             if finding["check"] == "reach" and finding["level"] == "error"
         ]
         assert all(
-            any(f"cannot reach {name} on port 2380" in text for text in reach)
-            for name in NAMES
+            any(name in text and "2380" in text for text in reach) for name in NAMES
         )
     finally:
         for name in NAMES:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.members import is_whole
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 OTHERS = ("etcd01", "etcd03")
@@ -24,25 +27,22 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     hosts.each(
         f"systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf {DATA}", OTHERS
     )
-    lost = f"{', '.join(OTHERS)}: has been a member, but {DATA} is empty or not mounted"
     for task in ("start", "deploy"):
-        new.inv(task).failed(3, lost)
+        new.inv(task).failed(3, DATA)
+        assert sorted(new.refusal_kinds()["data-gone"]) == [*OTHERS]
     state = hosts.each(
         "systemctl start etcd 2>/dev/null; systemctl is-active etcd; true", OTHERS
     )
     # failed, if systemd has noticed the kill before the stop
     assert set(state.values()) <= {"inactive", "failed"}
-    new.inv("restart").failed(3, "nothing was restarted: ", "no leader")
+    new.inv("restart").failed(3)
+    assert "unhealthy" in new.refusal_kinds()
     for task in ("replace-member", "remove-member"):
-        new.inv(task, "etcd01", "--yes").failed(
-            3, "the membership cannot change", "inv recover"
-        )
-    new.inv("backup").failed(
-        5,
-        "no backup: no member can commit",
-        "if the data is lost: inv recover",
-    )
-    new.inv("recover").failed(3, "Make a new cluster test from the data of etcd02")
+        new.inv(task, "etcd01", "--yes").failed(3, "inv recover")
+        assert "no-quorum" in new.refusal_kinds()
+    new.inv("backup").failed(5, phrase("no member can commit"), "inv recover")
+    new.inv("recover").failed(3, "etcd02")
+    assert "no-terminal" in new.refusal_kinds()
     new.inv("recover", "--yes").ok()
     new.healthy()
     assert writer.lost() == {}
@@ -70,15 +70,13 @@ def test_disk_is_full_on_one_member(project: NewProject, hosts: Hosts) -> None:
             )
             writer.goes_on()
             new.inv("health").failed(5, "error: etcd02: ")
-            new.inv("start").failed(
-                4,
-                "error: etcd02: etcd did not start: ",
-                "/var/lib/etcd has only ",
-            )
-            new.inv("restart").failed(3, "nothing was restarted: etcd02: ")
-            new.inv("defrag", "--force").failed(
-                3, "the cluster is not healthy: etcd02: "
-            )
+            done = new.inv("start").failed(4, "error: etcd02: ")
+            # The error reports how much space is left.
+            assert re.search(r"/var/lib/etcd .*\d \w*B\b", done.stderr), done
+            new.inv("restart").failed(3, "etcd02: ")
+            assert "unhealthy" in new.refusal_kinds()
+            new.inv("defrag", "--force").failed(3, "etcd02: ")
+            assert "unhealthy" in new.refusal_kinds()
             assert new.inv("backup", "--json").ok().json()["member"] != "etcd02"
             hosts.sh("etcd02", "rm /var/lib/etcd/filler")
             new.inv("start").ok()
@@ -109,12 +107,10 @@ def test_flipped_byte_and_its_member_replaced(ours: Project, five: Hosts) -> Non
         five.eventually(lambda: ours.inv("health").code == 0)
         with Writer(ours) as writer:
             writer.goes_on()
-            words = (
-                "etcd02 holds other data than etcd01, etcd03, the majority, at"
-                " revision "
-            )
-            ours.inv("check-data").failed(5, words, "docs/night.md#check-data")
-            ours.inv("restart").failed(5, words)
+            done = ours.inv("check-data", "--json")
+            done.failed(5, "docs/night.md#check-data")
+            assert done.json()["minority"] == ["etcd02"]
+            ours.inv("restart").failed(5, phrase("other data than"), "etcd01, etcd03")
             five.sh("etcd02", "systemctl stop etcd")
             assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"
             ours.inv("replace-member", "etcd02", "--yes").ok()

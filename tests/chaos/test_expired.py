@@ -10,6 +10,9 @@ from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.restarts import PROCESS
 from tests.lab.writer import Writer
+from tests.phrases import phrase
+
+X509_ERROR = "certificate has expired"  # from Go's TLS library, via etcdctl
 
 
 def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) -> None:
@@ -24,25 +27,20 @@ def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) 
         for role in ("server", "peer"):
             end(new, name, role)
     before = hosts.each(PROCESS)
-    new.inv("status").failed(5, "certificate has expired")
-    new.inv("restart").failed(3, "certificate has expired")
+    new.inv("status").failed(5, "inv distribute")
+    new.inv("restart").failed(3, X509_ERROR)
     assert "unhealthy" in new.refusal_kinds()
-    new.inv("backup").failed(
-        5, "no backup: no member can commit: ", "certificate has expired"
-    )
+    new.inv("backup").failed(5, X509_ERROR)
     findings = new.inv("doctor", "--json").failed(5).json()["findings"]
     ended = [
         finding
         for finding in findings
         if finding["check"] == "certificates" and finding["level"] == "error"
     ]
-    assert all(
-        "to issue a new one: inv distribute; no restart is needed" in row["do"]
-        for row in ended
-    )
+    assert all("inv distribute" in row["do"] for row in ended)
     for name, role in itertools.product(NAMES, ("server", "peer")):
         assert any(
-            name in row["member"] and f"{role}.pem expired on" in row["found"]
+            name in row["member"] and f"{role}.pem {phrase('expired')}" in row["found"]
             for row in ended
         ), (name, role)
     new.inv("distribute").ok()
@@ -66,7 +64,8 @@ def test_member_that_was_restarted_with_an_ended_pair(
         hosts.sh("etcd02", "systemctl restart --no-block etcd")
         writer.goes_on()
         new.inv("health").failed(5, "error: etcd02: ")
-        new.inv("restart").failed(3, "nothing was restarted: etcd02: ")
+        new.inv("restart").failed(3, "etcd02: ")
+        assert "unhealthy" in new.refusal_kinds()
         new.inv("distribute").ok()
         hosts.eventually(lambda: new.inv("health").code == 0)
     assert writer.lost() == {}

@@ -39,12 +39,7 @@ def test_another_member_is_lost_while_one_restarts(
         held.reached()
         (hosts.lab.off if fault == "off" else hosts.lab.cut)(second)
         held.release()
-        run.end().failed(
-            5,
-            f"error: not healthy after the restart of {first}: {second}: ",
-            f"{led} not changed",
-            "inv deploy",
-        )
+        run.end().failed(5, f"{second}: ", "inv deploy")
         assert hosts.sh(led, PROCESS) == before[led]
         writer.goes_on()
         (hosts.lab.on if fault == "off" else hosts.lab.heal)(second)
@@ -73,7 +68,7 @@ def test_line_is_cut_in_the_middle_of_a_command(cluster: Project, hosts: Hosts) 
         held.reached()
         hosts.lab.cut(first)
         held.release()
-        run.end().failed(4, f"error: {first}: ", f"{led} not changed")
+        run.end().failed(4, f"error: {first}: ")
         assert hosts.each(PROCESS, (second, led)) == {
             name: before[name] for name in (second, led)
         }

@@ -27,18 +27,12 @@ def test_second_one_is_refused_and_reading_goes_on(
         held = hosts.hold(first, "timeout", when=AT_RESTART)
         run = cluster.start("deploy")
         held.reached()
-        for task in (
-            ["deploy"],
-            ["restart"],
-            ["backup"],
-            ["remove-member", "etcd02", "--yes"],
-        ):
-            done = second.inv(*task)
-            assert done.code == 3 or task == ["backup"], done
-            assert "refused: another run has locked " in done.stderr or task == [
-                "backup"
-            ], done
-            assert ": deploy by " in done.stderr or task == ["backup"], done
+        for task in (["deploy"], ["restart"], ["remove-member", "etcd02", "--yes"]):
+            # The refusal identifies the run that holds the lock.
+            second.inv(*task).failed(3, "deploy", str(run.pid))
+            assert "locked" in second.refusal_kinds()
+        # Whatever its result, a backup must not disturb the deploy.
+        second.inv("backup")
         second.inv("status").ok()
         second.inv("put", "/second", "operator").ok()
         assert hosts.sh(led, PROCESS) == before

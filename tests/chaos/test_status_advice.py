@@ -9,6 +9,7 @@ import pytest
 from tests.chaos.after_faults import STATES, AfterFault
 from tests.lab.advice import MOST, advice, answered
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 
 
 @pytest.mark.parametrize("state", STATES.values(), ids=STATES)
@@ -20,7 +21,7 @@ def test_it_is_not_refused(project: NewProject, state: AfterFault) -> None:
     for _ in range(MOST):
         status = new.inv("status")
         print(status.stderr)
-        assert "the same command does not help" not in status.stderr
+        assert phrase("#if-a-command-does-not-help") not in status.stderr
         command = advice(status.stderr)
         if "inv start" in status.stderr and command != ["start"]:  # for another member
             assert new.inv("start", "--dry-run").code != 3

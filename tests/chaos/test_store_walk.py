@@ -21,6 +21,7 @@ import pytest
 from tests.hosts import BARE, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import everything
+from tests.phrases import phrase
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600) / 2
 SEED = int(os.environ.get("ETCDOPS_WALK_SEED") or random.randrange(10**6))
@@ -107,7 +108,8 @@ class StoreWalk:
             if status.code == 0:
                 return status.json()
             print(f"  {status.stderr}")
-            for name in re.findall(r"in the store, (\S+): ", status.stderr):
+            damaged = rf"{phrase('in the store,')} (\S+): "
+            for name in re.findall(damaged, status.stderr):
                 for folder in (self.store, self.store / "log"):
                     (folder / name).unlink(missing_ok=True)
             if flags := set(re.findall(r"inv backup (--new-\w+)", status.stderr)):
@@ -123,7 +125,8 @@ class StoreWalk:
         times = [time for span in status["stored_log"] for time in span.values()]
         for at in {times[0], self.chance.choice(times)}:
             done = alone.inv("get", "/", "--prefix", f"--at={at}", "--json").ok()
-            (revision,) = re.findall(r" at revision (\d+) \(", done.stderr)
+            resolved = rf"(\d+) \({phrase('as it was at')}"
+            (revision,) = set(re.findall(resolved, done.stderr))
             keys = {pair["key"]: pair["value"] for pair in done.json()}
             assert keys in self.states[int(revision)], done
         assert status["recovery_point"]["revision"] == kept.revision(self.project)

@@ -27,6 +27,7 @@ from tests.hosts import BARE, Done, Hosts, Project
 from tests.lab import kept
 from tests.lab.archiver import ArchiverProcess
 from tests.lab.members import FIVE, listed, reread
+from tests.phrases import phrase
 
 OLD, NEW = "3.5.16", "3.5.30"
 # seconds within which a cluster is healthy again once its fault is gone
@@ -178,7 +179,7 @@ class Walk:
         self.hosts.each(BARE, FIVE)
         self.lose_folder()
         said = self.inv("restore", "latest", "--yes").ok().stderr
-        revision = int(re.findall(r": revision (\d+), ", said)[0])
+        revision = int(re.findall(rf"{phrase(': revision')} (\d+), ", said)[0])
         assert revision >= safe, said
         new = str(kept.cluster_id(self.project, self.names[0]))
         self.clients.restored(new, Origin(old, revision))
@@ -211,8 +212,7 @@ class Walk:
         over."""
         self.nothing_lost()
         self.inv("check-data").ok()
-        done = self.inv("deploy").ok()
-        assert done.stdout.startswith("nothing to do in "), done
+        assert self.inv("deploy", "--json").ok().json()["changes"] == []
         doctor = self.inv("doctor")
         assert doctor.code in {0, 5}, doctor
         self.say(

@@ -42,8 +42,7 @@ def test_a_good_cluster_passes_and_what_is_wrong_is_found(
     ]
     pki.rename(cluster.folder / "elsewhere")
     try:
-        cluster.inv("verify").failed(
-            3, f"refused: {pki}/ca.pem is missing", "use the newest copy"
-        )
+        cluster.inv("verify").failed(3, f"{pki}/ca.pem")
+        assert "ca-missing" in cluster.refusal_kinds()
     finally:
         (cluster.folder / "elsewhere").rename(pki)

@@ -8,6 +8,7 @@ from typing import Any
 from ruamel.yaml import YAML
 
 from tests.hosts import NAMES, Hosts, Project
+from tests.phrases import phrase
 
 IS_OURS = r"""
 stat -c %U /var/lib/etcd/default.etcd/member/snap/db
@@ -42,9 +43,8 @@ def taken_over(project: Project, hosts: Hosts, version: str) -> None:
     assert hosts.each(IS_OURS) == dict.fromkeys(NAMES, expected)
     project.healthy()
     before = hosts.listing()
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
-    again = project.inv("adopt").ok()
-    assert again.lines == [
-        "nothing to do: etcdops has already deployed etcd01, etcd02, etcd03"
-    ]
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
+    (result,) = project.inv("adopt").ok().lines
+    assert phrase("has already deployed") in result
+    assert ", ".join(NAMES) in result
     assert hosts.listing() == before

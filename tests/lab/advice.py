@@ -8,12 +8,14 @@ from collections.abc import Collection, Sequence
 
 import tasks
 from tests.hosts import Project
+from tests.phrases import phrase
 from tests.process import Done
 
 MOST = 4  # commands until the cluster is healthy
 # what to type on a host before the task
 ON_HOST = re.compile(
-    r"(?m)^(?:error|refused): (\w+): .*?; on the host: (.+?); then inv (\w+)"
+    rf"(?m)^(?:error|refused): (\w+): .*?; {phrase('on the host:')} (.+?)"
+    rf"{phrase('; then')} inv (\w+)"
 )
 LOOK = "status"  # shows what to do; it may be typed again after each of the others
 

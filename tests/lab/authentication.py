@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.hosts import Hosts, Project
 from tests.lab.members import address, reread
 
@@ -15,8 +17,9 @@ def every_task(project: Project) -> None:
     for task in ("health", "members", "alarms", "check-data", "space", "keys"):
         said = project.inv(task).ok().stderr.splitlines()
         # some that can change something name the cluster first
-        others = [line for line in said if not line.startswith("==> Cluster test, ")]
-        assert others in ([], ["    all members have the same data"]), task
+        others = [line for line in said if not re.match("==> .*config.yaml", line)]
+        # Only check-data prints a line of its own, with its verdict.
+        assert len(others) <= (1 if task == "check-data" else 0), (task, others)
     states = {
         row["check"]: row["state"]
         for row in project.inv("doctor", "--json").json()["checks"]
@@ -28,7 +31,7 @@ def every_task(project: Project) -> None:
     project.inv("put", "/auth/key", "value").ok()
     assert project.inv("get", "/auth/key").ok().stdout == "value"
     assert project.inv("keys", "--prefix=/auth/").ok().lines == ["/auth/key"]
-    assert project.inv("del", "/auth/key").ok().lines == ["1 deleted"]
+    assert project.inv("del", "/auth/key", "--json").ok().json()["deleted"] == 1
     assert (
         project.inv("etcdctl", "--", "user", "get", "root").ok().lines[0]
         == "User: root"
@@ -44,16 +47,16 @@ def every_task(project: Project) -> None:
     project.inv("compact", "--keep=1").ok()
     project.inv("defrag", "--force").ok()
     project.inv("restart").ok()
-    assert project.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+    assert project.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
 
 
 def joins_and_leaves(project: Project, hosts: Hosts) -> None:
     """A fourth member for a while."""
     with hosts.more(4):
-        done = project.inv(
-            "add-member", "etcd04", f"--address={address('etcd04')}"
-        ).ok()
-        assert "in sync after" in done.stderr
+        project.inv("add-member", "etcd04", f"--address={address('etcd04')}").ok()
+        rows = project.inv("status", "--json").json()["members"]
+        roles = {row["member"]: row["role"] for row in rows}
+        assert roles["etcd04"] in {"follower", "leader"}
         assert len(project.inv("health", "--json").ok().json()) == 4
         assert hosts.sh("etcd04", "grep -c token /etc/etcd/identity.json") == "1"
         project.inv("remove-member", "etcd04", "--yes").ok()

@@ -21,6 +21,7 @@ from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.paths import ROOT
 from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import put
+from tests.phrases import phrase
 
 Keys = dict[bytes, tuple[bytes, int, int]]  # value, revision of the change, version
 PAGE = 4096
@@ -123,7 +124,7 @@ class History:
             assert not target.exists()
         else:
             revision = named_revision(done)
-            bump = BUMP if "revision is raised" in done.stdout else 0
+            bump = BUMP if phrase("revision is raised") in done.stdout else 0
             assert keys_in(target) == (revision + bump, self.states[revision])
         return done
 
@@ -136,7 +137,7 @@ def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -
 
 
 def named_revision(done: subprocess.CompletedProcess[str]) -> int:
-    (revision,) = re.findall(r"^\S+: revision (\d+),", done.stdout)
+    (revision,) = re.findall(rf"^\S+{phrase(': revision')} (\d+)", done.stdout)
     return int(revision)
 
 

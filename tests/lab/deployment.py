@@ -26,7 +26,7 @@ def shown(done: Done) -> list[str]:
 def settled(project: Project) -> None:
     """Another deploy finds nothing to do, and touches nothing."""
     before = project.hosts.listing()
-    again = project.inv("deploy").ok()
-    assert again.stdout.startswith("nothing to do in ")
+    again = project.inv("deploy", "--json").ok()
+    assert again.json()["changes"] == []
     assert shown(again) == []
     assert project.hosts.listing() == before

@@ -11,6 +11,7 @@ from tests.hosts import Project
 from tests.lab import kept
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
 from tests.lab.members import address
+from tests.phrases import phrase
 from tests.stores.conftest import BUCKET, KEY, SECRET, age
 
 # So large a backup goes to S3 in two parts.
@@ -47,7 +48,7 @@ def main_job(project: Project, lost: str = "etcd01", new: str = "etcd02") -> Non
     project.inv("backup").ok()
 
     with ArchiverProcess(project) as archiver:
-        archiver.says(f"the WAL comes from {lost}")
+        archiver.says(phrase(f"the WAL comes from {lost}"))
         kept.fill(project, "only-in-the-wal", name=lost)
         project.etcdctl(lost, "del /large/0")
         before = everything(project, lost)

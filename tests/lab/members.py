@@ -73,7 +73,7 @@ def is_whole(project: Project, hosts: Hosts, *names: str) -> None:
         assert (identity["name"], identity["member_id"]) == (name, f"{ids[name]:x}")
     on = sorted(where.values())
     before = hosts.each(LISTING, on)
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []
     assert hosts.each(LISTING, on) == before
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
+from tests.phrases import phrase
 
 # As a power cut may leave it. The WAL stays as it is.
 DAMAGE_DATABASE = """
@@ -25,4 +26,5 @@ def record(hosts: Hosts) -> str:
 
 def back_to(said: str) -> int:
     """The revision that a restore has chosen."""
-    return int(said.partition("back to revision ")[2].split()[0])
+    label = f"{phrase('back to')} {phrase('revision')} "
+    return int(said.partition(label)[2].split()[0])

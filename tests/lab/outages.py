@@ -60,14 +60,9 @@ def away_from_the_others(cluster: Project, name: str, other: str) -> None:
     cluster.inv("put", "/away", name).ok()
     assert cluster.inv("get", "/away").ok().stdout == name
     # `restart` alone would restart a member that hangs
-    cluster.refuses(
-        3, f"refused: nothing was restarted: {name}: ", task=("restart", other)
-    )
-    words = (
-        f"{other}: must not be removed: only 1 of the 2 voters that would be left can"
-        " commit, and 2 must"
-    )
-    cluster.refuses(3, words, task=("remove-member", other, "--yes"))
-    cluster.refuses(3, f"the cluster is not healthy: {name}: ", task=("defrag",))
+    cluster.refuses(3, f"{name}: ", task=("restart", other), kind="unhealthy")
+    cluster.refuses(3, task=("remove-member", other, "--yes"))
+    assert cluster.refusal_kinds() == {"would-lose-quorum": [other]}
+    cluster.refuses(3, f"{name}: ", task=("defrag",), kind="unhealthy")
     done = cluster.inv("backup", "--json").ok().json()
     assert done["member"] != name

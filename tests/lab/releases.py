@@ -62,5 +62,4 @@ def goes(project: Project, hosts: Hosts, task: str, to: str) -> None:
     assert written(project)["cluster"]["version"] == to
     project.config["cluster"] = written(project)["cluster"]
     project.healthy()
-    done = project.inv("deploy").ok()
-    assert "nothing to do" in done.stdout, done
+    assert project.inv("deploy", "--json").ok().json()["changes"] == []

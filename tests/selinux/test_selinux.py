@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops import paths
+from tests.phrases import phrase
 from tests.selinux.conftest import NEW, Machine
 
 # /var/lib/etcd is left out: it is /data/etcd under a second name, with other labels.
@@ -37,4 +38,4 @@ def test_deploy_backup_restore_and_upgrade(machine: Machine) -> None:
     assert machine.sh(WRONG_LABELS) == []
 
     machine.sh(CONFINE)
-    machine.inv("status").failed(5, "etcd does not start: SELinux has denied etcd ")
+    machine.inv("status").failed(5, phrase("SELinux has denied") + " etcd ")

@@ -18,7 +18,7 @@ def cluster(machines: Machines) -> Machines:
 
 
 def test_deploy_status_and_verify(cluster: Machines) -> None:
-    assert cluster.inv("deploy").ok().lines[-1].startswith("nothing to do")
+    assert cluster.inv("deploy", "--json").ok().json()["changes"] == []
     cluster.healthy()
     # three emulated machines may be too slow for one look
     looks = (cluster.inv("status", "--json") for _ in range(3))
