@@ -112,7 +112,7 @@ class Process:
 
     def ends_within(self, seconds: float) -> bool:
         """Whether it is at its end after so long at most."""
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        with contextlib.suppress(subprocess.TimeoutExpired):  # still running
             self._started.wait(seconds)
         return not self.runs
 
@@ -208,7 +208,7 @@ class Forked:
 
     def poll(self) -> int | None:
         """Its exit code, None while it runs."""
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        with contextlib.suppress(subprocess.TimeoutExpired):  # still running
             self.wait(0)
         return self._code
 

@@ -173,7 +173,7 @@ def main(marks: list[str]) -> None:
 def _read(path: str) -> str:
     try:
         handle = os.open(path, os.O_RDONLY)
-    except OSError:
+    except OSError:  # the process has exited
         return ""
     try:
         parts = []

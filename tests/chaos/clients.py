@@ -188,6 +188,7 @@ class Clients:
                 # leave the processor to those who are tested
                 self._stop.wait(self._pause)
             except (OSError, http.client.HTTPException, ValueError):
+                # Faults make writes fail; only acknowledged writes must survive.
                 if connection:
                     connection.close()
                 connection = None

@@ -58,6 +58,7 @@ def cut_short(name: str) -> Callable[[Walk], tuple[str, str]]:
         words = chosen.words(walk)
         run = walk.project.start(*words)
         run.ends_within(walk.chance.uniform(0.3, chosen.seconds))
+        # The task may have finished already.
         with contextlib.suppress(ProcessLookupError):
             run.signal(number)
         first = run.end(LONGEST)

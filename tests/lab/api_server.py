@@ -45,6 +45,7 @@ class ApiServer(Background):
         answering.start()
         try:
             while not self._stop.is_set():
+                # etcd may be down; reconnect on the next iteration.
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     self._write()
                 self._stop.wait(0.05)

@@ -84,7 +84,7 @@ def resolve(host: str, name: str) -> str:
         client.sendto(question, (address(host), 53))
         try:
             answer = client.recv(512)
-        except OSError:
+        except OSError:  # CoreDNS is not listening yet
             return ""
     # byte 7: the number of answers
     return socket.inet_ntoa(answer[-4:]) if answer[7] else ""

@@ -40,6 +40,7 @@ class KubernetesClient(Client):
     def _ask(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """The answer of the first member that gives one; {} if all refuse."""
         for _ in self._addresses:
+            # If this member is down or rejects the request, try the next one.
             with suppress(OSError, http.client.HTTPException, ValueError):
                 self._connection = self._connection or http.client.HTTPSConnection(
                     self._addresses[0], 2379, context=context(self._pki), timeout=5

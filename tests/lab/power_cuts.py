@@ -285,6 +285,7 @@ class Recording:
 def _serves(etcd: Etcd, process: subprocess.Popen[bytes]) -> bool:
     deadline = time.monotonic() + 20  # some damage makes it hang
     while process.poll() is None and time.monotonic() < deadline:
+        # etcd may not be listening yet, or may crash while responding.
         with contextlib.suppress(OSError, ValueError):
             if "header" in etcd.ask("kv/range", {"key": coded("x")}):
                 return True
@@ -293,6 +294,7 @@ def _serves(etcd: Etcd, process: subprocess.Popen[bytes]) -> bool:
 
 
 def _has_committed(database: Path, revision: int, compacted: int) -> bool:
+    # A copy taken during a commit can be inconsistent; the caller copies again.
     with contextlib.suppress(DamagedData), Database(database) as db:
         finished, _ = compaction(dict(db.bucket(b"meta")))
         last = int.from_bytes((db.last_key(b"key") or b"")[:8])

@@ -64,6 +64,7 @@ class Etcd:
             process = subprocess.Popen(argv, stdout=said, stderr=said)
         try:
             for _ in range(600):
+                # etcd may not be listening yet.
                 with contextlib.suppress(OSError):
                     answer = self.ask("maintenance/alarm", {})
                     if "code" not in answer or "user name" in str(answer):

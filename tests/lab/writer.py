@@ -101,6 +101,7 @@ class Writer(Client):
         lost = {}
         for address in set(self._addresses) - set(without):
             for _ in (*self._schemes[address], *self._ports[address]):
+                # The member may use the other scheme or port.
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     pairs = post(self._connect(address), "/v3/kv/range", body).get(
                         "kvs", ()
