@@ -1,4 +1,4 @@
-"""The webhook of a chat on 127.0.0.1. It takes only JSON, as Mattermost does."""
+"""A chat webhook on 127.0.0.1 that, like Mattermost, accepts only JSON."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 @contextmanager
 def chat() -> Iterator[tuple[str, list[str]]]:
-    """Its URL, and the messages that it gets."""
+    """Run the webhook, and yield its URL and the list of received messages."""
     messages: list[str] = []
 
     class Webhook(BaseHTTPRequestHandler):
@@ -24,7 +24,7 @@ def chat() -> Iterator[tuple[str, list[str]]]:
             self.end_headers()
 
         def log_message(self, *args: object) -> None:
-            """Print nothing."""
+            """Suppress request logging."""
 
     with HTTPServer(("127.0.0.1", 0), Webhook) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

@@ -1,8 +1,7 @@
-"""Machines that QEMU emulates, for what a container cannot have: a kernel of its own,
-or another processor.
+"""QEMU machines, for tests that need their own kernel or a different CPU.
 
-A machine is a folder with the files ``vmlinuz``, ``initrd.img`` and ``disk``, and the
-key ``id`` that logs in to it.
+A machine is a directory that holds ``vmlinuz``, ``initrd.img``, ``disk`` and the SSH
+key ``id``.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from pathlib import Path
 
 from etcdops.tasks.lab.machine import new_ssh_key
 
-SECONDS = 1800  # for the boot, and for each task
+SECONDS = 1800  # timeout for the boot and for each task
 KERNEL_FLAGS = (
     "root=/dev/vda rw net.ifnames=0 mitigations=off"
     " systemd.default_timeout_start_sec=900"
@@ -23,7 +22,7 @@ KERNEL_FLAGS = (
 
 
 def new_folder(work: Path) -> Path:
-    """The folder of a machine, with only the key and ``id.pub``."""
+    """Create a machine directory that holds only the SSH key pair."""
     folder = work / "machine"
     folder.mkdir()
     private, public = new_ssh_key("emulator")
@@ -37,7 +36,7 @@ def new_folder(work: Path) -> Path:
 def booted(
     qemu: Sequence[str], folder: Path, kernel_flags: str, console: Path
 ) -> Iterator[None]:
-    """Run the machine at the interface tap0. Its disk stays as it is."""
+    """Run the machine on the interface tap0, discarding all writes to its disk."""
     command = [
         *("setpriv", "--pdeathsig", "KILL", *qemu),
         *("-accel", "tcg", "-m", "1536", "-display", "none"),

@@ -1,4 +1,4 @@
-"""The examples in the help of a task."""
+"""Extract the examples from a task's help text."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import re
 
 
 def examples(help_text: str) -> list[str]:
-    """The indented commands, as they are pasted into a shell: a line that ends with a
-    backslash goes on in the next one."""
+    """Return the indented commands, including their backslash continuation lines."""
     description = help_text.partition("\nOptions:")[0]
     return re.findall(r"(?m)^    ([a-z](?:.*\\\n)*.*)", description)
 

@@ -1,6 +1,7 @@
-"""Let pytest show the values of a failed ``assert`` in the modules that tests share.
+"""Make pytest show the values of a failed ``assert`` in shared helper modules.
 
-By itself it does that only in test_*.py. pyproject.toml loads this before all of them.
+By default, pytest rewrites assertions only in test modules and plugins. pyproject.toml
+loads this module before any helper is imported.
 """
 
 import pytest

@@ -1,9 +1,8 @@
-"""Three real hosts that belong to the tests, and ./inv on a project of theirs, as a
-real process.
+"""Three real hosts for the tests, and projects that run ./inv against them.
 
-The hosts stand in a network and a mount namespace of this pytest process, so that a lab
-that somebody works with on this machine is never touched, and no packet leaves. They
-are made when a test first asks and deleted at the end.
+The hosts live in network and mount namespaces of the pytest process, so they never
+affect a developer's lab on the same machine, and no packet leaves it. They are created
+on first use and deleted at the end of the session.
 """
 
 from __future__ import annotations
@@ -41,33 +40,33 @@ from tests.process import Done, Launcher, Process
 
 NAMES = ("etcd01", "etcd02", "etcd03")
 OLD, PATCH, NEW = (NEWEST[minor] for minor in ("3.5", "3.6", "3.7"))
-# of the cluster in tests/compatibility, too: to build one more takes a minute
+# The samples in tests/compatibility use the same release, because building another one
+# takes a minute.
 VERSION = "3.6.16"
-# firewall-cmd answers once firewalld has loaded its rules. If firewalld is stopped
-# before that, the rules stay behind.
+# firewall-cmd responds only after firewalld has loaded its rules. Stopping firewalld
+# earlier leaves the rules behind.
 START_FIREWALLD = "systemctl start firewalld && firewall-cmd --state"
 
 
 def _place() -> Path:
-    """The folder of the hosts: in memory, where syncing costs nothing, if this machine
-    has plenty of it.
+    """Return the hosts' directory, preferably in memory, where fsync is free.
 
-    It has one name, so that hosts which a killed session has left are found. With
-    another one, two run side by side.
+    The path is fixed so that hosts left by a killed session are found. Set
+    ETCDOPS_TESTS_PLACE to run two sessions at once.
     """
     memory = Path("/dev/shm")
     has_room = memory.is_dir() and shutil.disk_usage(memory).total >= 8 << 30
-    # The last part of the path is the name of their control group.
+    # The last path component also names the hosts' control group.
     usual = memory / "etcdops-tests" if has_room else Path("/var/lib/etcdops-lab-tests")
     worker = os.environ.get("PYTEST_XDIST_WORKER", "").replace("gw", "-")
     return Path(f"{os.environ.get('ETCDOPS_TESTS_PLACE') or usual}{worker}")
 
 
 PLACE = _place()
-# seconds within which whatever a test waits for comes true, on a busy machine, too
+# Default timeout for waits, in seconds. It allows for a busy machine.
 WAIT = 60.0
 
-# Whatever any test, or the project on its behalf, has left on a host.
+# Removes everything that a test or a task may have left on a host.
 BARE = r"""
 rm -f /run/etcdops-hold
 systemctl kill --signal=KILL etcd.service 2>/dev/null
@@ -98,7 +97,7 @@ systemctl reset-failed
 ! systemctl is-active --quiet etcd.service
 """
 
-# the scripts by which a run changes something on a host, as its record calls them
+# The host scripts that change something, as the run record names them.
 CHANGING_SCRIPTS = {
     "apply",
     "service",
@@ -107,9 +106,9 @@ CHANGING_SCRIPTS = {
     "remove-metrics+clean-host",
 }
 
-# Everything on a host that a deploy could touch, with the time of its last change, but
-# for what etcd itself writes, and for /var/lib/etcdops, which systemd makes there when
-# a timer runs for the first time.
+# Lists everything on a host that a deploy could touch, with modification times. It
+# omits etcd's own files, and /var/lib/etcdops, which systemd creates when a timer first
+# runs.
 LISTING = r"""
 find /etc /opt /usr/local /root /home /tmp /var/tmp /var/lib -xdev \
     \( -path /var/lib/systemd -o -path /var/lib/sudo -o -path /var/lib/etcdops -o -path /tmp \
@@ -120,35 +119,34 @@ systemctl show etcd.service --property=ActiveState,MainPID,UnitFileState,NRestar
 
 
 class Hosts:
-    """The hosts, and whose cluster is on them."""
+    """The test hosts and the shared cluster that is deployed on them, if any."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.lab = Lab(folder / "lab", lambda text: None, Nspawn(PLACE))
         self.home = folder / "home"
         self.home.mkdir()
-        # one that tests share; None once the hosts have been bare
+        # The shared cluster; ``bare`` resets it to None.
         self.cluster: Project | None = None
-        self.begun: list[Process] = []  # that may be running still
+        self.begun: list[Process] = []  # runs that may still be active
         self._archives: dict[str, Path] = {}
 
     def enter(self) -> None:
-        """Go into the namespaces, and have three hosts there."""
+        """Enter the namespaces and start three hosts in them."""
         prepare()
         self._namespaces = Namespaces()
         self.launcher = Launcher()
-        self.lab.down()  # of a session that was killed
+        self.lab.down()  # left by a killed session
         self.lab.up(len(NAMES))
 
     def leave(self) -> None:
-        """Delete the hosts and go out again."""
+        """Delete the hosts and leave the namespaces."""
         self.launcher.close()
         self.lab.down()
         self._namespaces.close()
 
     def archive(self, version: str) -> Path:
-        """The archive of a release; made, where this machine has none, out where the
-        mirrors are."""
+        """Return the archive of an etcd release, obtaining it if it is not cached."""
         if version not in self._archives:
             with self.outside():
                 self._archives[version] = go_modules.obtain_etcd(version, print)
@@ -156,7 +154,7 @@ class Hosts:
 
     @contextlib.contextmanager
     def outside(self) -> Iterator[None]:
-        """Out where this machine's network is."""
+        """Use this machine's own network and mounts for the duration of the block."""
         self._namespaces.go_out()
         try:
             yield
@@ -164,14 +162,15 @@ class Hosts:
             self._namespaces.go_in()
 
     def pid(self, name: str) -> int:
-        """The process number of a host's init out here: another one after each boot, 0
-        while it is off."""
-        # ``lab.status`` starts a program for it
+        """Return the PID of a host's init, or 0 if it is off. Each boot changes it."""
+        # ``lab.status`` would spawn a process for this.
         return ControlGroup(f"{PLACE.name}/{name}").init()
 
     def sh(self, name: str, script: str, *, check: bool = True) -> str:
-        """Run a script on a host as root; not over SSH, so that it works on a host in
-        whatever state."""
+        """Run a script on a host as root, and return its stripped stdout.
+
+        It uses nsenter rather than SSH, so it also works on a broken host.
+        """
         pid = self.pid(name)
         assert pid, f"{name} is off"
         argv = [
@@ -196,10 +195,10 @@ class Hosts:
         return done.stdout.strip()
 
     def change_disk(self, name: str, change: str) -> None:
-        """Stop etcd, ``change`` what is mounted at its data, and start it again with
-        the same data.
+        """Stop etcd, run ``change`` to remount its data, and restart it with that data.
 
-        The folder itself stays: below a disk that is gone, another one may be mounted.
+        The directory is emptied rather than removed, because unmounting one disk may
+        uncover another mount.
         """
         data = "/var/lib/etcd"
         self.sh(
@@ -210,8 +209,7 @@ class Hosts:
         )
 
     def firewall(self, name: str, rule: str) -> None:
-        """Only this rule for what comes in on a host, in the words of nft; '' for
-        none."""
+        """Replace a host's firewall with one nft input rule, or with none if empty."""
         rules = "flush ruleset\n"
         if rule:
             rules += (
@@ -222,7 +220,7 @@ class Hosts:
         subprocess.run(argv, input=rules, text=True, check=True, timeout=60)
 
     def each(self, script: str, names: Sequence[str] = NAMES) -> dict[str, str]:
-        """``sh`` on several hosts, side by side."""
+        """Run ``sh`` on several hosts in parallel, and return the output by host."""
         with ThreadPoolExecutor(len(names)) as pool:
             return dict(
                 zip(
@@ -244,8 +242,11 @@ class Hosts:
     def more(
         self, count: int, releases: Sequence[str] = (), kinds: Sequence[str] = KINDS
     ) -> Iterator[list[dict[str, Any]]]:
-        """So many hosts for a while, bare beyond the third, of these Debian releases
-        and kinds; the members section for all."""
+        """Grow the lab to ``count`` hosts during the block.
+
+        The extra hosts are bare and use the given Debian releases and host kinds.
+        Yields a ``members`` section that lists all hosts.
+        """
         with self.outside():
             for release in releases or [debian.default_release()]:
                 for kind in kinds:
@@ -261,10 +262,10 @@ class Hosts:
                 Machine(number, PLACE).remove()
 
     def bare(self, *, releases: bool = True) -> None:
-        """Power and cables on, and nothing of etcd's on any host, nor any run at work
-        that a failed test has left.
+        """Reset the hosts: powered on, connected, and without any trace of etcd.
 
-        Only ``releases`` that are unpacked there may stay.
+        Also kills runs that a failed test left behind. Unpacked releases are kept
+        unless ``releases`` is false.
         """
         for process in self.begun:
             if process.runs:
@@ -274,20 +275,23 @@ class Hosts:
         self.each(BARE if releases else f"rm -rf /opt/etcd*\n{BARE}")
 
     def listing(self, names: Sequence[str] = NAMES) -> dict[str, str]:
-        """What must not change on any host when a run refuses."""
+        """Return the state of each host, which a refused run must not change."""
         return self.each(LISTING, names)
 
     @staticmethod
     def eventually(check: Callable[[], object], seconds: float = WAIT) -> None:
-        """Wait until ``check`` is true."""
+        """Poll until ``check`` returns a true value; fail after ``seconds``."""
         until = time.monotonic() + seconds
         while not check():
-            assert time.monotonic() < until, "did not come true"
+            assert time.monotonic() < until, f"condition not met in {seconds} s"
             time.sleep(0.2)
 
     def hold(self, name: str, program: str, when: str = "true") -> Held:
-        """Make ``program`` wait on this host, when it is called with arguments for
-        which ``when`` holds."""
+        """Make ``program`` block on a host whenever the shell test ``when`` is true.
+
+        The test can inspect the program's arguments. A call blocks for about a minute
+        at most.
+        """
         self.put(
             name,
             f"/usr/local/sbin/{program}",
@@ -302,24 +306,24 @@ class Hosts:
 
 @dataclass(frozen=True)
 class Held:
-    """A program on a host that waits to be let go."""
+    """A command on a host that blocks until it is released."""
 
     hosts: Hosts
     name: str
 
     def reached(self, seconds: float = WAIT) -> None:
-        """Wait until somebody has called it."""
+        """Wait until a call of the command is blocked."""
         self.hosts.eventually(
             lambda: "held" in self.hosts.sh(self.name, "cat /run/etcdops-hold"), seconds
         )
 
     def release(self) -> None:
-        """Let it go on, and hold nobody any more."""
+        """Resume the blocked call and stop blocking new ones."""
         self.hosts.sh(self.name, "rm -f /run/etcdops-hold")
 
 
 class Project:
-    """A folder with a config.yaml for the hosts, where ./inv is run."""
+    """A project directory for the test hosts, with methods to run ./inv on it."""
 
     def __init__(
         self,
@@ -333,10 +337,10 @@ class Project:
         self.hosts = hosts
         self.folder = folder
         self._state: dict[str, str] = {}
-        self.env: dict[str, str] = {}  # for ./inv, beside what ``environment`` has
-        # each run starts a Python of its own, which takes longer
+        self.env: dict[str, str] = {}  # additions to ``environment``
+        # If true, each run starts a new interpreter, which is slower than the launcher.
         self.own_python = False
-        self.program = ROOT / "inv"  # what such a run starts
+        self.program = ROOT / "inv"  # executed if ``own_python`` is true
         self.config: dict[str, Any] = {
             "cluster": {"name": "test", "version": version, "tls": tls},
             "members": members(),
@@ -359,15 +363,14 @@ class Project:
         self.write()
 
     def write(self) -> None:
-        """config.yaml as ``config`` says; JSON is YAML. A run that begins now reads the
-        old file or the new one."""
+        """Atomically write ``config`` to config.yaml, as JSON, which is valid YAML."""
         new = self.folder / "config.yaml.new"
         new.write_text(json.dumps(self.config, indent=2))
         new.replace(self.folder / "config.yaml")
 
     @contextlib.contextmanager
     def changed(self, section: str, **values: Any) -> Iterator[None]:
-        """config.yaml with other values in one section, for a while."""
+        """Override values in one section of config.yaml during the block."""
         before = self.config[section]
         self.config[section] = {**before, **values}
         self.write()
@@ -379,7 +382,7 @@ class Project:
 
     @contextlib.contextmanager
     def wrong_clock(self, ahead: float) -> Iterator[None]:
-        """The clock of the control machine is so many seconds ahead of the hosts'."""
+        """Set the control machine's clock ``ahead`` seconds ahead of the hosts'."""
         self.env[CLOCK] = str(ahead)
         try:
             yield
@@ -388,8 +391,7 @@ class Project:
 
     @property
     def environment(self) -> dict[str, str]:
-        """Nothing of the account that runs the tests: no agent, no ~/.ssh/config, no
-        cache."""
+        """The environment for ./inv, without the user's SSH agent, config or cache."""
         return {
             "PATH": os.environ["PATH"],
             "HOME": str(self.hosts.home),
@@ -399,7 +401,7 @@ class Project:
         }
 
     def start(self, *words: str, stdin: bytes = b"") -> Process:
-        """./inv, running."""
+        """Start ./inv in the background."""
         notes = self.hosts.folder / f"refusals-{time.monotonic_ns()}.json"
         if self.own_python:
             process = Process([self.program, *words], self.environment, stdin)
@@ -414,7 +416,7 @@ class Project:
         return process
 
     def inv(self, *words: str, stdin: bytes = b"") -> Done:
-        """./inv, from its start to its end."""
+        """Run ./inv to completion."""
         return self.start(*words, stdin=stdin).end()
 
     def terminal(
@@ -423,17 +425,17 @@ class Project:
         answers: Mapping[str, str | Callable[[], str]],
         seconds: float = 120,
     ) -> Done:
-        """./inv in a terminal, where somebody answers each prompt once; all it shows is
-        in ``stdout``.
+        """Run ./inv in a terminal and answer each prompt in ``answers`` once.
 
-        An answer can be a function: what has to be done before one can say yes.
+        An answer may be a function, which is called when its prompt appears. All output
+        is returned as ``stdout``.
         """
         began, waiting, seen = time.monotonic(), dict(answers), b""
         argv = [str(ROOT / "inv"), *words]
         pid, terminal = pty.fork()
         if pid == 0:
             os.execvpe(argv[0], argv, self.environment)
-        with contextlib.suppress(OSError):  # EIO: it has closed the terminal
+        with contextlib.suppress(OSError):  # EIO: the terminal was closed
             while time.monotonic() < began + seconds:
                 if select.select([terminal], [], [], 1)[0]:
                     if not (chunk := os.read(terminal, 65536)):
@@ -458,15 +460,14 @@ class Project:
         )
 
     def as_planned(self, *task: str) -> Done:
-        """Run a task after its dry run, and check that it did what that has printed."""
+        """Run a task after its dry run, and assert that it followed the plan."""
         planned = self.inv(*task, "--dry-run").ok().lines
         done = self.inv(*task).ok()
         self.has_done(planned)
         return done
 
     def has_done(self, planned: list[str]) -> None:
-        """The last run has decided to do what a dry run had ``planned``, and has
-        changed no host that is not in it."""
+        """Assert that the last run recorded this plan and changed only hosts in it."""
         record = max((self.folder / ".etcdops/runs").glob("*.jsonl"))
         events = [json.loads(line) for line in record.read_text().splitlines()]
         decided = [event for event in events if event["event"] == "decided"]
@@ -483,8 +484,12 @@ class Project:
     def refuses(
         self, code: int, *words: str, task: Sequence[str] = ("deploy",), kind: str = ""
     ) -> Done:
-        """Run a task that must end with ``code``, ``words`` and a refusal of ``kind``,
-        and change nothing on any host that is on."""
+        """Run a task, and assert that it fails without changing anything.
+
+        It must exit with ``code``, print ``words`` on stderr and, if ``kind`` is given,
+        be refused with that kind. The hosts and the list of project files must stay the
+        same.
+        """
         before = self.hosts.listing()
         files = self.files()
         done = self.inv(*task).failed(code, *words)
@@ -494,10 +499,11 @@ class Project:
         return done
 
     def refusal_kinds(self) -> dict[str, list[str]]:
-        """Why the last run of ``inv`` or ``start`` was refused, and on which hosts:
-        ``{"port-taken": ["etcd02"]}``. tests/unit/refusal_kinds.txt lists the kinds.
+        """Return the refusal kinds of the last ``inv`` or ``start``, with their hosts.
 
-        They are in its record. For a run without one, the launcher has noted them.
+        For example, ``{"port-taken": ["etcd02"]}``; tests/unit/refusal_kinds.txt lists
+        all kinds. They come from the run record or, if the run has none, from the
+        launcher.
         """
         pid, notes = self._last_run
         for record in sorted(self.folder.glob(".etcdops/runs/*.jsonl"), reverse=True):
@@ -507,30 +513,29 @@ class Project:
         return json.loads(notes.read_text()) if notes.exists() else {}
 
     def files(self) -> list[Path]:
-        """What is in the folder, but for the records of runs."""
+        """Return the paths in the project directory, excluding .etcdops/."""
         return sorted(
             path for path in self.folder.rglob("*") if ".etcdops" not in path.parts
         )
 
     def deployed(self) -> Project:
-        """Itself, with its cluster on the hosts."""
+        """Reset the hosts, deploy the cluster, and return this project."""
         self.hosts.bare()
         self.inv("deploy").ok()
         self._state = self.state()
         return self
 
     def as_deployed(self) -> bool:
-        """Whether the cluster runs with what ``deployed`` has put on the hosts."""
+        """Return whether the hosts are on and still in the recorded state."""
         powers = {machine.power for machine in self.hosts.lab.status()}
         return powers == {"on"} and self.state() == self._state
 
     def adopt(self) -> None:
-        """What is on the hosts now, such as after a restore, is what tests share from
-        here on."""
+        """Record the hosts' current state as the shared one, e.g. after a restore."""
         self._state = self.state()
 
     def state(self) -> dict[str, str]:
-        """What tells one healthy state of the hosts from another."""
+        """Return a fingerprint of each host's service, release and configuration."""
         return self.hosts.each(
             "systemctl is-active etcd; readlink /opt/etcd/current; ls /usr/local/sbin;"
             " find /etc/etcd /etc/systemd/system/etcd.service* -type f"
@@ -539,8 +544,7 @@ class Project:
         )
 
     def healthy(self) -> None:
-        """The cluster is, and a key written through each member is read through every
-        other."""
+        """Assert that the cluster is healthy and writes reach every member."""
         scheme = "https" if self.config["cluster"]["tls"] else "http"
         mark = str(time.monotonic_ns())
         names = [member["name"] for member in self.config["members"]]
@@ -577,7 +581,7 @@ class Project:
         assert dict(zip(names, read, strict=True)) == dict.fromkeys(names, expected)
 
     def etcdctl(self, name: str, words: str) -> str:
-        """etcdctl on one host, through its own member."""
+        """Run etcdctl on a host against its local member."""
         flags = "--endpoints=http://127.0.0.1:2379"
         if self.config["cluster"]["tls"]:
             ssl = "/etc/etcd/ssl"
@@ -595,7 +599,7 @@ class Project:
 
 
 def members(*names: str, ipv6: bool = False) -> list[dict[str, Any]]:
-    """The members section of a config.yaml for these hosts, or for all."""
+    """Return the ``members`` section for these hosts, by default all three."""
     address = network.address6 if ipv6 else network.address
     return [
         {"name": name, "address": address(NAMES.index(name) + 1)}
@@ -608,14 +612,14 @@ def _bracketed(address: str) -> str:
 
 
 def prepare() -> None:
-    """What a lab needs of this machine."""
+    """Install the packages and build the image that the lab needs."""
     with mirrors():
         debian.install_missing(print, {**debian.NEEDED, "nft": "nftables"})
         image.ensure(print, debian.default_release())
 
 
 def install(packages: Sequence[str]) -> None:
-    """Packages for this machine, unless all of them are here."""
+    """Install packages on this machine, unless all are installed already."""
     with mirrors():
         argv = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ", *packages]
         states = subprocess.run(
@@ -627,7 +631,7 @@ def install(packages: Sequence[str]) -> None:
 
 @contextlib.contextmanager
 def mirrors() -> Iterator[None]:
-    """Out where the package mirrors are, and one at a time, for apt's sake."""
+    """Give access to the package mirrors, under a lock because apt needs one."""
     with outside(), Path("/run/etcdops-lab-prepare.lock").open("a") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         yield
@@ -635,8 +639,7 @@ def mirrors() -> Iterator[None]:
 
 @contextlib.contextmanager
 def real(folder: Path) -> Iterator[Hosts]:
-    """The hosts of this session; another session of the same machine waits for its
-    turn."""
+    """Provide this session's hosts, waiting for any other session that uses them."""
     with Path(f"{PLACE}.lock").open("a") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         entered = Hosts(folder)

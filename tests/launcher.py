@@ -1,8 +1,8 @@
-"""Runs ./inv for the tests on real hosts: a program that has loaded the whole of it
-once, and forks for each run.
+"""A fork server that runs ./inv for the tests on real hosts.
 
-To load Python and all modules is half of the work of most tasks, and these tests run
-thousands of them. Each run is a process of its own all the same.
+Starting Python and importing the modules is half the work of most tasks, and the tests
+run thousands of tasks. The server imports everything once and forks a separate process
+for each run.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ CONFIG = (
     "cluster: {name: test, version: 3.6.14}\nmembers: [{name: m1, address:"
     " 192.0.2.1}]\n"
 )
-CLOCK = "ETCDOPS_TESTS_CLOCK"  # by how many seconds the clock of a run is ahead
-REFUSALS = "ETCDOPS_TESTS_REFUSALS"  # the file for the kinds of a run's refusals
-UNUSED = "etcdops.tasks.doctor.verify."  # what pytest loads in `inv verify`
+CLOCK = "ETCDOPS_TESTS_CLOCK"  # offset of a run's clock, in seconds
+REFUSALS = "ETCDOPS_TESTS_REFUSALS"  # file that receives a run's refusal kinds
+UNUSED = "etcdops.tasks.doctor.verify."  # loaded only by pytest in `inv verify`
 
 
 def load() -> None:
-    """All modules that a task may import."""
+    """Import every module that a task may need."""
     import etcdops
     from etcdops.config.load import parse_config
     from etcdops.output import Reporter
@@ -45,19 +45,21 @@ def load() -> None:
         if not module.name.startswith(UNUSED):
             importlib.import_module(module.name)
     importlib.import_module("tasks")
-    # both load more modules, and compile patterns
+    # Both calls import more modules and compile regular expressions.
     parse_config(CONFIG, ROOT / "config.yaml")
     with contextlib.redirect_stdout(io.StringIO()):
         Reporter().table(("MEMBER",), (("etcd01",),))
-    # each of its writes starts an etcdctl, and these tests wait for the processor
+    # Each canary write spawns etcdctl, and these tests are CPU-bound.
     canary.PAUSE = 0.3
     gc.freeze()
 
 
 def serve(requests: socket.socket) -> None:
-    """Fork for each request, until the tests have ended; returns only in a new process,
-    which is to run ./inv."""
-    # nobody waits for the processes that report
+    """Fork for each request, and exit when the tests close the socket.
+
+    Returns only in a child process that is to run ./inv.
+    """
+    # Let the kernel reap the reporting processes.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
         text, files, _, _ = socket.recv_fds(requests, 1 << 20, 4)
@@ -72,8 +74,10 @@ def serve(requests: socket.socket) -> None:
 
 
 def report(to: int, request: dict[str, Any], files: list[int]) -> None:
-    """Fork once more, write the number of that process and then how it ended; returns
-    only in that process."""
+    """Fork again, and write the child's PID and then its exit code to ``to``.
+
+    Returns only in the child.
+    """
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     pid = os.fork()
     if pid == 0:
@@ -88,7 +92,7 @@ def report(to: int, request: dict[str, Any], files: list[int]) -> None:
 
 
 def set_clock(ahead: float) -> None:
-    """Let this run believe that it is so many seconds later."""
+    """Advance this process's clock by ``ahead`` seconds."""
     right = time.time
 
     class Wrong(datetime.datetime):
@@ -104,10 +108,10 @@ def set_clock(ahead: float) -> None:
 
 
 def note_refusals(path: Path) -> None:
-    """Write the kinds of the refusals of this run to ``path``, as its record has them.
+    """Write this run's refusal kinds to ``path``, in the run record's format.
 
-    A dry run, a task that only reads, and a run that is refused before it asks a host
-    have no record.
+    Dry runs, read-only tasks and runs that are refused before they contact a host have
+    no record.
     """
     from etcdops.errors import OpsError, refusal_kinds
     from etcdops.output import Reporter
@@ -123,7 +127,7 @@ def note_refusals(path: Path) -> None:
 
 
 def become(request: dict[str, Any], files: list[int]) -> None:
-    """Take the arguments, the environment and the standard files of a run."""
+    """Adopt the arguments, environment and standard streams of a request."""
     os.setsid()
     for number, file in enumerate(files):
         os.dup2(file, number)
@@ -136,7 +140,7 @@ def become(request: dict[str, Any], files: list[int]) -> None:
         note_refusals(Path(path))
     os.chdir(request["folder"])
     sys.argv = ["inv", *request["words"]]
-    sys.stdin = open(0, errors="surrogateescape", closefd=False)  # noqa: SIM115 - as long as the process runs
+    sys.stdin = open(0, errors="surrogateescape", closefd=False)  # noqa: SIM115 - never closed
     sys.stdout = open(1, "w", errors="surrogateescape", closefd=False)  # noqa: SIM115
     errors = open(2, "wb", closefd=False)  # noqa: SIM115
     sys.stderr = io.TextIOWrapper(
@@ -145,8 +149,7 @@ def become(request: dict[str, Any], files: list[int]) -> None:
 
 
 def end() -> NoReturn:
-    """As Python does, but keep all modules: to free them would copy the memory that
-    this process shares with others."""
+    """Exit like Python, but without freeing modules, which copies shared memory."""
     threading._shutdown()
     atexit._run_exitfuncs()
     os._exit(0)

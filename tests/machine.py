@@ -1,5 +1,4 @@
-"""Stand-ins for what a machine may have or lack when ./inv starts there for the first
-time."""
+"""Fake tools that simulate the machines on which ./inv may first be started."""
 
 from __future__ import annotations
 
@@ -14,8 +13,7 @@ ROOT = Path(__file__).resolve().parents[1]
 SH = "#!/bin/sh\n"
 SET_UP = "==> Set up .venv from requirements.lock\n"
 REAL = Path(sys.executable).resolve()
-# All that a minimal Debian has and that ./inv may use; python3 comes in a shape of its
-# own in each test.
+# The tools of a minimal Debian that ./inv may use. Each test supplies its own python3.
 TOOLS = (
     "cat",
     "chmod",
@@ -32,8 +30,8 @@ TOOLS = (
     "sleep",
 )
 
-# Logs what it is asked for; `pip install` ends once there is a file `go`, or after 10
-# s. A file `downloads` lets it download a Python.
+# A fake uv that logs its arguments. `pip install` blocks until the file `go` exists,
+# for at most 10 s. It can download a Python only if the file `downloads` exists.
 UV = """
 echo "uv $*" >>"$LOG"
 case "$1" in
@@ -48,8 +46,8 @@ case "$1" in
         for _ in $(seq 100); do [ -e "$STATE/go" ] && exit; sleep 0.1; done ;;
 esac
 """
-# Debian's, which has no venv module before python3-venv is installed; then it brings
-# pip along.
+# Debian's Python, which cannot create a virtualenv with pip until python3-venv is
+# installed.
 PYTHON = """
 case "$*" in
     *realpath*) echo "$0"; exit ;;
@@ -75,7 +73,7 @@ esac
 
 @dataclass
 class Machine:
-    """A machine with a PATH of our own making, and a clone of a tiny project on it."""
+    """A machine with a controlled PATH and a clone of a minimal project."""
 
     folder: Path
     started: list[subprocess.Popen[str]] = field(default_factory=list)
@@ -159,13 +157,13 @@ class Machine:
         path: Path | None = None,
         **environment: str | None,
     ) -> tuple[int, str, str]:
-        """Exit code, stdout and stderr."""
+        """Run ./inv, and return its exit code, stdout and stderr."""
         process = self.start(*words, program=program, path=path, **environment)
         out, err = process.communicate(timeout=30)
         return process.returncode, out, err
 
     def said(self, beginning: str) -> list[str]:
-        """The lines of the log that begin so."""
+        """Return the log lines that start with ``beginning``."""
         return [
             line
             for line in self.log.read_text().splitlines()

@@ -1,4 +1,4 @@
-"""Python as it is on macOS: without some functions and constants of Linux."""
+"""Simulate Python on macOS by removing Linux-only functions and constants."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A network and mounts that nobody else on this machine sees, for this thread and all
-that it starts."""
+"""Private network and mount namespaces for this thread and its children."""
 
 from __future__ import annotations
 
@@ -16,9 +15,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Namespaces:
-    """Two of the kernel's namespaces, and the ones that this thread was in before.
+    """A new network and mount namespace, with handles to the previous ones.
 
-    Other threads stay where they are: pytest-xdist has one in each of its workers.
+    Only the calling thread switches. Other threads, such as the one in each
+    pytest-xdist worker, are unaffected.
     """
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class Namespaces:
         Path("/run/systemd/nspawn").mkdir(parents=True, exist_ok=True)
         for argv in (
             ["mount", "--make-rprivate", "/"],
-            # hosts of the same name may be up outside
+            # Hosts with the same names may be running outside.
             ["mount", "-t", "tmpfs", "tmpfs", "/run/systemd/nspawn"],
             ["ip", "link", "set", "lo", "up"],
         ):
@@ -36,27 +36,27 @@ class Namespaces:
         _entered.append(self)
 
     def go_out(self) -> None:
-        """To where this machine's network is."""
+        """Switch to the previous namespaces."""
         _switch(self._outside)
 
     def go_in(self) -> None:
-        """Back."""
+        """Switch back to the private namespaces."""
         _switch(self._inside)
 
     def close(self) -> None:
-        """Go out for good."""
+        """Leave the private namespaces permanently."""
         self.go_out()
         _entered.remove(self)
         for handle in (*self._outside.values(), *self._inside.values()):
             os.close(handle)
 
 
-_entered: list[Namespaces] = []  # one within the other
+_entered: list[Namespaces] = []  # outermost first
 
 
 @contextlib.contextmanager
 def outside() -> Iterator[None]:
-    """Out where this machine's network is, from wherever this thread is."""
+    """Use this machine's own namespaces during the block, from any nesting depth."""
     if not _entered:
         yield
         return
@@ -68,7 +68,7 @@ def outside() -> Iterator[None]:
 
 
 def join_network(pid: int) -> None:
-    """From here on, this thread is in the network of another process."""
+    """Move this thread into the network namespace of another process."""
     with Path(f"/proc/{pid}/ns/net").open("rb") as network:
         _check(_libc.setns(network.fileno(), CLONE_NEWNET))
 
@@ -81,7 +81,8 @@ def _handles() -> dict[str, int]:
 
 def _switch(handles: dict[str, int]) -> None:
     folder = Path.cwd()
-    # the kernel changes the mounts of no thread that shares its folder with another
+    # A thread cannot switch mount namespaces while it shares its working directory with
+    # other threads.
     _check(_libc.unshare(CLONE_FS))
     for kind, handle in handles.items():
         _check(_libc.setns(handle, KINDS[kind]))

@@ -1,4 +1,4 @@
-"""./inv as a process, from its start to its end."""
+"""Run ./inv as a subprocess and inspect the result."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MARKUP = re.compile(r"`(?:sudo )?(?:\./)?inv .*")
 
 @dataclass(frozen=True)
 class Done:
-    """What ./inv gave back; ``seconds`` is for a report, never for an assertion."""
+    """The result of a run. ``seconds`` is for reports only; never assert on it."""
 
     code: int
     stdout: str
@@ -32,21 +32,20 @@ class Done:
 
     @property
     def lines(self) -> list[str]:
-        """Its results."""
+        """The lines of stdout."""
         return self.stdout.splitlines()
 
     def json(self) -> Any:
-        """Its one JSON document."""
+        """Parse stdout as one JSON document."""
         return json.loads(self.stdout)
 
     def ok(self) -> Done:
-        """Itself, if it ended well."""
+        """Assert that the run succeeded, and return self."""
         assert self.code == 0, self
         return self
 
     def failed(self, code: int, *words: str) -> Done:
-        """Itself, if it ended with ``code``, without a traceback, and ``words`` stand
-        on its stderr."""
+        """Assert the exit code, ``words`` on stderr and no traceback; return self."""
         assert self.code == code, self
         assert "Traceback" not in self.stderr, self
         for word in words:
@@ -55,7 +54,7 @@ class Done:
 
 
 class Started(Protocol):
-    """What ``Process`` needs of a process; ``subprocess.Popen`` has it."""
+    """The part of ``subprocess.Popen`` that ``Process`` needs."""
 
     pid: int
 
@@ -64,7 +63,7 @@ class Started(Protocol):
 
 
 class Process:
-    """./inv while it runs, in a process group of its own."""
+    """A running ./inv in its own process group."""
 
     def __init__(
         self,
@@ -74,7 +73,7 @@ class Process:
         launcher: Launcher | None = None,
         folder: str = "",
     ) -> None:
-        """With a ``launcher``, ``argv`` is what comes after ./inv."""
+        """Start the process. With a ``launcher``, ``argv`` omits ./inv itself."""
         self._began = time.monotonic()
         self._words = [str(word) for word in argv]
         self._stdout = tempfile.TemporaryFile()  # noqa: SIM115
@@ -102,27 +101,27 @@ class Process:
         return self._started.pid
 
     def signal(self, number: signal.Signals) -> None:
-        """To all of its process group, as a terminal does for Ctrl-C."""
+        """Signal the whole process group, as a terminal does on Ctrl-C."""
         os.killpg(self._started.pid, number)
 
     @property
     def complaints(self) -> str:
-        """What it has said on its stderr by now."""
+        """The stderr output so far."""
         return _content(self._stderr.fileno()).decode(errors="replace")
 
     def ends_within(self, seconds: float) -> bool:
-        """Whether it is at its end after so long at most."""
+        """Wait up to ``seconds``, and return whether the process has exited."""
         with contextlib.suppress(subprocess.TimeoutExpired):  # still running
             self._started.wait(seconds)
         return not self.runs
 
     @property
     def runs(self) -> bool:
-        """Whether it has not ended yet."""
+        """Whether the process is still running."""
         return self._started.poll() is None
 
     def end(self, seconds: float = 120) -> Done:
-        """Wait for it."""
+        """Wait for the result. After ``seconds``, kill the process and fail."""
         try:
             code = self._started.wait(seconds)
         except subprocess.TimeoutExpired:
@@ -153,11 +152,10 @@ def _content(file: int) -> bytes:
 
 
 class Launcher:
-    """The program launcher.py, which runs ./inv without loading it again for each
-    run."""
+    """A client of the fork server in launcher.py."""
 
     def __init__(self, tests: Path = Path(__file__).parent) -> None:
-        """``tests``: this folder of the checkout whose code is to run."""
+        """Start the server of the checkout whose tests/ directory is ``tests``."""
         self._requests, theirs = socket.socketpair(
             socket.AF_UNIX, socket.SOCK_SEQPACKET
         )
@@ -181,8 +179,10 @@ class Launcher:
         files: Sequence[int],
         folder: str = "",
     ) -> Forked:
-        """./inv with these arguments, this environment and these standard files, in
-        ``folder`` or where we are."""
+        """Start ./inv with ``files`` as its standard streams.
+
+        It runs in ``folder``, by default the current directory.
+        """
         reading, writing = os.pipe()
         request = {"words": words, "env": dict(env), "folder": folder or os.getcwd()}
         socket.send_fds(
@@ -192,14 +192,16 @@ class Launcher:
         return Forked(reading)
 
     def close(self) -> None:
-        """End it; a run that it has started goes on."""
+        """Stop the server. Runs that it has started continue."""
         self._requests.close()
         self._program.wait(60)
 
 
 class Forked:
-    """A process that a ``Launcher`` has started: ``report`` says its number and later
-    its exit code."""
+    """A process that a ``Launcher`` started.
+
+    The pipe ``report`` delivers its PID and, later, its exit code.
+    """
 
     def __init__(self, report: int) -> None:
         self._report = os.fdopen(report)
@@ -207,14 +209,13 @@ class Forked:
         self.pid = int(self._report.readline())
 
     def poll(self) -> int | None:
-        """Its exit code, None while it runs."""
+        """Return the exit code, or None if the process is still running."""
         with contextlib.suppress(subprocess.TimeoutExpired):  # still running
             self.wait(0)
         return self._code
 
     def wait(self, timeout: float | None = None) -> int:
-        """Its exit code, once it has ended; ``TimeoutExpired`` if it has not after so
-        many seconds."""
+        """Return the exit code, or raise ``TimeoutExpired`` after ``timeout``."""
         if self._code is None:
             if not select.select([self._report], [], [], timeout)[0]:
                 raise subprocess.TimeoutExpired("inv", timeout or 0)

@@ -1,4 +1,4 @@
-"""A real terminal for tests, and what a person sees on it."""
+"""A pseudo-terminal for tests, and the text that a user would see on it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SIGN_OF_LIFE = r"\r\S+ \d+ s  "
 
 
 class Terminal:
-    """A program gets ``device``; ``received`` is all that it has written there."""
+    """A pseudo-terminal. Attach a process to ``device`` and read ``received``."""
 
     def __init__(self, columns: int) -> None:
         self._keyboard, self.device = os.openpty()
@@ -25,7 +25,7 @@ class Terminal:
         return self._bytes.decode(errors="replace")
 
     def read(self, seconds: float = 0) -> str:
-        """What arrives until nothing has come for so many seconds, or for 2 s."""
+        """Read until ``seconds`` of silence, or for 2 s, and return the new output."""
         before = len(self.received)
         end = time.monotonic() + 2
         while (
@@ -50,7 +50,7 @@ class Terminal:
 
 
 def visible_lines(received: str) -> list[str]:
-    """What stays on the screen: text after a carriage return overwrites its line."""
+    """Return the lines left on screen after carriage returns have overwritten text."""
     lines = []
     for line in COLOUR.sub("", received).split("\n"):
         shown = ""

@@ -9,7 +9,7 @@ from etcdops.paths import ROOT
 
 PAGE = (ROOT / "docs/tutorial.md").read_text()
 OMITTED = "..."
-# Times, sizes, ids and keys have a digit. Any member may be the leader.
+# Times, sizes, IDs and keys contain a digit. Any member may be the leader.
 VARIES = re.compile(
     r"[\w.]*\d[\w.]*(?: (?:m?s|min)\b)?|\b[a-f]{4,8}\b|\b(?:leader|follower)\b|─+"
 )
@@ -25,7 +25,7 @@ class Command:
         return any(line.startswith("error:") for line in self.shown)
 
     def shows(self, printed: str) -> bool:
-        """Whether the page has all that was printed, except where it has three dots."""
+        """Return whether ``printed`` matches the page, where "..." is a wildcard."""
         pattern = "".join(_pattern(line) for line in _comparable(self.shown))
         text = "".join(f"{line}\n" for line in _comparable(printed.splitlines()))
         return re.fullmatch(pattern, text) is not None

@@ -1,12 +1,12 @@
-"""Sees every file that is opened below some mounts, and who opens it, while a block
-runs: fanotify(7).
+"""Record every file opened under some mounts, and by whom, using fanotify(7).
 
-Each open waits for our answer (FAN_OPEN_PERM), so nothing is missed between two looks:
-a file is seen in the very mode that it is made with, under whatever name, and a command
-with the arguments and the environment that it was started with, for the loader opens
-libc. The watch is a process of its own (this file), which itself opens nothing there:
-an open of its own would wait for ever. It ends with its standard input, and so with
-whoever began it.
+Each open blocks until the watcher allows it (FAN_OPEN_PERM), so nothing is missed. A
+file is seen with the mode it was created with, whatever its name. A command is seen
+with its initial arguments and environment, because its loader opens libc.
+
+The watcher is a separate process that runs this file. It must not open anything under
+the watched mounts, or it would deadlock. It exits when its standard input is closed,
+and therefore with its parent.
 """
 
 from __future__ import annotations
@@ -33,16 +33,19 @@ OPEN_PERM, CLOSE_WRITE, ALLOW = 0x10000, 0x8, 0x1
 # fanotify_event_metadata: length, version, -, -, mask, descriptor, pid
 EVENT = struct.Struct("=IBBHQii")
 ANSWER = struct.Struct("=iI")
-HEAD = 1 << 16  # bytes of a file in which a key must begin to be found
+HEAD = 1 << 16  # bytes searched for a key at the start of each file
 KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----\s+[A-Za-z0-9+/=]{40}")
-# seconds: a watch that hangs must not hold up those who wait for it for ever
+# The watcher's maximum lifetime in seconds, so that a hang cannot block the watched
+# processes forever.
 LONGEST = 1200
 
 
 @dataclass(frozen=True)
 class Seen:
-    """A file as it was at one open, or at the close of what was written; ``secret``: it
-    held a private key."""
+    """A file at the time of an open, or of a close after writing.
+
+    ``secret`` is true if the file contained a private key.
+    """
 
     path: str
     mode: int
@@ -51,12 +54,16 @@ class Seen:
 
 
 class Watch:
-    """``files``, ``commands`` and ``environments`` (bytes, parted by NUL) once the
-    block has ended.
+    """A context manager that records file accesses.
 
-    ``hosts``: the process numbers of their inits; all that they have on disk or in
-    memory is watched, in whatever mount namespace of theirs. ``folders`` are of this
-    machine: their mounts, as this mount namespace has them.
+    After the block, ``files``, ``commands`` and ``environments`` hold the results; the
+    last two are NUL-separated bytes.
+
+    Args:
+        hosts: The PIDs of the hosts' init processes. Each host's root file system is
+            watched in all mount namespaces, as are its tmpfs mounts.
+        folders: Directories on this machine. Their mounts are watched in the current
+            mount namespace.
     """
 
     def __init__(self, hosts: Iterable[int] = (), folders: Iterable[Path] = ()) -> None:
@@ -91,8 +98,10 @@ class Watch:
         }
 
     def secrets(self) -> dict[str, set[int]]:
-        """Each file that held a private key at any time, with every mode that it was
-        seen in, empty or not."""
+        """Return each file that ever held a private key, with all its observed modes.
+
+        This includes modes that the file had while it was still empty.
+        """
         paths = {file.path for file in self.files if file.secret}
         return {
             path: {file.mode for file in self.files if file.path == path}
@@ -101,12 +110,11 @@ class Watch:
 
 
 def _marks(pid: int) -> list[str]:
-    """What keeps something of a host: its disk, whoever looks at it, and what its own
-    mounts have in memory.
+    """Return fanotify marks for a host's root file system and its tmpfs mounts.
 
-    Never a disk of this machine, some of which is mounted there, too: all of its
-    processes would wait for us, and so would we, since an overlay opens the file
-    beneath.
+    Never mark a disk of this machine, although some are mounted in the host. Every
+    process on the machine would wait for the watcher, including the watcher itself,
+    because an overlay opens the underlying file.
     """
     lines = Path(f"/proc/{pid}/mountinfo").read_text().splitlines()
     mounts = [(line.split()[4], line.split(" - ")[1].split()[0]) for line in lines]
@@ -180,7 +188,7 @@ def _read(path: str) -> str:
         while part := os.read(handle, 1 << 16):
             parts.append(part)
         return b"".join(parts).decode("latin-1")
-    except OSError:  # it has ended
+    except OSError:  # the process has exited
         return ""
     finally:
         os.close(handle)

@@ -1,4 +1,4 @@
-"""An emulated arm64 machine in the network of the tests' hosts."""
+"""An emulated arm64 machine on the test hosts' network."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.process import Done
 
 ARM = {"name": "arm", "address": debian.ADDRESS}
 QEMU = ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72")
-# At fixed addresses, QEMU can use again the code that it has translated.
+# Without address randomization, QEMU can reuse the code that it has translated.
 KERNEL_FLAGS = "console=ttyAMA0 norandmaps"
 PLUG_IN = f"ip tuntap add tap0 mode tap && ip link set tap0 master {network.BRIDGE} up"
 
 
 class SlowProject(Project):
-    """A project whose tasks have much time."""
+    """A project whose tasks get a timeout long enough for the emulator."""
 
     def inv(self, *words: str, stdin: bytes = b"") -> Done:
         done = self.start(*words, stdin=stdin).end(SECONDS)
@@ -40,7 +40,7 @@ class SlowProject(Project):
         self.write()
 
     def on_arm(self, script: str) -> str:
-        """What a script prints on the emulated machine, as root."""
+        """Run a script as root on the emulated machine, and return its output."""
         login = [
             *("ssh", "-F", "none", "-i", self.config["ssh"]["key"]),
             *("-o", f"UserKnownHostsFile={self.folder}/known_hosts"),
@@ -51,7 +51,7 @@ class SlowProject(Project):
 
 @pytest.fixture
 def key(hosts: Hosts, tmp_path: Path) -> Iterator[Path]:
-    """The SSH key for the hosts and for the emulated machine, which runs."""
+    """Boot the emulated machine, and yield an SSH key for it and for the hosts."""
     install(["qemu-system-arm", *debian.TOOLS])
     with hosts.outside():
         machine = debian.machine()
@@ -68,7 +68,7 @@ def key(hosts: Hosts, tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def project(hosts: Hosts, key: Path, tmp_path: Path) -> SlowProject:
-    """It has an archive of etcd for each processor. The test chooses the members."""
+    """A project with etcd archives for both CPUs. The test sets its members."""
     with hosts.outside():
         arm64 = debian.etcd_archive()
     for archive in (arm64, hosts.archive(debian.ETCD)):

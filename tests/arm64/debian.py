@@ -1,7 +1,7 @@
-"""Debian and etcd for arm64, made on a machine that cannot run their programs.
+"""Build Debian and etcd for arm64 on a machine that cannot run arm64 binaries.
 
-The packages are only unpacked. What their scripts would write into /etc does not depend
-on the processor, so it is copied from the lab's image.
+The packages are only unpacked. What their scripts would write to /etc does not depend
+on the CPU, so it is copied from the lab's image.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ FOLDER = CACHE / "arm64"
 ADDRESS = network.address(4)
 RELEASE = "bookworm"
 ETCD = "3.5.16"
-ETCD_RELEASE = "trixie"  # the Debian that has this etcd
+ETCD_RELEASE = "trixie"  # the Debian release that ships this etcd
 PACKAGES = (
     "?essential,mawk,systemd,systemd-sysv,dbus,openssh-server,iproute2,passwd,sudo,"
     "procps,busybox-static,linux-image-cloud-arm64"
@@ -32,7 +32,7 @@ for folder in bin sbin lib; do
     ln -s "usr/$folder" "$1/$folder"
 done
 """
-# The machine's first program. It sets the address, so udev and networkd can be off.
+# The initrd's init script. It sets the address, so udev and networkd can be disabled.
 INIT = f"""\
 #!/busybox sh
 /busybox mkdir -p /dev /root
@@ -43,7 +43,8 @@ for module in $(/busybox cat /modules); do /busybox insmod "$module"; done
 /busybox mount -t ext4 /dev/vda /root
 exec /busybox switch_root /root /sbin/init
 """
-# In a folder with root/ and machine/. Its arguments are the lab's image and INIT.
+# Runs in a directory that holds root/ and machine/. Its arguments are the lab's image
+# and INIT.
 ASSEMBLE = r"""
 cp -a "$1/etc" "$1/home" "$1/root" root/
 rm root/etc/ld.so.cache
@@ -82,7 +83,7 @@ mke2fs -q -t ext4 -d root machine/disk 4G
 
 
 def machine() -> Path:
-    """The folder of a machine for the emulator, with the user ops, who has sudo."""
+    """Return the directory of an emulator machine whose user ops may use sudo."""
     base = image.ensure(print, RELEASE)
 
     def build(work: Path) -> Path:
@@ -98,7 +99,7 @@ def machine() -> Path:
 
 
 def etcd_archive() -> Path:
-    """Debian's etcd, packed like the official release."""
+    """Return Debian's etcd, repackaged like an official release archive."""
 
     def build(work: Path) -> Path:
         root = _unpack(ETCD_RELEASE, "etcd-server,etcd-client", work)
@@ -109,7 +110,7 @@ def etcd_archive() -> Path:
 
 
 def _unpack(release: str, packages: str, work: Path) -> Path:
-    """A folder with the files of these packages, and of those that they need."""
+    """Unpack these packages and their dependencies, and return the root directory."""
     (work / "arm64.list").write_text(debian.sources([release]))
     (work / "apt.conf").write_text(debian.acquire_settings())
     command: list[str | Path] = [

@@ -1,4 +1,4 @@
-"""Data goes from arm64 to x86_64, and the other way."""
+"""Data is portable between arm64 and x86_64 in both directions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.lab.releases import unpack
 
 OTHERS = ("etcd01", "etcd02")
 NEW = "etcd03"
-# Without the database, all must come from the WAL.
+# The database is omitted, so all data must come from the WAL.
 STOP_AND_PACK_WAL = (
     f"systemctl stop etcd && cd {paths.DATA_DIR}"
     " && tar --create --sparse --gzip member/wal/*.wal | base64"
@@ -33,8 +33,7 @@ GET_EVERYTHING = (
 def test_the_wal_of_an_arm64_member_is_replayed_on_x86_64(
     project: SlowProject, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Not through the archiver: that gives etcdctl four seconds, and the emulator may
-    need more."""
+    """The archiver is not used: its 4 s etcdctl timeout is too short for QEMU."""
     project.set_members(ARM, *members(*OTHERS))
     project.inv("deploy").ok()
     kept.fill(project, "old")
@@ -69,7 +68,7 @@ def test_a_backup_of_x86_64_is_restored_on_arm64(
     project.inv("restore", "latest", "--yes").ok()
     assert json.loads(project.on_arm(GET_EVERYTHING))["kvs"] == before
 
-    # The restore has ended with a backup.
+    # The restore took a backup as its last step.
     newest = project.inv("snapshot.list", "--json").ok().json()["backups"][0]
     assert newest["member"] == "arm"
     read = project.inv("get", f"{kept.PREFIX}old/007", f"--snapshot={newest['name']}")

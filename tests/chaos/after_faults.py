@@ -1,4 +1,4 @@
-"""The states that the faults of matrix.py leave, and what status advises there."""
+"""The state after each fault in matrix.py, and what status recommends in it."""
 
 from __future__ import annotations
 
@@ -24,8 +24,14 @@ OTHERS = ("etcd01", "etcd03")
 
 
 class AfterFault(NamedTuple):
-    """``faults``: their numbers in the matrix. ``typed``: the commands that status
-    names, one after the other. ``code``: its exit code when it names no more."""
+    """A cluster state and the expected advice.
+
+    Attributes:
+        faults: The numbers of the faults in the matrix that lead to this state.
+        happen: The steps that produce the state.
+        typed: The commands that status recommends, in order.
+        code: The exit code of status once it has no new command to recommend.
+    """
 
     faults: tuple[int, ...]
     happen: tuple[Happening, ...]
@@ -73,7 +79,7 @@ def restore_older_snapshot(project: Project) -> None:
 def fill_disk(project: Project) -> None:
     mount = f"mount -t tmpfs -o size=300m,mode=700 tmpfs {paths.STATE_DIR}"
     project.hosts.change_disk("etcd02", mount)
-    # With no byte left, it would be chance whether etcd starts.
+    # With no free space at all, etcd would start only sometimes.
     fill = f"cd {paths.STATE_DIR}; cat /dev/zero >filler; truncate -s -2M filler"
     project.hosts.sh("etcd02", f"systemctl stop etcd; {fill}")
 
@@ -96,7 +102,7 @@ def expire(project: Project) -> None:
 
 
 def kill_upgrade(project: Project) -> None:
-    """One member has the new release, and is down."""
+    """Kill an upgrade, leaving one member stopped and on the new release."""
     project.config["release"] = archives(project.hosts, VERSION, NEW)
     project.write()
     holds = [project.hosts.hold(name, "timeout", AT_RESTART) for name in NAMES]

@@ -1,9 +1,8 @@
-"""Clients that write through every member at once, and know which of their writes must
-still be there.
+"""Clients that write through all members and know which writes must survive.
 
-Each write remembers the cluster and the revision that etcd acknowledged it with. A
-restore begins another cluster, and says which revision of which one it goes on from: so
-what it must have kept, and what it must have taken back, is exact.
+Each write records the cluster ID and revision with which etcd acknowledged it. A
+restore creates a new cluster from a known revision of an earlier one, which determines
+exactly which writes it must keep and which it must discard.
 """
 
 from __future__ import annotations
@@ -27,15 +26,14 @@ from tests.hosts import Project
 from tests.lab.writer import b64, post
 
 PREFIX = "/clients/"
-ALL = 1 << 63  # a revision that none comes up to
-PAGE = 20_000  # keys of one answer
-PATIENCE = 3.0  # seconds that a client waits for an answer before it tries again
+ALL = 1 << 63  # higher than any real revision
+PAGE = 20_000  # keys per range response
+PATIENCE = 3.0  # request timeout in seconds
 
 
 @dataclass(frozen=True)
 class Write:
-    """One that was acknowledged: ``at`` by the clock of the control machine, in
-    seconds."""
+    """An acknowledged write. ``at`` is the control machine's monotonic time."""
 
     key: str
     at: float
@@ -45,7 +43,7 @@ class Write:
 
 @dataclass(frozen=True)
 class Origin:
-    """What a restored cluster began with: all of ``cluster`` up to ``revision``."""
+    """The data that a restored cluster started with: ``cluster`` at ``revision``."""
 
     cluster: str
     revision: int
@@ -54,8 +52,10 @@ class Origin:
 def kept(
     writes: Sequence[Write], cluster: str, origins: Mapping[str, Origin]
 ) -> set[str]:
-    """The keys that ``cluster`` must have: its own, and its forebears' up to where each
-    restore began."""
+    """Return the keys that ``cluster`` must have.
+
+    These are its own writes, and those of each ancestor up to the restored revision.
+    """
     keys: set[str] = set()
     last = None
     while cluster:
@@ -70,16 +70,14 @@ def kept(
 
 
 def longest(times: Sequence[float], since: float, until: float) -> float:
-    """The longest wait for an acknowledgement between two moments; ``times`` are in
-    order."""
+    """Return the longest gap in the sorted ``times`` from ``since`` to ``until``."""
     inner = times[bisect.bisect_left(times, since) : bisect.bisect_right(times, until)]
     moments = [since, *inner, until]
     return max(after - before for before, after in itertools.pairwise(moments))
 
 
 class Clients:
-    """One client for each host, member or not, which writes there while the block
-    runs."""
+    """A context manager that runs one writer per host, whether a member or not."""
 
     def __init__(
         self, project: Project, addresses: Mapping[str, str], *, pause: float = 0.1
@@ -93,7 +91,7 @@ class Clients:
             for pair in addresses.items()
         ]
         self._origins: dict[str, Origin] = {}
-        # an append is atomic, so this is in the order of ``at`` but for a hair
+        # Appends are atomic, so this list is very nearly ordered by ``at``.
         self.writes: list[Write] = []
 
     def __enter__(self) -> Self:
@@ -113,29 +111,28 @@ class Clients:
 
     @property
     def times(self) -> list[float]:
-        """When something was acknowledged."""
+        """The sorted times of all acknowledgements."""
         return sorted(write.at for write in list(self.writes))
 
     def go_on(self, count: int = 5) -> None:
-        """Wait until so many more writes are acknowledged: the cluster serves."""
+        """Wait until the cluster has acknowledged ``count`` more writes."""
         seen = len(self.writes)
         self._project.hosts.eventually(lambda: len(self.writes) >= seen + count)
 
     def restored(self, cluster: str, origin: Origin) -> None:
-        """``cluster`` is one that a restore has begun."""
+        """Record that a restore created ``cluster`` from ``origin``."""
         self._origins[cluster] = origin
 
     def knows(self, cluster: str) -> bool:
-        """Whether it is the first cluster, or one that a finished restore has begun."""
+        """Return whether this is the first cluster or that of a completed restore."""
         first = [write.cluster for write in self.writes[:1]]
         return cluster in (*first, *self._origins)
 
     def lost(self) -> dict[str, list[str]]:
-        """For each member of config.yaml what is wrong with its keys: lost ones, and
-        ones that a restore took back."""
+        """Return each member's lost keys, and keys that a restore failed to undo."""
         wrong = {}
         for name in [member["name"] for member in self._project.config["members"]]:
-            # what is acknowledged while we read need not be in what we read
+            # Writes acknowledged during the read may be missing from its result.
             before = list(self.writes)
             cluster, there = self._read(self._addresses[name])
             wanted = kept(before, cluster, self._origins)
@@ -185,18 +182,18 @@ class Clients:
                         int(header["revision"]),
                     )
                 )
-                # leave the processor to those who are tested
+                # Leave CPU time for the code under test.
                 self._stop.wait(self._pause)
             except (OSError, http.client.HTTPException, ValueError):
                 # Faults make writes fail; only acknowledged writes must survive.
                 if connection:
                     connection.close()
                 connection = None
-                # many fail while a host is away, and each takes the processor's time
+                # Back off, because every attempt costs CPU time while a host is down.
                 self._stop.wait(4 * self._pause)
 
     def _connect(self, address: str, timeout: float) -> http.client.HTTPConnection:
-        """By what config.yaml and pki say now: both may change meanwhile."""
+        """Connect using the current config.yaml and pki/, which tasks may change."""
         config = json.loads((self._project.folder / "config.yaml").read_text())
         if not config["cluster"]["tls"]:
             return http.client.HTTPConnection(address, 2379, timeout=timeout)
@@ -209,7 +206,7 @@ class Clients:
 
 
 def trusting(pki: Path) -> ssl.SSLContext:
-    """Who the operator is, and whom it trusts."""
+    """Return a TLS context with the CA and client certificate in ``pki``."""
     context = ssl.create_default_context(cafile=str(pki / "ca.pem"))
     context.load_cert_chain(pki / "client.pem", pki / "client-key.pem")
     return context

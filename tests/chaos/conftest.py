@@ -1,4 +1,4 @@
-"""The fixtures of the lab's tests, for faults on the same hosts."""
+"""The lab tier's fixtures, re-exported for the fault tests."""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""Those who run ./inv: one whose run ends in the middle, two at once, one whose folder
-is old or lost, one whose clock is wrong, and one whose copy of the folder renews
-certificates."""
+"""Moves of the random walk in which something goes wrong on the control machine.
+
+A run is interrupted, two operators work at once, the project directory is stale or
+lost, a clock is wrong, or a copy of the directory renews certificates.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ from tests.phrases import phrase
 
 @dataclass(frozen=True)
 class Cut:
-    """A task that is cut short at any moment of its first ``seconds``."""
+    """A task to interrupt at a random time within its first ``seconds``."""
 
     words: Callable[[Walk], Sequence[str]]
     seconds: float = 8.0
@@ -49,8 +51,7 @@ ENDS = {KILLED: (signal.SIGKILL, -signal.SIGKILL), INTERRUPTED: (signal.SIGINT, 
 
 
 def cut_short(name: str) -> Callable[[Walk], tuple[str, str]]:
-    """The controller is killed, or somebody presses Ctrl-C; the same command goes
-    on."""
+    """Return a move that kills a task or presses Ctrl-C, then repeats the command."""
     number, code = ENDS[name]
 
     def make(walk: Walk) -> tuple[str, str]:
@@ -88,11 +89,10 @@ TOGETHER = (["restart"], ["defrag", "--force"], ["deploy"], ["rotate-certs"])
 
 
 def two_operators(walk: Walk) -> tuple[str, str]:
-    """Two at once, from two folders: both come to an end, or one is told of the
-    other."""
+    """Run two tasks at once from two directories; at most one may hit the lock."""
     ours = walk.project
     second = copied(ours, "second")
-    # one folder has the certificates
+    # Only the first directory may rotate certificates.
     mine, his = walk.chance.choice(TOGETHER), walk.chance.choice(TOGETHER[:-1])
     run = ours.start(*mine)
     run.ends_within(walk.chance.uniform(0.0, 2.0))
@@ -111,8 +111,7 @@ def two_operators(walk: Walk) -> tuple[str, str]:
 
 
 def old_folder(walk: Walk) -> tuple[str, str]:
-    """Somebody works with a folder that was copied some steps ago: it does what it
-    says, or changes nothing."""
+    """Run a task from a stale copy of the directory; it succeeds or changes nothing."""
     theirs = walk.chance.choice(walk.copies[-10:])
     tasks: list[Sequence[str]] = [["deploy"], ["start"], ["restart"], ["rotate-certs"]]
     if walk.backups:
@@ -153,8 +152,7 @@ DATE = "/usr/local/sbin/date"
 
 
 def wrong_clock(walk: Walk) -> tuple[str, str]:
-    """The clock of the control machine is wrong: certificates are valid on the hosts
-    all the same."""
+    """Issue certificates with a wrong local clock; the hosts must accept them."""
     words = walk.chance.choice((["rotate-certs"], ["rotate-ca", "--yes"]))
     ahead = walk.chance.choice((2 * HOUR, -2 * HOUR, 2 * YEAR, -2 * YEAR))
     walk.say(f"     {' '.join(words)}, {ahead / HOUR:.0f} h ahead")
@@ -166,8 +164,11 @@ def wrong_clock(walk: Walk) -> tuple[str, str]:
 
 
 def backup_by_wrong_clock(walk: Walk) -> tuple[str, str]:
-    """The hosts' clocks are wrong during one backup, and then right again: nobody is
-    told that writes were lost, and `latest` has a plan."""
+    """Take one backup while the hosts' clocks are wrong.
+
+    Afterwards, status must not report lost writes, and `restore latest` must have a
+    plan.
+    """
     ahead = walk.chance.choice((20 * 60, -20 * 60, 90, -90))
     walk.say(f"     the hosts are {ahead} s ahead")
     for name in walk.names:
@@ -186,7 +187,7 @@ def backup_by_wrong_clock(walk: Walk) -> tuple[str, str]:
 
 
 def lost_folder(walk: Walk) -> tuple[str, str]:
-    """The folder that comes back from the store fits the hosts."""
+    """Recover the project directory from the store; it must match the hosts."""
     walk.inv("backup").ok()  # the walk also edits config.yaml by hand
     walk.lose_folder()
     assert walk.inv("deploy", "--json").ok().json()["changes"] == []
@@ -194,8 +195,11 @@ def lost_folder(walk: Walk) -> tuple[str, str]:
 
 
 def renewing_copy(walk: Walk) -> tuple[str, str]:
-    """Another copy of the folder has renewed all certificates, and then ours replaces a
-    member: nobody gets in with those that its host had."""
+    """Rotate certificates from a copy of the directory, then replace a member.
+
+    The replacement runs in the original directory, and must still revoke the
+    certificate that the member got from the copy.
+    """
     name = walk.choose(walk.names)
     theirs = copied(walk.project, "second")
     theirs.start("rotate-certs").end(LONGEST).ok()
@@ -208,12 +212,12 @@ def renewing_copy(walk: Walk) -> tuple[str, str]:
     walk.clients.go_on()
     walk.inv("replace-member", name, "--yes").ok()
     assert walk.hosts.sh(other, reaches) == "no"
-    walk.inv("deploy").ok()  # the others still have what that copy has renewed
+    walk.inv("deploy").ok()  # the others still have the copy's certificates
     return "a copy that renews, replace-member", "done"
 
 
 LOSE_DATA = "systemctl kill --signal=KILL etcd; rm -rf /var/lib/etcd/default.etcd; true"
-# Whether etcd lets in who has this certificate and its key.
+# Prints whether etcd accepts this certificate and key.
 GET_IN = """
 file=$(mktemp) && cat >$file <<'END'
 {pem}

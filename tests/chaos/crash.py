@@ -1,5 +1,9 @@
-"""Runs of ./inv that die at one exact boundary: which there are, which to try, and what
-must be true afterwards."""
+"""The crash matrix: kill ./inv at chosen boundaries and check the recovery.
+
+A boundary is a point before, during or after a command on a host, or before a file is
+renamed, linked or removed in the project directory. hook/sitecustomize.py logs the
+boundaries and performs the kill.
+"""
 
 from __future__ import annotations
 
@@ -31,15 +35,21 @@ from tests.lab.members import FIVE, address, host_at, reread
 from tests.process import Process
 
 HOOK = Path(__file__).parent / "hook"
-LONGEST = 600.0  # seconds for one run
-TRIES = 3  # runs that are to die at one boundary, until one does
-LONG = 0.15  # seconds from which on a command is killed in its middle, too
+LONGEST = 600.0  # timeout for one run, in seconds
+TRIES = 3  # maximum attempts to hit one boundary
+LONG = 0.15  # seconds; longer commands are also killed midway
 
 
 @dataclass(frozen=True)
 class Boundary:
-    """Where a run is killed: ``phase`` of command ``number``, which is the ``nth`` of
-    its step; ``name`` is who does what there."""
+    """A point at which a run is killed.
+
+    Attributes:
+        number: The position of the command in the whole run.
+        nth: The position of the command among those of the same step.
+        name: The host, or "here" for the control machine, followed by the step.
+        delay: For the phase "within", the seconds from the start of the command.
+    """
 
     number: int
     nth: int
@@ -49,19 +59,18 @@ class Boundary:
 
     @property
     def words(self) -> str:
-        """For ETCDOPS_CRASH_AT."""
+        """The value for ETCDOPS_CRASH_AT."""
         delay = f" {self.delay:.3f}" if self.phase == "within" else ""
         return f"{self.phase} {self.nth}{delay} {self.what}"
 
     @property
     def what(self) -> str:
-        """The step, on whatever host; here where a name changes."""
+        """The step without its host, or the file operation on the control machine."""
         return self.name.partition(" ")[2]
 
     @property
     def kind(self) -> str:
-        """What it has in common with others: the step, on whatever host; here the
-        folder, whatever file."""
+        """The phase and step, by which equivalent boundaries are grouped."""
         return f"{self.phase} {self.what}"
 
     def __str__(self) -> str:
@@ -69,8 +78,7 @@ class Boundary:
 
 
 def boundaries(log: str, chance: random.Random) -> list[Boundary]:
-    """Every boundary of the run that has written ``log``; one in the middle of each
-    command that takes its time."""
+    """Return all boundaries in ``log``, with a random one inside each slow command."""
     rows = [line.split("\t") for line in log.splitlines()]
     took = {int(row[0]): float(row[2]) for row in rows if row[1] == "took"}
     places = []
@@ -96,8 +104,11 @@ def boundaries(log: str, chance: random.Random) -> list[Boundary]:
 def sample(
     places: Sequence[Boundary], count: int, chance: random.Random
 ) -> list[Boundary]:
-    """So many of them, in their order: each kind once before any kind twice, for most
-    commands only look."""
+    """Choose ``count`` boundaries, and return them in run order.
+
+    Every kind is chosen once before any is chosen twice, because most commands only
+    read.
+    """
     if len(places) <= count:
         return list(places)
     kinds: dict[str, list[Boundary]] = {}
@@ -112,11 +123,10 @@ def sample(
 
 
 def instead(at: Boundary, rest: Sequence[Boundary]) -> list[Boundary]:
-    """Where to kill a run that is to die at ``at``, until one does: there, at others of
-    its kind, there once more.
+    """Return the boundaries to try, in order, until a run is killed at one.
 
-    Each time sooner in the middle of a command: on a machine that was busy it took
-    longer than it does now.
+    These are ``at``, then others of its kind, then ``at`` again. Each attempt shortens
+    the delay, because the command may have been timed while the machine was busier.
     """
     others = [place for place in rest if place.kind == at.kind]
     turns = [at, *others, *[at] * TRIES][:TRIES]
@@ -127,27 +137,29 @@ def instead(at: Boundary, rest: Sequence[Boundary]) -> list[Boundary]:
 
 
 def death(at: Boundary, log: str) -> Boundary | None:
-    """Where the run that has written ``log`` died, if that was ``at``: which host had
-    the command may differ."""
+    """Return ``at`` with the actual host if ``log`` shows a kill there, else None."""
     rows = [line.split("\t") for line in log.splitlines()]
     mine = [row for row in rows if row[1] != "took" and row[2] == at.what]
     if len(mine) < at.nth:
         return None
     number, where, _ = mine[at.nth - 1]
     if at.phase == "within" and any(row[:2] == [number, "took"] for row in rows):
-        return None  # it had come to its end before
+        return None  # the command finished first
     return dataclasses.replace(at, name=f"{where} {at.what}")
 
 
 @dataclass(frozen=True)
 class Task:
-    """A changing task: its ``words``, and the state that it is run in, by name.
+    """A task for the crash matrix.
 
-    ``before`` is done to that state each time, such as changing a setting.
-    ``interrupts``: it stops the cluster on purpose, so that a run that is killed may
-    leave it down.
-    ``destroys``: it removes the cluster, and `restore latest` must bring back every
-    acknowledged write.
+    Attributes:
+        state: The name of the saved state that each run starts from.
+        words: The arguments for ./inv.
+        before: Applied to the state before each run, for example to change a setting.
+        interrupts: Whether the task stops the cluster, so that a kill may leave it
+            down.
+        destroys: Whether the task removes the cluster. `restore latest` must then
+            recover every acknowledged write.
     """
 
     state: str
@@ -159,7 +171,7 @@ class Task:
 
 @dataclass
 class Matrix:
-    """The trials of one task: an undisturbed run first, then one for each boundary."""
+    """The trials of one task: an undisturbed run, then one for each boundary."""
 
     name: str
     task: Task
@@ -167,15 +179,14 @@ class Matrix:
     state: State
     say: Callable[[str], None]
     results: list[tuple[Boundary, str]] = field(default_factory=list)
-    # how often a run died at each kind of boundary
+    # The number of kills at each kind of boundary.
     hits: Counter[str] = field(default_factory=Counter)
 
     def run(self, count: int, chance: random.Random) -> None:
-        """``count`` boundaries, or all if there are no more; what came of them is in
-        ``results``.
+        """Try up to ``count`` boundaries, and store the outcomes in ``results``.
 
-        No two runs are quite alike, so one may miss its boundary: then it is the turn
-        of others of that kind.
+        Runs vary slightly, so one may miss its boundary. Others of the same kind are
+        then tried.
         """
         self._prepare()
         before = portrait(self.project)
@@ -185,7 +196,7 @@ class Matrix:
             clean = self._start(log).end(LONGEST).ok()
             self._bring_back()
         end = self._end(before, clients)
-        # so nothing is left to do wherever the end is the same
+        # This also holds for every trial that ends in the same state.
         assert self.project.inv("deploy", "--json").ok().json()["changes"] == []
         places = boundaries(log.read_text(), chance)
         chosen = sample(places, count, chance)
@@ -210,7 +221,7 @@ class Matrix:
             self.say(f"{self.name}: {self.hits[kind]:5} {kind}")
 
     def _try(self, at: Boundary, before: Portrait, end: Mapping[str, str]) -> str:
-        """One trial, and what came of it, which is noted."""
+        """Run one trial, and record and return its outcome."""
         began = time.monotonic()
         self._prepare()
         try:
@@ -223,8 +234,7 @@ class Matrix:
 
     @property
     def wrong(self) -> list[str]:
-        """The boundaries at which a run must not be killed, and kinds of them at which
-        none was."""
+        """The failed trials, and the boundary kinds that were tried but never hit."""
         killed = [
             f"{place}: {result}"
             for place, result in self.results
@@ -259,7 +269,7 @@ class Matrix:
                 del self.project.env[name]
 
     def _trial(self, at: Boundary, before: Portrait, end: Mapping[str, str]) -> str:
-        """One run that is killed ``at``, and the same again; what came of it."""
+        """Kill a run at ``at``, repeat the command, and describe the outcome."""
         log = self.project.folder.parent / "killed"
         log.unlink(missing_ok=True)
         with self._writing() as clients:
@@ -270,25 +280,24 @@ class Matrix:
             if clients and not self._is_down_on_purpose():
                 clients.go_on()
             again = self.project.start(*self._words).end(LONGEST)
-            assert again.code == 0, ("the same again", again)
+            assert again.code == 0, ("the repeated command failed", again)
             reread(self.project)
             self._bring_back()
             if clients:
                 clients.go_on()
         wrong = differences(end, self._end(before, clients))
-        assert not wrong, ("another end than undisturbed", wrong)
+        assert not wrong, ("differs from an undisturbed run", wrong)
         how = (
             ("killed" if died else "killed after it") if killed.code else "not reached"
         )
-        return f"{how}, the same again took {again.seconds:.1f} s"
+        return f"{how}, the second run took {again.seconds:.1f} s"
 
     def _bring_back(self) -> None:
         if self.task.destroys:
             self.project.start("restore", "latest", "--yes").end(LONGEST).ok()
 
     def _end(self, before: Portrait, clients: Clients | None) -> dict[str, str]:
-        """What the end is like, once it is whole, with nothing lost and nothing left
-        over."""
+        """Assert that nothing is lost or left over, and return the final state."""
         project = self.project
         reread(project)
         names = [host_at(member["address"]) for member in project.config["members"]]
@@ -313,8 +322,10 @@ class Matrix:
 
     @property
     def _words(self) -> list[str]:
-        """With the name of the state's backup for `latest`: a restore that is killed
-        late has stored a newer one."""
+        """The task's arguments, with `latest` replaced by the state's backup.
+
+        A restore that is killed late has already stored a newer backup.
+        """
         names = [path.stem for path in (self.state.folder / "backups").glob("*.json")]
         return [max(names) if word == "latest" else word for word in self.task.words]
 
@@ -324,7 +335,7 @@ class Matrix:
         return Clients(self.project, {name: address(name) for name in FIVE}, pause=0.2)
 
     def _tell_restored(self, clients: Clients) -> None:
-        """A cluster that a restore has begun goes on from the backup of the state."""
+        """If the cluster was restored, register the state's backup as its origin."""
         now, first = (
             kept.cluster_id(self.project, self.state.members[0]),
             self.state.folder / "backups",
@@ -338,7 +349,7 @@ class Matrix:
                 )
 
     def _is_down_on_purpose(self) -> bool:
-        """Whether the task was between its stop and its start of the cluster."""
+        """Return whether the killed task may have stopped the cluster on purpose."""
         if self.task.destroys or not self.task.interrupts:
             return self.task.destroys
         mark = (

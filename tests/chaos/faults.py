@@ -1,4 +1,4 @@
-"""What happens to one host, and passes again."""
+"""Temporary faults of a single host."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from dataclasses import dataclass
 from tests.chaos.walk import DATA, Walk
 from tests.lab.members import FIVE, address
 
-ROOM = 900  # MiB of the small disk
+ROOM = 900  # size of the small disk in MiB
 
 
 @dataclass(frozen=True)
 class Fault:
-    """Something bad that happens to one host, and how it goes away again.
+    """A fault of one host, with functions that cause and clear it.
 
-    ``silent``: SSH does not reach the host; ``down``: its member cannot be one of those
-    that commit.
+    Attributes:
+        silent: Whether the host is unreachable over SSH.
+        down: Whether its member is certainly unable to commit.
     """
 
     name: str
@@ -55,11 +56,11 @@ def kill(walk: Walk, name: str) -> None:
 
 
 def nothing(walk: Walk, name: str) -> None:
-    """It passes by itself."""
+    """Do nothing, because the fault clears by itself."""
 
 
 def fill(walk: Walk, name: str) -> None:
-    """Its data on a disk of its own, and that as good as full."""
+    """Move the member's data to a separate disk, and fill that disk almost entirely."""
     walk.hosts.sh(name, f"rm -rf {DATA}/aside-*")
     walk.hosts.change_disk(
         name, f"mount -t tmpfs -o size={ROOM}M,mode=700 tmpfs {DATA}"
@@ -75,7 +76,7 @@ def empty(walk: Walk, name: str) -> None:
 
 
 def mute(walk: Walk, name: str) -> None:
-    """One way only: it hears the others, and we reach it."""
+    """Drop the host's packets to the other hosts. SSH to it still works."""
     walk.hosts.sh(
         name,
         "; ".join(
@@ -98,7 +99,7 @@ def unmute(walk: Walk, name: str) -> None:
 
 
 def block_incoming(walk: Walk, name: str) -> None:
-    """The other way: whatever it calls itself gets through, and nobody calls it."""
+    """Drop peer connections to the host, while its outgoing ones still work."""
     others = ", ".join(address(other) for other in FIVE if other != name)
     walk.hosts.firewall(name, f"ip saddr {{ {others} }} tcp dport 2380 drop")
 

@@ -1,5 +1,4 @@
-"""Folders of other operators: what somebody has who once copied ``config.yaml`` and
-``pki/``."""
+"""Other operators' project directories, made by copying config.yaml and pki/."""
 
 from __future__ import annotations
 
@@ -11,15 +10,14 @@ from tests.hosts import Project
 
 
 def copied(ours: Project, name: str) -> Project:
-    """A copy of the folder as it is now, in a folder ``name`` beside it; both have the
-    same backups."""
+    """Copy the project to the sibling directory ``name``. Both share one store."""
     theirs = copy.copy(ours)
     theirs.folder = ours.folder.parent / name
     theirs.folder.mkdir(exist_ok=True)
     take_keys(ours, theirs)
     theirs.config = copy.deepcopy(ours.config)
     theirs.config["backup"]["dir"] = str(ours.folder / "backups")
-    # After the loss of our folder, the store must give back ours, and not theirs.
+    # If our directory is lost, the store must return ours rather than the copy.
     theirs.config["backup"]["include_folder"] = False
     (theirs.folder / "pki" / ORIGIN).unlink(missing_ok=True)
     theirs.write()
@@ -27,8 +25,7 @@ def copied(ours: Project, name: str) -> Project:
 
 
 def take_keys(of: Project, into: Project) -> None:
-    """Replace the folder ``pki/`` by that of another operator. Its note of what this
-    folder has stored last stays."""
+    """Replace the pki/ of ``into`` with that of ``of``, but keep its origin file."""
     origin = into.folder / "pki" / ORIGIN
     note = origin.read_bytes() if origin.exists() else None
     shutil.rmtree(into.folder / "pki", ignore_errors=True)

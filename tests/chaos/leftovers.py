@@ -1,5 +1,7 @@
-"""What no task may leave, on a host or here, however it ended: looked for after the run
-that came to its good end."""
+"""Find files, units and keys that tasks left on the hosts or the control machine.
+
+Once a run has succeeded, nothing may remain of it or of an earlier, killed run.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +15,10 @@ from tests.hosts import Project
 from tests.lab.members import host_at
 
 PARTS = {".part", ".new"}
-OURS = {".etcdops", ".gitignore"}  # names that stay in the project's folder
+OURS = {".etcdops", ".gitignore"}  # permanent files in the project directory
 
-# Staged files and folders, work folders, what bars etcd, units and processes of ours.
-# One line for each.
+# Prints one line for each staged file, work directory, start barrier, unit or process
+# that etcdops left behind.
 SEARCH = r"""
 find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
     \( -path '/var/lib/etcd/*/member' -o -path /var/lib/systemd -o -path '/tmp/systemd-private-*' \
@@ -34,10 +36,10 @@ true
 
 
 def left(project: Project, names: Sequence[str], seconds: float = 20.0) -> list[str]:
-    """What is left on hosts ``names``, in the cluster and here, once that is
-    ``seconds`` old.
+    """Return the leftovers on the hosts ``names``, in etcd and on this machine.
 
-    What a killed run has begun on a host may take a moment to come to its end there.
+    Polls for up to ``seconds``, because a host script of a killed run may still be
+    finishing.
     """
     until = time.monotonic() + seconds
     while (
@@ -56,8 +58,10 @@ def _on_hosts(project: Project, names: Sequence[str]) -> list[str]:
 
 
 def _in_cluster(project: Project) -> list[str]:
-    """Keys of ours that no lease will take away; a snapshot brings those back that a
-    canary wrote meanwhile."""
+    """Return the keys under /etcdops/ that have no lease.
+
+    Keys with a lease are ignored, because a snapshot can restore those of a canary.
+    """
     name = host_at(project.config["members"][0]["address"])
     pairs = json.loads(
         project.etcdctl(name, "get --prefix /etcdops/ --keys-only --write-out=json")
@@ -70,7 +74,7 @@ def _in_cluster(project: Project) -> list[str]:
 
 
 def _here(project: Project) -> list[str]:
-    """In the project's folder, and in the place for temporary files."""
+    """Return the leftovers in the project directory and the temporary directory."""
     strange = [
         path
         for path in project.folder.rglob("*")
@@ -85,8 +89,7 @@ def _here(project: Project) -> list[str]:
 
 
 def temporary(project: Project) -> Path:
-    """Where ./inv puts its temporary files: a folder of the test's own, so that what it
-    forgets is seen."""
+    """Give ./inv a private TMPDIR, so that leftovers are visible, and return it."""
     folder = project.folder.parent / "temporary"
     folder.mkdir(exist_ok=True)
     project.env["TMPDIR"] = str(folder)

@@ -1,7 +1,8 @@
-"""Which tests prove that etcdops behaves right in each of 25 faults.
+"""The fault matrix: 25 faults, and the tests that cover each.
 
-``tests/unit/test_matrix.py`` looks that they are there. A test of chaos/ that stands in
-no line is missing in one. after_faults.py has the state that each fault leaves.
+tests/unit/test_matrix.py checks that these tests exist, and that the matrix lists every
+test in the chaos/ files that it references. after_faults.py builds the state that each
+fault leaves.
 """
 
 from __future__ import annotations
@@ -10,8 +11,7 @@ from typing import NamedTuple
 
 
 class Scenario(NamedTuple):
-    """A fault, what is right then, and the tests that make it happen, as
-    ``FILE::TEST[ID]`` below tests/."""
+    """A fault, the expected behavior, and tests as ``FILE::TEST[ID]`` under tests/."""
 
     fault: str
     right: str
@@ -28,9 +28,9 @@ def _tests(folder: str, **files: str) -> tuple[str, ...]:
 
 MATRIX = {
     1: Scenario(
-        "a host cannot be reached at the first start",
-        "nothing is started; if it dies in between, what is up is told, and the same"
-        " command goes on",
+        "a host is unreachable during the first start",
+        "nothing starts; if the host dies midway, the state is reported and the same"
+        " command continues",
         (
             *_tests(
                 "lab",
@@ -49,8 +49,9 @@ MATRIX = {
         ),
     ),
     2: Scenario(
-        "the first deploy again, on a living cluster",
-        "nothing to do; never a new token, never state new over data",
+        "deploy is repeated on a running cluster",
+        "nothing changes; the token is kept, and existing data is never bootstrapped"
+        " again",
         _tests(
             "lab",
             deploy="from_nothing_to_a_cluster_and_then_nothing_to_do",
@@ -58,21 +59,22 @@ MATRIX = {
         ),
     ),
     3: Scenario(
-        "data of another cluster on one host",
-        "refused by name; set aside by its owner, never deleted",
+        "one host has data of a different cluster",
+        "deploy is refused and names the host; the data is never deleted, only set"
+        " aside by its owner",
         _tests(
             "lab", guards="unfit_host[data-of-another-cluster] host_of_another_cluster"
         ),
     ),
     4: Scenario(
-        "one member begins with another token",
-        "told; only what has never joined is set aside",
+        "one member starts with a different token",
+        "the mismatch is reported; only data that never joined is set aside",
         _tests("lab", guards="one_member_begins_with_another_token"),
     ),
     5: Scenario(
-        "the data disk is not mounted, or wiped, and the service starts",
-        "the guard keeps it down, at boot too; replace-member is what is proposed, and"
-        " the others are not touched",
+        "the service starts with its data disk unmounted or wiped",
+        "the guard keeps etcd down, also at boot; replace-member is recommended, and"
+        " the other members are untouched",
         _tests(
             "lab",
             guards="lost_data_directory_of_a_member",
@@ -80,16 +82,16 @@ MATRIX = {
         ),
     ),
     6: Scenario(
-        "two of three are wiped",
-        "nothing happens by itself; recover, from the survivor, when somebody says so",
+        "two of three members are wiped",
+        "nothing happens automatically; recover uses the survivor once confirmed",
         (
             *_tests("chaos", disk="two_of_three_are_wiped"),
             *_tests("lab", recover="two_of_three_hosts_are_lost"),
         ),
     ),
     7: Scenario(
-        "a member is away during a restart, an upgrade, a defragmentation or a renewal",
-        "stopped before a second voter goes down; what goes on from there is said",
+        "a member is down during a restart, upgrade, defragmentation or renewal",
+        "the task stops before a second voter goes down, and reports how to continue",
         (
             *_tests(
                 "lab",
@@ -112,9 +114,9 @@ MATRIX = {
         ),
     ),
     8: Scenario(
-        "the line is lost in the middle of a task",
-        "what is done there is done whole or not at all; the same command goes on from"
-        " what it sees",
+        "the connection is lost in the middle of a task",
+        "each change on the host is atomic; the same command continues from the"
+        " observed state",
         (
             *_tests(
                 "lab",
@@ -128,8 +130,8 @@ MATRIX = {
         ),
     ),
     9: Scenario(
-        "two operators at once",
-        "the second one is refused, and told who has it",
+        "two operators run tasks at once",
+        "the second is refused and told who holds the lock",
         (
             *_tests(
                 "unit/remote/runs",
@@ -150,7 +152,7 @@ MATRIX = {
     ),
     10: Scenario(
         "the leader dies while a member is added or promoted",
-        "what the membership says decides; never added twice",
+        "the member list decides how to continue; no member is added twice",
         _tests(
             "lab",
             replace="wiped_directory_and_then_a_new_host_while_the_leader_dies",
@@ -158,13 +160,14 @@ MATRIX = {
         ),
     ),
     11: Scenario(
-        "the new member never starts",
-        "a learner at most, which is taken out again; the cluster is as it was",
+        "a new member never starts",
+        "it never becomes more than a learner and is removed again; the cluster is"
+        " unchanged",
         _tests("lab", growth="one_that_never_starts_leaves_the_cluster_as_it_was"),
     ),
     12: Scenario(
-        "one of three is dead, and another is to be added",
-        "refused: remove first, as replace-member does",
+        "a member is added while one of three is dead",
+        "refused; the dead member must be removed first, as replace-member does",
         _tests(
             "lab",
             growth="nobody_is_added_while_one_is_down",
@@ -172,8 +175,8 @@ MATRIX = {
         ),
     ),
     13: Scenario(
-        "a removal that would cost the quorum",
-        "refused, with the arithmetic",
+        "a removal would lose the quorum",
+        "refused, with the number of voters left and needed",
         _tests(
             "lab",
             membership=(
@@ -184,7 +187,7 @@ MATRIX = {
     ),
     14: Scenario(
         "the host of a removed member comes back",
-        "its unit is gone, its data set aside; it stays down",
+        "its unit is removed and its data set aside; etcd stays down",
         _tests(
             "lab",
             membership=(
@@ -193,7 +196,7 @@ MATRIX = {
         ),
     ),
     15: Scenario(
-        "a snapshot that is cut, has a flipped bit, or is of another cluster",
+        "a snapshot is truncated, corrupted, or from a different cluster",
         "refused before anything stops",
         _tests(
             "lab",
@@ -202,9 +205,10 @@ MATRIX = {
         ),
     ),
     16: Scenario(
-        "a backup from a member that is behind, cut off or a learner; a full disk where"
-        " it goes",
-        "another member, or none; what was there stays, and nothing half-made",
+        "a backup's source is lagging, partitioned or a learner, or the target disk"
+        " is full",
+        "a different member is used, or no backup is taken; existing backups stay,"
+        " and no partial file remains",
         (
             *_tests(
                 "lab",
@@ -233,7 +237,7 @@ MATRIX = {
     ),
     17: Scenario(
         "a restore fails on one of three hosts",
-        "nothing is renamed anywhere, and the old cluster serves",
+        "nothing is renamed on any host, and the old cluster keeps serving",
         _tests(
             "lab",
             restore=(
@@ -243,8 +247,8 @@ MATRIX = {
         ),
     ),
     18: Scenario(
-        "an old member is alive after a restore",
-        "another token keeps it out; it is told, and the way out is written down",
+        "an old member is running after a restore",
+        "the new token keeps it out; it is reported, with a documented remedy",
         _tests(
             "lab",
             recover=(
@@ -253,14 +257,14 @@ MATRIX = {
         ),
     ),
     19: Scenario(
-        "one member alone is restored, by hand",
-        "no task does it; it is found, and replaced",
+        "a single member is restored by hand",
+        "no task does this; the member is detected and replaced",
         _tests("lab", replace="one_member_restored_by_hand"),
     ),
     20: Scenario(
-        "NOSPACE",
-        "red on 3.4, too; the way out in the right order, never the alarm first, and"
-        " never CORRUPT",
+        "the NOSPACE alarm is raised",
+        "reported as unhealthy, also on 3.4; space is freed before the alarm is"
+        " cleared, and CORRUPT is never cleared",
         (
             *_tests(
                 "lab",
@@ -274,8 +278,8 @@ MATRIX = {
     ),
     21: Scenario(
         "the disk of one member is full",
-        "it goes down and the others serve; nothing is begun that needs room; with room"
-        " it is back",
+        "it goes down while the others serve; no task that needs space starts; it"
+        " returns once space is freed",
         (
             *_tests("chaos", disk="disk_is_full_on_one_member"),
             *_tests("lab", space="no_defragmentation_without_room_on_the_disk"),
@@ -285,8 +289,9 @@ MATRIX = {
         ),
     ),
     22: Scenario(
-        "silent corruption, and CORRUPT",
-        "the minority is named by its hash and replaced; the alarm never ends first",
+        "data is silently corrupted, or the CORRUPT alarm is raised",
+        "the minority is identified by its hash and replaced before the alarm is"
+        " cleared",
         (
             *_tests("chaos", disk="flipped_byte_and_its_member_replaced"),
             *_tests(
@@ -300,9 +305,9 @@ MATRIX = {
         ),
     ),
     23: Scenario(
-        "certificates that have ended or are wrong, clocks that differ",
-        "told before; no restart into it; renewed without one; another CA only by way"
-        " of a bundle",
+        "certificates are expired or wrong, or clocks differ",
+        "reported in advance; no member is restarted with them; renewal needs no"
+        " restart; a new CA is introduced only through a bundle",
         (
             *_tests(
                 "chaos",
@@ -323,9 +328,9 @@ MATRIX = {
         ),
     ),
     24: Scenario(
-        "an upgrade that cannot be, or goes wrong",
-        "refused before anything is done; one that does not come back gets its old"
-        " release again",
+        "an upgrade is impossible or fails",
+        "refused before any change; a member that does not restart is rolled back to"
+        " its old release",
         (
             *_tests("lab", upgrade="what_cannot_be_is_said_before_anything_is_done"),
             *_tests(
@@ -336,8 +341,8 @@ MATRIX = {
         ),
     ),
     25: Scenario(
-        "quorum is lost, and some of it comes back during the recovery",
-        "the others are proven to be down first, and looked for afterwards",
+        "the quorum is lost, and some members return during the recovery",
+        "the lost members are verified to be down first, and checked again afterwards",
         (
             *_tests(
                 "lab",

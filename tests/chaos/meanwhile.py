@@ -1,5 +1,4 @@
-"""A task while one host has a fault: how it may end then, and that it ends well once
-the fault is gone."""
+"""Run a task while one host has a fault, and again after the fault has cleared."""
 
 from __future__ import annotations
 
@@ -15,9 +14,14 @@ from tests.lab import kept
 
 @dataclass(frozen=True)
 class Meanwhile:
-    """A task while one host has a fault, and with what it may end: where SSH does not
-    reach the host, where its member does not answer, and where either may be.
-    ``again``: it must end well once the fault is gone."""
+    """A task and the exit codes that it may have during a fault.
+
+    Attributes:
+        silent: The codes allowed if the host is unreachable over SSH.
+        down: The codes allowed if its member does not respond.
+        perhaps: The codes allowed if its member may or may not respond.
+        again: Whether a failed task must succeed once the fault has cleared.
+    """
 
     name: str
     words: Callable[[Walk, str], Sequence[str]]
@@ -27,7 +31,7 @@ class Meanwhile:
     again: bool = True
 
     def codes(self, fault: Fault) -> frozenset[int]:
-        """How it may end."""
+        """Return the exit codes that are allowed during ``fault``."""
         return (
             self.silent if fault.silent else self.down if fault.down else self.perhaps
         )
@@ -47,7 +51,7 @@ def to_another(walk: Walk, name: str) -> Sequence[str]:
 def whoever(
     words: Callable[[Walk], Sequence[str]],
 ) -> Callable[[Walk, str], Sequence[str]]:
-    """The same, whichever host it is that has the fault."""
+    """Adapt ``words`` to accept, and ignore, the name of the faulty host."""
     return lambda walk, name: words(walk)
 
 
@@ -104,8 +108,7 @@ def suffering(walk: Walk, fault: Fault, name: str) -> Iterator[None]:
 
 
 def meanwhile(walk: Walk) -> tuple[str, str]:
-    """A fault of one host, a task while it lasts, and that task again where it did not
-    end well."""
+    """Run a random task during a random fault, and retry it later if it failed."""
     fault, name = walk.chance.choice(FAULTS), walk.choose(walk.names)
     task = walk.chance.choice(
         [task for task in MEANWHILE if task.name != "restore" or walk.backups]

@@ -1,5 +1,4 @@
-"""The moves of the walk: tasks on a whole cluster, harm that is for good, and the table
-of them all."""
+"""The moves of the random walk: ordinary tasks, permanent failures and their table."""
 
 from __future__ import annotations
 
@@ -39,11 +38,11 @@ from tests.lab.moments import DAMAGE_DATABASE
 from tests.phrases import phrase
 from tests.process import Process
 
-# Tasks on a whole cluster
+# Tasks on a healthy cluster
 
 
 def simple(name: str, *words: str) -> Callable[[Walk], tuple[str, str]]:
-    """A task that must end well."""
+    """Return a move that runs one task, which must succeed."""
 
     def make(walk: Walk) -> tuple[str, str]:
         walk.inv(*words).ok()
@@ -83,11 +82,11 @@ def remove(walk: Walk) -> tuple[str, str]:
 
 
 def move(walk: Walk) -> tuple[str, str]:
-    """A host gets another address, and its old one again."""
+    """Change a host's address, then change it back."""
     name = walk.choose(walk.names)
     here, there = address(name), new_address(name)
-    # One host has a further address, which no certificate names: etcd's connections
-    # must not leave from there.
+    # One host has a second address that no certificate includes. Remove it, so that
+    # etcd's connections cannot originate from it.
     further = walk.hosts.sh(
         name, f"ip address del {FURTHER} 2>/dev/null && echo yes; true"
     )
@@ -112,14 +111,17 @@ def release(walk: Walk) -> tuple[str, str]:
 
 
 def transport(walk: Walk) -> tuple[str, str]:
-    """Clients go by what config.yaml says, which changes while both are let in."""
+    """Disable TLS and enable it again.
+
+    The clients follow config.yaml, which changes while both schemes are accepted.
+    """
     for words in (("disable-tls", "--close-https"), ("enable-tls", "--close-http")):
         walk.inv(*words, "--yes").ok()
         walk.clients.go_on()
     return "disable-tls and enable-tls", "done"
 
 
-# Harm that is for good, and the way out of it
+# Permanent failures and their recovery
 
 
 def lost_disk(walk: Walk) -> tuple[str, str]:
@@ -140,22 +142,22 @@ def lost_host(walk: Walk) -> tuple[str, str]:
         walk.inv(*a_replacement(walk, name)).ok()
     finally:
         walk.hosts.lab.on(name)
-    # The others refuse its etcd, which therefore never gets ready.
+    # The other members reject its etcd, so it never becomes ready.
     walk.hosts.eventually(
         lambda: walk.hosts.sh(name, "systemctl is-active etcd; true") == "activating",
         PATIENCE,
     )
     walk.clients.go_on(20)
     assert walk.hosts.sh(name, "systemctl is-active etcd; true") == "activating"
-    walk.hosts.sh(name, BARE)  # it comes back as another machine
+    walk.hosts.sh(name, BARE)  # reuse it as a new machine
     return "host lost, replace-member --with", "done"
 
 
 def lost_quorum(walk: Walk) -> tuple[str, str]:
-    """Hosts are lost until the rest is no quorum; new ones come in their places.
+    """Power off hosts until the quorum is lost, recover, and restore on all hosts.
 
-    Before the last of them goes, only all that are left make a quorum: so each survivor
-    has all that is acknowledged.
+    Before the last host goes down, the remaining members are exactly a quorum, so every
+    survivor has all acknowledged writes.
     """
     names, old = (
         walk.chance.sample(walk.names, len(walk.names)),
@@ -170,7 +172,7 @@ def lost_quorum(walk: Walk) -> tuple[str, str]:
         str(kept.cluster_id(walk.project, survivors[0])), Origin(str(old), ALL)
     )
     walk.clients.go_on()
-    for name in lost:  # one by one, for together they would go on as the old cluster
+    for name in lost:  # one at a time, or they would resume the old cluster
         walk.hosts.lab.on(name)
         walk.hosts.sh(name, BARE)
     taken = walk.inv("backup", "--json").ok().json()["name"]
@@ -180,7 +182,10 @@ def lost_quorum(walk: Walk) -> tuple[str, str]:
 
 
 def going_back(after: str) -> Callable[[Walk], tuple[str, str]]:
-    """To a random write that only a log has: at once, or ``after`` a disaster."""
+    """Return a move that restores to a random revision found only in the WAL.
+
+    If ``after`` names one of ``DISASTERS``, that disaster happens first.
+    """
 
     def make(walk: Walk) -> tuple[str, str]:
         old = str(kept.cluster_id(walk.project, walk.names[0]))
@@ -224,9 +229,10 @@ DISASTERS: dict[str, Callable[[Walk], None]] = {
 
 
 def away_during_a_restore(walk: Walk) -> tuple[str, str]:
-    """Most hosts are off while a backup is restored without them.
+    """Restore a backup while a majority of the hosts is off.
 
-    When they are back, they serve the old cluster, until each has joined the new one.
+    When those hosts return, they serve the old cluster until each is added to the new
+    one.
     """
     taken = walk.inv("backup", "--json").ok().json()["name"]
     names, members = (
@@ -253,7 +259,7 @@ def away_during_a_restore(walk: Walk) -> tuple[str, str]:
 
 
 def addresses_changed(walk: Walk) -> tuple[str, str]:
-    """After a power cut, two hosts have each other's address; later their own again."""
+    """Swap two hosts' addresses, as after a power cut, then swap them back."""
     pair = walk.chance.sample(walk.names, 2)
     with_further = [
         name
@@ -273,7 +279,7 @@ def addresses_changed(walk: Walk) -> tuple[str, str]:
 
 
 def _change_addresses(walk: Walk, pair: list[str]) -> None:
-    """The hosts, config.yaml and the file with the hosts' keys get each other's."""
+    """Swap the pair's addresses on the hosts, in config.yaml and in known_hosts."""
     members = {member["name"]: member for member in walk.project.config["members"]}
     one, other = (members[name]["address"] for name in pair)
     for name, old in zip(pair, (one, other), strict=True):
@@ -291,16 +297,16 @@ def _change_addresses(walk: Walk, pair: list[str]) -> None:
         for line in known.read_text().splitlines()
     ]
     known.write_text("\n".join([*lines, ""]))
-    # this machine and the hosts still look for the addresses at the old places
+    # The ARP caches still map the addresses to the old hosts.
     walk.hosts.eventually(lambda: walk.inv("status").code != 4, PATIENCE)
 
 
 def by_cron(walk: Walk) -> tuple[str, str]:
-    """A backup by cron in the middle of another move.
+    """Start a backup, as cron would, in the middle of another move.
 
-    It may fail only where no member could give it.
+    The backup may fail only during a fault or a restore.
     """
-    left_out = by_cron, lost_folder  # cron is lost together with the folder
+    left_out = by_cron, lost_folder  # the cron job is lost with the directory
     move = walk.chance.choice(
         [move for move in MOVES if move.make not in left_out and move.may(walk)]
     )

@@ -1,4 +1,4 @@
-"""An application that logs in as Patroni does. It keeps the files that it was given."""
+"""An application that logs in like Patroni and keeps its original credentials."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A question that waits for its answer while something else happens: the answer must
-not do harm."""
+"""Change the cluster while a confirmation prompt waits; answering must be safe."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from tests.phrases import phrase
 
 @dataclass(frozen=True)
 class Question:
-    """A task that asks, without its --yes, and how its question ends."""
+    """A task that prompts without --yes, a part of its prompt, and the answer."""
 
     words: Callable[[Walk, str], Sequence[str]]
     prompt: str = phrase("[yes/no]")
@@ -46,11 +45,13 @@ QUESTIONS = (
 
 @dataclass(frozen=True)
 class Change:
-    """What happens to member ``name`` or to all while the question waits, and how the
-    task may end then.
+    """An event that happens while the prompt waits.
 
-    ``before``: what has happened to that member when the task begins, which is about
-    the same one.
+    Attributes:
+        happen: Causes the event, on one member or on the whole cluster.
+        codes: The exit codes that the task may then have.
+        before: A script to run on that member's host before the task starts. If set,
+            the task targets the same member.
     """
 
     name: str
@@ -82,14 +83,13 @@ CHANGES = (
         frozenset({0, 3}),
         before="systemctl stop etcd",
     ),
-    # stop asks before it takes it
+    # stop prompts before it takes the lock.
     Change("another run takes the lock", another_run, frozenset({0, 4})),
 )
 
 
 def answered_late(walk: Walk) -> tuple[str, str]:
-    """Somebody answers yes to a question that is out of date by now; then the same
-    command ends well."""
+    """Confirm a prompt that has become stale. If the task fails, a retry must work."""
     change, name = walk.chance.choice(CHANGES), walk.choose(walk.names)
     question = walk.chance.choice(
         [question for question in QUESTIONS if question.may(walk)]
@@ -109,7 +109,7 @@ def answered_late(walk: Walk) -> tuple[str, str]:
         walk.say(f"     {done.code}: {' | '.join(done.stdout.splitlines()[-2:])}")
         assert done.code in change.codes, (change.name, words, done)
     reread(walk.project)
-    if done.code:  # as soon as the member is back
+    if done.code:  # succeeds once the member is back
         walk.hosts.eventually(lambda: walk.inv(*words, "--yes").code == 0, PATIENCE)
     if words[0] == "restore":
         walk.restored(words[1])

@@ -1,4 +1,4 @@
-"""Somebody practises the total loss on a spare host, while the cluster serves."""
+"""Rehearse a total loss on a spare host while the cluster keeps serving."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.lab.members import address
 
 
 def as_copy(walk: Walk) -> tuple[str, str]:
-    """As docs/rehearse.md says. The copy has all that the store had before."""
+    """Follow docs/rehearse.md, and assert that the copy has all archived writes."""
     spare = walk.choose(walk.spare)
     theirs = _folder_from_store(walk, spare, "--of-cluster=test", "--name=staging")
     stored = kept.keys(walk.project, walk.names[0]).keys()
@@ -27,7 +27,7 @@ def as_copy(walk: Walk) -> tuple[str, str]:
 
 
 def under_own_name(walk: Walk) -> tuple[str, str]:
-    """That would be the real thing, and the store shows that the cluster still runs."""
+    """Restore under the real name; this is refused while the cluster still writes."""
     theirs = _folder_from_store(walk, walk.choose(walk.spare))
     walk.archiver.catches_up()
     theirs.start("restore", "latest", "--yes").end(LONGEST).failed(3)

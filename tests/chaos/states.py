@@ -1,5 +1,4 @@
-"""States of hosts that a test comes back to in a second or two, and what a state looks
-like from outside."""
+"""Save host states, return to them within seconds, and compare them."""
 
 from __future__ import annotations
 
@@ -17,15 +16,15 @@ from tests.lab.members import FIVE, reread
 
 SAVED = "/root/saved"
 
-# All that a task may change on a host; releases by hard links, since nobody writes into
-# one that is in place.
+# Everything that a task may change on a host. Releases are saved separately as hard
+# links, because an installed release is never modified.
 PLACES = (
     "etc/etcd etc/systemd/system usr/local var/lib/etcd var/backups/etcd"
     " var/lib/etcdops var/lib/systemd/timers"
 )
-# Everywhere before anything is saved or comes back anywhere, and all of it before any
-# member starts: one that still ran beside others that had begun again would commit with
-# them what the state knows nothing of.
+# Each phase must finish on all hosts before the next one starts. A member that was
+# still running next to restarted ones would commit writes that are not in the saved
+# state.
 STOP = "systemctl stop etcd.service 2>/dev/null; true"
 START = """
 [ ! -e /etc/systemd/system/multi-user.target.wants/etcd.service ] || systemctl start --no-block etcd.service
@@ -58,8 +57,8 @@ systemctl daemon-reload
 systemctl reset-failed
 """
 
-# What is to be seen of a state: each path with kind, mode, owner and digest; small
-# texts whole; units; accounts.
+# Prints each path with its type, mode, owner and digest (or contents, for small text
+# files), followed by the units, etcd's environment and its account.
 PORTRAIT = r"""
 cd /
 for each in etc/etcd opt usr/local/bin usr/local/lib usr/local/sbin etc/systemd/system var/backups/etcd; do
@@ -83,7 +82,7 @@ pid=$(systemctl show etcd.service -P MainPID)
     "$(tr '\0' '\n' </proc/$pid/environ | grep ^ETCD | grep -v ^ETCD_INITIAL_ | sort | base64 -w0)"
 echo "account	$(getent passwd etcd | cut -d: -f1,6,7)"
 """
-TIME = re.compile(r"\b\d{8}T\d{6}Z\b")  # in the name of what a run has retired
+TIME = re.compile(r"\b\d{8}T\d{6}Z\b")  # in the names of retired files
 MASKS = (
     (re.compile(r"test-\d{8}T\d{6}Z-[0-9a-f]{8}"), "TOKEN"),
     (re.compile(r"\b[0-9a-f]{12,64}\b"), "ID"),
@@ -97,11 +96,11 @@ class State:
 
     name: str
     folder: Path
-    members: Sequence[str]  # the hosts that members run on
+    members: Sequence[str]  # hosts that run a member
 
     @classmethod
     def save(cls, project: Project, name: str) -> State:
-        """What is there now, under this name; members run afterwards as they did."""
+        """Save the current state as ``name``, stopping the members for the copy."""
         folder = project.folder.parent / "saved" / name
         shutil.copytree(project.folder, folder, symlinks=True)
         active = project.hosts.each("systemctl is-active etcd; true", FIVE)
@@ -112,7 +111,7 @@ class State:
         )
 
     def come_back(self, project: Project) -> None:
-        """All of it as it was, and the cluster serving, if there is one."""
+        """Return to this state, and wait until its cluster, if any, can commit."""
         for script in (END, COME_BACK, START):
             _each(project, script, self.name)
         shutil.rmtree(project.folder)
@@ -146,7 +145,7 @@ def _each(project: Project, script: str, name: str) -> None:
 
 
 def portrait(project: Project) -> Portrait:
-    """What the hosts and the project look like now."""
+    """Capture the current state of the hosts and the project."""
     raw = project.hosts.each(PORTRAIT, FIVE)
     pki = project.folder / "pki"
     files = (
@@ -166,17 +165,16 @@ def portrait(project: Project) -> Portrait:
 
 @dataclass(frozen=True)
 class Portrait:
-    """What is to be seen of a state."""
+    """The observable state of the hosts and the project."""
 
     hosts: Mapping[str, str]
     pki: Mapping[str, tuple[str, str]]
     config: str
 
     def lines(self, before: Portrait) -> dict[str, str]:
-        """It as lines that two ways to one state have in common, each under where it
-        is.
+        """Return a normalized description, keyed by location, for comparing runs.
 
-        What is random (keys, certificates, ids) is told by whether it is that of
+        IDs are masked. Keys and certificates are reduced to whether they differ from
         ``before``.
         """
         lines = {"config.yaml": self.config}
@@ -197,7 +195,7 @@ class Portrait:
 
 
 def differences(one: Mapping[str, str], other: Mapping[str, str]) -> list[str]:
-    """Where two portraits are not the same."""
+    """Describe each location at which two portraits differ."""
     lines = []
     for place in sorted({*one, *other}):
         if one.get(place) != other.get(place):
@@ -232,7 +230,7 @@ def _masked(text: str) -> str:
 
 
 def members_of(project: Project, name: str) -> list[tuple[object, ...]]:
-    """The member list apart from ids, as the member on this host has it."""
+    """Return the member list without IDs, according to the member on host ``name``."""
     members: Sequence[dict[str, Any]] = json.loads(
         project.etcdctl(name, "member list --write-out=json")
     )["members"]

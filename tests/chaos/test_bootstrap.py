@@ -1,4 +1,4 @@
-"""A first start that goes wrong on some of the hosts."""
+"""Faults during the first start of a cluster."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ UNSURE = (
 )
 
 
-def test_two_hosts_are_lost_while_the_members_start(
+def test_deploy_resumes_after_two_hosts_fail_during_bootstrap(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """1: who did not come up is told; the one that is left waits, and nothing begins
-    anew when the others are back."""
+    """Fault 1: the remaining member waits, and the next deploy keeps the token."""
     new = project()
     for name in NAMES[1:]:
         hosts.hold(name, "timeout", when='[ "$2" = systemctl ]')
@@ -47,8 +46,10 @@ def test_two_hosts_are_lost_while_the_members_start(
     settled(new)
 
 
-def test_members_cannot_call_each_other(project: NewProject, hosts: Hosts) -> None:
-    """1: a firewall between all of them; nothing begins until it is gone."""
+def test_deploy_is_refused_while_peer_ports_are_blocked(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Fault 1: deploy is refused until the firewall allows peer traffic."""
     new = project()
     for name in NAMES:
         hosts.firewall(name, "iifname host0 tcp dport 2380 drop")

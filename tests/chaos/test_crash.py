@@ -1,10 +1,11 @@
-"""The crash matrix: each changing task, killed at each of its boundaries, and the same
-command again.
+"""The crash matrix: kill each changing task at its boundaries, then repeat it.
 
-The cluster goes on serving, the second run ends well and where an undisturbed one does,
-no acknowledged write is lost, and nothing is left over, here or on a host. A task with
-more than ETCDOPS_CRASH_SAMPLE boundaries (40) has as many of them tried, others each
-time; ETCDOPS_CRASH_SEED is which, and is printed.
+The cluster must keep serving, and the second run must succeed and reach the same state
+as an undisturbed run. No acknowledged write may be lost, and nothing may be left over
+on a host or on the control machine.
+
+ETCDOPS_CRASH_SAMPLE (default 40) limits the boundaries tried per task. They are chosen
+at random; set ETCDOPS_CRASH_SEED to the printed seed to repeat a run.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ TASKS = {
 
 @pytest.fixture(scope="module")
 def place(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
-    """A project whose hosts come back to any state that was saved."""
+    """A project on five hosts, which the tests reset to saved states."""
     folder = tmp_path_factory.mktemp("crash") / "project"
     folder.mkdir()
     with hosts.more(len(FIVE)):
@@ -94,7 +95,7 @@ def place(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pr
 
 @pytest.fixture(scope="module")
 def state(place: Project) -> Callable[[str], State]:
-    """Each state that a task asks for, made when one first does."""
+    """A function that returns a saved state by name, building it on first use."""
     bare = State.save(place, "bare")
 
     @functools.cache
@@ -117,8 +118,7 @@ def state(place: Project) -> Callable[[str], State]:
 
 @pytest.fixture
 def say(capfd: pytest.CaptureFixture[str]) -> Callable[[str], None]:
-    """Prints at once, also from a worker of pytest-xdist, whose standard output nobody
-    sees."""
+    """A function that prints immediately, even in a pytest-xdist worker."""
 
     def print_(text: str) -> None:
         with capfd.disabled():
@@ -129,7 +129,7 @@ def say(capfd: pytest.CaptureFixture[str]) -> Callable[[str], None]:
 
 @pytest.mark.timeout(900 + SAMPLE * 300)
 @pytest.mark.parametrize("name", TASKS)
-def test_killed_anywhere_the_same_command_ends_it(
+def test_killed_task_completes_when_run_again(
     place: Project, state: Callable[[str], State], say: Callable[[str], None], name: str
 ) -> None:
     task = TASKS[name]

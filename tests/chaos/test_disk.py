@@ -1,4 +1,4 @@
-"""Data that is lost, damaged, of another time, or on a disk that is full."""
+"""Lost or corrupted data, and full disks."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ OTHERS = ("etcd01", "etcd03")
 DB = f"{DATA}/member/snap/db"
 
 
-def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
-    """6: nothing is done by itself; what the survivor has becomes a new cluster when
-    somebody says so."""
+def test_recover_is_required_after_two_of_three_members_are_wiped(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Fault 6: nothing happens automatically; recover uses the survivor's data."""
     new = project()
     new.inv("deploy").ok()
     with Writer(new) as writer:
@@ -33,7 +34,7 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     state = hosts.each(
         "systemctl start etcd 2>/dev/null; systemctl is-active etcd; true", OTHERS
     )
-    # failed, if systemd has noticed the kill before the stop
+    # The state is "failed" if systemd noticed the kill before the stop.
     assert set(state.values()) <= {"inactive", "failed"}
     new.inv("restart").failed(3)
     assert "unhealthy" in new.refusal_kinds()
@@ -49,8 +50,10 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     settled(new)
 
 
-def test_disk_is_full_on_one_member(project: NewProject, hosts: Hosts) -> None:
-    """21: that member goes down, and the others serve; with room again it is back."""
+def test_cluster_keeps_serving_while_one_disk_is_full(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Fault 21: the others keep serving, and the member starts once space is freed."""
     new = project()
     hosts.sh(
         "etcd02",
@@ -95,9 +98,8 @@ FLIP = (
 )
 
 
-def test_flipped_byte_and_its_member_replaced(ours: Project, five: Hosts) -> None:
-    """22: found by its hash, at the end of a restart, too, and replaced while the
-    cluster serves."""
+def test_corrupted_member_is_detected_and_replaced(ours: Project, five: Hosts) -> None:
+    """Fault 22: check-data and restart both detect the different hash."""
     with ours.changed(
         "cluster", settings={"feature-gates": "InitialCorruptCheck=false"}
     ):

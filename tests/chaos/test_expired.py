@@ -1,4 +1,4 @@
-"""Certificates that have ended while the cluster serves."""
+"""Certificates that expire while the cluster is serving."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from tests.phrases import phrase
 X509_ERROR = "certificate has expired"  # from Go's TLS library, via etcdctl
 
 
-def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) -> None:
-    """23: nothing is restarted into it, each is named with what to do, and renewal
-    needs no restart."""
+def test_expired_certificates_are_renewed_without_a_restart(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Fault 23: restart is refused, and doctor reports each expired certificate."""
     new = project()
     old_authorities(new.folder / "pki")
     new.inv("deploy").ok()
@@ -49,11 +50,10 @@ def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) 
     assert writer.lost() == {}
 
 
-def test_member_that_was_restarted_with_an_ended_pair(
+def test_member_with_expired_peer_certificate_rejoins_after_renewal(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """23: its peers let it in as soon as it is renewed; the others serve, and are not
-    restarted meanwhile."""
+    """Fault 23: the other members keep serving and are not restarted."""
     new = project()
     old_authorities(new.folder / "pki")
     new.inv("deploy").ok()

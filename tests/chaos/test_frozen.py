@@ -1,5 +1,4 @@
-"""A member whose process stands still (SIGSTOP): its ports are open, its connections
-live, and nobody answers."""
+"""A member frozen by SIGSTOP: its connections stay open, but it never responds."""
 
 from __future__ import annotations
 
@@ -25,9 +24,10 @@ def frozen(project: Project, name: str) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_frozen_member(cluster: Project, hosts: Hosts, who: str) -> None:
-    """7, 16: the others elect and serve; it comes back by itself with all that was
-    written meanwhile."""
+def test_cluster_tolerates_a_frozen_member(
+    cluster: Project, hosts: Hosts, who: str
+) -> None:
+    """Faults 7 and 16: the others keep serving, and the member catches up later."""
     first, _, led = in_turn(cluster)
     name = led if who == "leader" else first
     other = min(set(NAMES) - {name})

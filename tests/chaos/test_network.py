@@ -1,5 +1,4 @@
-"""Hosts that lose power or the line, whole or one way, while the cluster is written
-to."""
+"""Power cuts and full or one-way network partitions while clients are writing."""
 
 from __future__ import annotations
 
@@ -17,16 +16,15 @@ from tests.lab.writer import Writer
 
 
 def impatient(project: Project) -> contextlib.AbstractContextManager[None]:
-    """Waits for nobody for longer than it takes to see what is said then."""
+    """Shorten the command timeout, so that tasks give up on a lost host sooner."""
     return project.changed("ssh", command_timeout=12)
 
 
 @pytest.mark.parametrize("fault", ["off", "cut"])
-def test_another_member_is_lost_while_one_restarts(
+def test_rolling_restart_stops_when_another_member_is_lost(
     cluster: Project, hosts: Hosts, fault: str
 ) -> None:
-    """7: the run stops before it takes a second voter down, and the same command goes
-    on later."""
+    """Fault 7: the run stops before the next restart, and a later run continues."""
     first, second, led = in_turn(cluster)
     before = hosts.each(PROCESS)
     with (
@@ -51,9 +49,10 @@ def test_another_member_is_lost_while_one_restarts(
     cluster.inv("deploy").ok()
 
 
-def test_line_is_cut_in_the_middle_of_a_command(cluster: Project, hosts: Hosts) -> None:
-    """8: what the command does is whole or not done; the run ends in bounded time, and
-    the next one goes on."""
+def test_deploy_resumes_after_connection_loss_during_a_command(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """Fault 8: no file is half-written, the run fails, and the next one continues."""
     first, second, led = in_turn(cluster)
     before = hosts.each(PROCESS)
     with (
@@ -91,10 +90,10 @@ def leads_elsewhere(project: Project, name: str) -> bool:
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_member_that_sends_nothing_to_the_others(
+def test_cluster_tolerates_a_member_that_cannot_reach_its_peers(
     cluster: Project, hosts: Hosts, who: str
 ) -> None:
-    """7, 16: it hears the others, and we reach it; what it says alone never counts."""
+    """Faults 7 and 16: the member is reachable, but its own view is not trusted."""
     first, _, led = in_turn(cluster)
     name = led if who == "leader" else first
     other = min(set(NAMES) - {name})
@@ -118,15 +117,16 @@ def test_member_that_sends_nothing_to_the_others(
     settled(cluster)
 
 
-def test_member_that_the_others_cannot_call(cluster: Project, hosts: Hosts) -> None:
-    """7: one way only. Raft gets through on the connections that it makes itself, and
-    doctor names the port."""
+def test_doctor_reports_a_member_that_its_peers_cannot_reach(
+    cluster: Project, hosts: Hosts
+) -> None:
+    """Fault 7: Raft still works over the connections that the member opens."""
     first, second, led = in_turn(cluster)
     others = ", ".join(address(name) for name in (second, led))
     with Writer(cluster) as writer:
         hosts.firewall(first, f"ip saddr {{ {others} }} tcp dport 2380 drop")
         try:
-            # The member goes on writing into its old connections until TCP gives up.
+            # The member keeps writing to its old connections until TCP times out.
             writer.goes_on(100, seconds=180)
             findings = cluster.inv("doctor", "--json").failed(5).json()["findings"]
             told = {

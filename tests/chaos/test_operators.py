@@ -1,4 +1,4 @@
-"""Two who work on one cluster at once, from two folders."""
+"""Two operators who work on one cluster at once, from separate directories."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from tests.lab.restarts import PROCESS, in_turn
 from tests.lab.writer import Writer
 
 
-def test_second_one_is_refused_and_reading_goes_on(
+def test_second_operator_is_refused_while_the_lock_is_held(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """9"""
+    """Fault 9: status and put still work while the lock is held."""
     second = Project(hosts, tmp_path)
     shutil.copytree(cluster.folder / "pki", tmp_path / "pki")
     first, _, led = in_turn(cluster)

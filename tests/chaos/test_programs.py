@@ -1,5 +1,4 @@
-"""Programs that keep their data in etcd, with exactly what client.add has written for
-them."""
+"""Third-party applications that use the files from client.add unchanged."""
 
 from __future__ import annotations
 
@@ -11,9 +10,9 @@ from tests.lab.conftest import NewProject
 
 
 @pytest.mark.third_party
-def test_coredns(project: NewProject, hosts: Hosts) -> None:
-    """It answers with what is in etcd, while authentication is turned on, and after a
-    restart with it."""
+def test_coredns_resolves_before_and_after_auth_enable(
+    project: NewProject, hosts: Hosts
+) -> None:
     new = project()
     new.inv("deploy").ok()
     new.inv("client.add", "coredns").ok()

@@ -1,5 +1,4 @@
-"""Every secret that there is, in every task: sudo's and etcd's password, the store's,
-the key of the backups."""
+"""No task leaks the sudo or etcd password, the S3 secret or the age identity."""
 
 from __future__ import annotations
 
@@ -18,7 +17,8 @@ from tests.stores.conftest import BUCKET, KEY, S3Server
 from tests.stores.conftest import SECRET as OF_STORE
 from tests.watch import Watch
 
-# here by whoever runs the task; on a host to etcdctl, which must have it
+# Secrets may be only in the environment of ./inv, where the operator puts them, and in
+# that of etcdctl, which needs the password.
 GIVEN = (b"ETCDOPS_", b"ETCDCTL_PASSWORD=")
 
 
@@ -61,7 +61,7 @@ def test_no_task_shows_a_secret(
             new.inv("auth-disable", "--yes").ok()
     finally:
         server.kill()
-    # the server's own, by the test
+    # The test itself passes the secret to the S3 server's command line.
     watch.commands = {words for words in watch.commands if b"rclone" not in words}
     passwords = {
         "sudo": SUDO_PASSWORD,

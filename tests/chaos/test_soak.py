@@ -1,8 +1,8 @@
-"""backup --follow runs for a long time, while one thing after the other fails.
+"""A soak test: backup --follow keeps running through a series of faults.
 
-After each fault the same process must store again. Its memory, open files and threads
-must not grow, and at the end the store alone must have every write.
-ETCDOPS_SOAK_SECONDS is the length; without it, each fault comes twice.
+After each fault, the same process must resume archiving. Its memory, open files and
+threads must not grow, and at the end the store alone must have every write.
+ETCDOPS_SOAK_SECONDS sets the duration; by default, each fault occurs twice.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ from tests.stores.faulty_s3 import Answer, Fault, FaultyS3, Request
 
 SECONDS = int(os.environ.get("ETCDOPS_SOAK_SECONDS", "0"))
 EVERY = 10 if SECONDS else 1  # seconds
-HOST = "etcd04"  # which is deleted afterwards, with its keys and its clock
+HOST = "etcd04"  # deleted afterwards, along with its changed keys and clock
 DATE = """#!/bin/sh
 case " $* " in *" -d "*) exec /usr/bin/date "$@" ;; esac
 exec /usr/bin/date -d "$(cat /run/clock-ahead 2>/dev/null || echo 0) seconds" "$@"
 """
-# how much each may differ from one round to another
+# The growth allowed between the first round and the last.
 TOLERANCE = {"MB": 40, "files": 4, "threads": 4}
 
 
@@ -72,7 +72,7 @@ class Soak:
         yield self.restart_etcd
 
     def store_fails(self, fault: Fault) -> None:
-        """For more requests than boto3 tries by itself."""
+        """Fail more requests than boto3 retries by itself."""
         self.server.faults.append(faulty_s3.only(".*", fault, times=4))
         self.stores_a_write()
         self.server.faults.pop()
@@ -107,7 +107,7 @@ class Soak:
         self.hang_up()
 
     def sleep(self) -> None:
-        """When this machine wakes up, the host has forgotten its connection."""
+        """Simulate a suspend, during which the host drops the SSH connection."""
         self.archiver.process.signal(signal.SIGSTOP)
         self.hang_up()
         self.write()
@@ -159,7 +159,7 @@ def soak(
     faulty: FaultyS3,  # noqa: F811
     tmp_path: Path,
 ) -> Iterator[Soak]:
-    """One member, and a bucket that neither overwrites nor deletes."""
+    """A one-member cluster and a bucket that rejects overwrites and deletions."""
     with hosts.more(4) as members:
         for name in ("id_ed25519", "known_hosts"):
             shutil.copy(hosts.folder / "lab" / name, tmp_path)
@@ -191,11 +191,11 @@ def soak(
 
 @pytest.mark.fault
 @pytest.mark.timeout(SECONDS + 900)
-def test_it_outlasts_every_fault(soak: Soak) -> None:
+def test_archiver_survives_every_fault_without_leaks(soak: Soak) -> None:
     began = time.monotonic()
     order = random.Random(0)
     faults = list(soak.faults())
-    rounds: list[dict[str, int]] = []  # the least that each has used
+    rounds: list[dict[str, int]] = []  # minimum usage in each round
 
     def is_over() -> bool:
         return len(rounds) >= 2 and time.monotonic() >= began + SECONDS

@@ -1,4 +1,4 @@
-"""After every fault of the matrix, the command that status names is not refused."""
+"""After each fault in the matrix, status recommends commands that are not refused."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from tests.phrases import phrase
 
 
 @pytest.mark.parametrize("state", STATES.values(), ids=STATES)
-def test_it_is_not_refused(project: NewProject, state: AfterFault) -> None:
+def test_command_recommended_by_status_is_not_refused(
+    project: NewProject, state: AfterFault
+) -> None:
     new = project()
     for happen in state.happen:
         happen(new)

@@ -1,9 +1,11 @@
-"""A random walk for the store: files are damaged, old hosts return, and empty clusters
-are deployed, between writes, backups and restores.
+"""A random walk that tests the store.
 
-Its rule: whenever `status` is green after an `upkeep`, the store alone gives back what
-that `status` has promised. The cluster has one member, so that a walk has many moves.
-The variables of test_walk.py choose its seed and its length.
+Between writes, backups and restores, it damages files, revives old hosts and deploys
+empty clusters. The invariant is that whenever `status` passes after an `upkeep`, the
+store alone can restore what `status` reports as recoverable.
+
+The cluster has one member, so that more moves fit in a run. The seed and the duration
+come from the same variables as in test_walk.py.
 """
 
 from __future__ import annotations
@@ -35,7 +37,8 @@ class StoreWalk:
     hosts: Hosts
     project: Project
     chance: random.Random
-    # the keys that each revision has had, on one timeline or another
+    # The keys at each revision, with one entry for each time it was seen on any
+    # timeline.
     states: dict[int, list[dict[str, str]]] = field(default_factory=dict)
 
     @property
@@ -89,7 +92,10 @@ class StoreWalk:
         self.choose(chosen)
 
     def choose(self, chosen: list) -> None:
-        """Nothing is green, and the store keeps ``chosen``, until the operator acts."""
+        """Assert that upkeep and status fail until the operator picks a timeline.
+
+        Then pick one at random. Restoring `latest` must yield the keys ``chosen``.
+        """
         self.write()
         self.project.inv("upkeep").failed(5, "--new-timeline")
         self.project.inv("status").failed(5, "inv restore latest")
@@ -100,7 +106,7 @@ class StoreWalk:
             assert everything(self.project) == chosen
 
     def green_status(self) -> dict:
-        """Follow the advice until status is green after an upkeep."""
+        """Follow the advice of status until it passes after an upkeep."""
         for _ in range(5):
             upkeep = self.project.inv("upkeep")
             status = self.project.inv("status", "--json")
@@ -117,7 +123,7 @@ class StoreWalk:
         raise AssertionError(status)
 
     def check_promise(self, status: dict) -> None:
-        """In a new folder, with a copy of the store, on an empty host."""
+        """Check the recovery window with a copy of the store and an empty host."""
         folder = self.project.folder.with_name("elsewhere")
         shutil.rmtree(folder, ignore_errors=True)
         shutil.copytree(self.store, folder / "backups")
@@ -146,7 +152,7 @@ MOVES = (
 
 
 @pytest.mark.timeout(SECONDS + 900)
-def test_the_store_gives_what_status_has_promised(hosts: Hosts, tmp_path: Path) -> None:
+def test_store_can_restore_what_status_reports(hosts: Hosts, tmp_path: Path) -> None:
     print(f"ETCDOPS_WALK_SEED={SEED}")
     hosts.bare()
     (tmp_path / "project").mkdir()

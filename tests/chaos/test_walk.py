@@ -1,11 +1,10 @@
-"""Endurance: tasks and faults in random order, clients writing all along, and no
-acknowledged write lost.
+"""A random walk of tasks and faults that must lose no acknowledged write.
 
-``moves.py`` says which. Full quotas (tests/lab/test_space.py) and adopt are not among
-them, and authentication is on only at the end.
+moves.py lists the moves. They include neither adopt nor a full quota (see
+tests/lab/test_space.py), and authentication is enabled only at the end.
 
-Each run takes another walk. ETCDOPS_WALK_SECONDS says for how long. ETCDOPS_WALK_SEED
-says which walk: set the number that a run has printed, to repeat it.
+ETCDOPS_WALK_SECONDS sets the duration. Each run takes a different walk; set
+ETCDOPS_WALK_SEED to the printed seed to repeat one.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ SEED = int(
 
 
 def known(hosts: Hosts, file: Path) -> Path:
-    """The hosts' keys, at the other address of each too."""
+    """Write a known_hosts file that also covers each host's alternative address."""
     text = (hosts.folder / "lab/known_hosts").read_text()
     there = text
     for name in FIVE:
@@ -55,7 +54,7 @@ def walk(
     began = time.monotonic()
 
     def say(text: str) -> None:
-        # also from a worker of pytest-xdist, whose standard output nobody sees
+        # Use stderr, because the stdout of a pytest-xdist worker is not shown.
         with capfd.disabled():
             print(
                 f"{time.monotonic() - began:6.1f}  {text}", file=sys.stderr, flush=True

@@ -1,9 +1,7 @@
-"""A random walk over tasks and faults: how it goes, what must be true after each move,
-and what it costs clients.
+"""The random walk's driver, its invariants, and its report on client downtime.
 
-Where it may go is a table (``moves.py``). It takes down one member at a time at most,
-so that the cluster must serve all along, but for a restore and for hosts that are lost
-until the rest is no quorum.
+moves.py lists the possible moves. At most one member is down at a time, so the cluster
+must keep serving, except during a restore or a deliberate loss of quorum.
 """
 
 from __future__ import annotations
@@ -30,16 +28,15 @@ from tests.lab.members import FIVE, listed, reread
 from tests.phrases import phrase
 
 OLD, NEW = "3.5.16", "3.5.30"
-# seconds within which a cluster is healthy again once its fault is gone
+# Seconds that a cluster may take to become healthy after a fault has cleared.
 PATIENCE = 90.0
-LONGEST = 600.0  # seconds for one task
+LONGEST = 600.0  # timeout for one task, in seconds
 DATA = "/var/lib/etcd"
 
 
 @dataclass(frozen=True)
 class Event:
-    """One move: what was done, what came of it, and when, by the clock of this
-    machine."""
+    """A completed move, with its outcome and its monotonic start and end times."""
 
     name: str
     outcome: str
@@ -50,7 +47,7 @@ class Event:
 
 @dataclass
 class Walk:
-    """The cluster that is walked on, and what has happened so far."""
+    """The cluster under test and the history of the walk."""
 
     hosts: Hosts
     project: Project
@@ -59,30 +56,32 @@ class Walk:
     say: Callable[[str], None]
     archiver: ArchiverProcess
     events: list[Event] = field(default_factory=list)
-    # of our folder, from before each move
+    # Copies of the project directory, one from before each move.
     copies: list[Project] = field(default_factory=list)
 
-    # What is true now
+    # Current state
 
     @property
     def names(self) -> list[str]:
-        """The members, each called as its host."""
+        """The member names, which are also the host names."""
         return [member["name"] for member in self.project.config["members"]]
 
     @property
     def spare(self) -> list[str]:
-        """Hosts that are no members."""
+        """The hosts that are not members."""
         return [name for name in FIVE if name not in self.names]
 
     @property
     def version(self) -> str:
-        """What config.yaml asks for."""
+        """The etcd release in config.yaml."""
         return str(self.project.config["cluster"]["version"])
 
     @property
     def backups(self) -> list[str]:
-        """Their names, newest first. The archiver may also have made one of a restore
-        that was then undone."""
+        """The names of the backups, newest first.
+
+        Omits any backup that the archiver took of a restore that was later undone.
+        """
         backups = self.inv("snapshot.list", "--json").ok().json()["backups"]
         return [
             backup["name"]
@@ -92,18 +91,18 @@ class Walk:
         ]
 
     def inv(self, *words: str) -> Done:
-        """./inv to its end; config.yaml may be another afterwards."""
+        """Run ./inv, then reload config.yaml, which the task may have changed."""
         done = self.project.start(*words).end(LONGEST)
         assert "Traceback" not in done.stderr, done
         reread(self.project)
         return done
 
     def choose(self, names: Sequence[str]) -> str:
-        """One of them."""
+        """Return one of ``names`` at random."""
         return self.chance.choice(list(names))
 
     def restored(self, backup: str) -> None:
-        """The cluster is one that began with this backup."""
+        """Record that the current cluster was restored from ``backup``."""
         manifest = json.loads(
             (self.project.folder / "backups" / f"{backup}.json").read_text()
         )
@@ -113,8 +112,10 @@ class Walk:
     # Moves
 
     def go(self, seconds: float, moves: Sequence[Move]) -> None:
-        """Walk for so long, and look at everything now and then; what was often done
-        already is done less."""
+        """Make random moves for ``seconds``, checking for lost writes every fifth move.
+
+        A move becomes less likely each time it is chosen.
+        """
         until, done = time.monotonic() + seconds, Counter[str]()
         while time.monotonic() < until:
             able = [move for move in moves if move.may(self)]
@@ -128,13 +129,13 @@ class Walk:
                 self.nothing_lost()
 
     def make(self, move: Move) -> None:
-        """Make one move; afterwards the cluster is whole and serves."""
+        """Make one move, and assert that the cluster is intact afterwards."""
         self.copies.append(copied(self.project, f"copy-{len(self.copies)}"))
         began = time.monotonic()
         self.say(f"{len(self.events) + 1:3}  {move.name} ...")
         name, outcome = move.make(self)
         self.whole()
-        # this machine's disk has an end
+        # Keep the disk from filling up.
         self.hosts.each(f"rm -rf {DATA}/aside-*", FIVE)
         self.events.append(Event(name, outcome, began, time.monotonic(), move.harm))
         gap = longest(self.clients.times, began, time.monotonic())
@@ -144,7 +145,7 @@ class Walk:
         )
 
     def kill_archiver_sometimes(self) -> None:
-        """It then misses the next move."""
+        """Occasionally kill the archiver, so that it misses the next move."""
         if not self.archiver.process.runs:
             self.archiver.end()
             self.archiver.start()
@@ -153,7 +154,7 @@ class Walk:
             self.archiver.end()
 
     def lose_folder(self) -> None:
-        """Only the store and the key are left of it, and init writes it again."""
+        """Lose everything but the store and the age identity, then run init --from."""
         self.archiver.end()
         folder = self.project.folder
         store = folder / "backups"
@@ -164,9 +165,12 @@ class Walk:
         self.archiver.start()
 
     def everything_burns(self) -> None:
-        """The cluster comes back from the store and the key, with exactly what clients
-        were told up to some moment after the archiver has last caught up. An
-        application gets in with the certificate and the password that it had."""
+        """Lose all hosts and the project directory, then restore from the store.
+
+        The cluster must have exactly the writes acknowledged up to some point after the
+        archiver last caught up. An application must be able to connect with its old
+        certificate and password.
+        """
         self.archiver.end()
         self.archiver.start()
         self.inv("backup").ok()
@@ -189,8 +193,7 @@ class Walk:
         self.nothing_lost()
 
     def whole(self) -> None:
-        """Every member healthy, all of config.yaml and nobody else, and clients are
-        served."""
+        """Assert health, the membership in config.yaml, and no leftovers."""
         self.hosts.eventually(lambda: self.inv("health").code == 0, PATIENCE)
         known = {name: listed(self.project, name) for name in self.names}
         assert set(map(frozenset, known.values())) == {frozenset(self.names)}, (
@@ -202,14 +205,12 @@ class Walk:
         assert not left, left
 
     def nothing_lost(self) -> None:
-        """Every member has all that was acknowledged, and nothing that a restore has
-        taken back."""
+        """Assert that members have each acknowledged write unless it was undone."""
         wrong = self.clients.lost()
         assert not wrong, {name: (len(keys), keys[:5]) for name, keys in wrong.items()}
 
     def full_check(self) -> None:
-        """At the end: nothing lost, of one mind, nothing left to do, nothing left
-        over."""
+        """Assert that no write is lost, members agree, and deploy changes nothing."""
         self.nothing_lost()
         self.inv("check-data").ok()
         assert self.inv("deploy", "--json").ok().json()["changes"] == []
@@ -223,11 +224,10 @@ class Walk:
             )
         )
 
-    # What it came to
+    # Report
 
     def table(self) -> list[str]:
-        """Each kind of move: how often, how long, and what clients waited at most; then
-        the sums."""
+        """Return each move's count, duration and longest client wait, plus totals."""
         times = self.clients.times
         lines = [
             f"{'move':<44} {'times':>5}  {'median':>7}  {'longest wait':>12}  outcomes"
@@ -256,8 +256,13 @@ class Walk:
 
 @dataclass(frozen=True)
 class Move:
-    """What may come next. ``make`` gives what it has become (with the task of a fault)
-    and how it ended; ``harm``: something bad happens in it."""
+    """A possible step of the walk.
+
+    Attributes:
+        make: Performs the move, and returns its specific name and its outcome.
+        may: Returns whether the move is currently possible.
+        harm: Whether the move involves a fault.
+    """
 
     name: str
     weight: float

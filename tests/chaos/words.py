@@ -1,5 +1,4 @@
-"""Tasks of the walk in the words of ./inv, with what config.yaml and the moment have to
-say to each."""
+"""Build the ./inv arguments for the walk's tasks from its current state."""
 
 from __future__ import annotations
 
@@ -16,7 +15,7 @@ SETTINGS = {
 
 
 def a_setting(walk: Walk) -> Sequence[str]:
-    """config.yaml has one setting changed, and deploy brings it."""
+    """Change one setting in config.yaml, and return the deploy that applies it."""
     key = walk.choose(sorted(SETTINGS))
     settings = walk.project.config["cluster"].setdefault("settings", {})
     settings[key] = walk.chance.choice(
@@ -35,18 +34,18 @@ def another_release(walk: Walk) -> Sequence[str]:
 
 
 def a_backup(walk: Walk) -> Sequence[str]:
-    """One of the newest comes back."""
+    """Return a restore of one of the three newest backups."""
     return ["restore", walk.choose(walk.backups[:3]), "--yes"]
 
 
 def a_spare(walk: Walk) -> Sequence[str]:
-    """A host that is none becomes a member."""
+    """Return an add-member for a spare host."""
     name = walk.choose(walk.spare)
     return ["add-member", name, f"--address={address(name)}"]
 
 
 def a_replacement(walk: Walk, name: str) -> Sequence[str]:
-    """Another host comes in the place of this one."""
+    """Return a replace-member that replaces ``name`` with a spare host."""
     new = walk.choose(walk.spare)
     return [
         "replace-member",

@@ -33,7 +33,7 @@ def test_steps_build_a_cluster_whose_members_can_change(
     members = inv("members", "--json").ok().json()
     assert sorted(member["name"] for member in members) == list(NAMES)
 
-    for name in ("etcd02", "etcd03"):  # one of them may lead already
+    for name in ("etcd02", "etcd03"):  # one may already be the leader
         inv("move-leader", name).ok()
         status = kept.status(ready_made, name)
         assert status["leader"] == status["header"]["member_id"]

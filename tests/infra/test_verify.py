@@ -1,16 +1,14 @@
-"""``verify``: the checks of tasks/doctor/verify, on a cluster that is as it should
-be, and on one that is not."""
+"""``verify`` on a correct cluster and on a misconfigured one."""
 
 from __future__ import annotations
 
 from tests.hosts import Hosts, Project
 
 
-def test_a_good_cluster_passes_and_what_is_wrong_is_found(
+def test_verify_passes_a_good_cluster_and_finds_misconfiguration(
     ready_made: Project, hosts: Hosts
 ) -> None:
-    """With an application on a member's host, too; but the key of the CA does not
-    belong there."""
+    """An application's key may be on a member's host, but the CA key may not."""
     cluster = ready_made.deployed()
     cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
     pki = cluster.folder / "pki"

@@ -1,4 +1,4 @@
-"""Hosts that get another address, or one more."""
+"""Helpers for changing a host's address or giving it a second one."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ CHANGE = "ip address add {new}/24 dev host0; ip address del {old}/24 dev host0"
 
 
 def new_address(name: str) -> str:
-    """Where a host is after a move."""
+    """Return the address that a host has after a move."""
     return address(name).replace(".10", ".11")

@@ -1,4 +1,4 @@
-"""A project before `adopt`, after it, and after the `deploy` that takes over."""
+"""Helpers for a project before `adopt`, after it, and after the first `deploy`."""
 
 from __future__ import annotations
 
@@ -21,8 +21,7 @@ true
 
 
 def skeleton(project: Project) -> None:
-    """A config.yaml that says how the hosts are reached, and no more; with comments
-    that must stay."""
+    """Write a config.yaml with only ``ssh``, ``release`` and comments to preserve."""
     ssh, release = project.config["ssh"], project.config["release"]
     text = "# ours\nssh:\n" + "".join(
         f"  {key}: {json.dumps(value)}\n" for key, value in ssh.items()
@@ -32,13 +31,13 @@ def skeleton(project: Project) -> None:
 
 
 def reread(project: Project) -> dict[str, Any]:
-    """What stands in config.yaml now."""
+    """Reload ``project.config`` from config.yaml and return it."""
     project.config = YAML(typ="safe").load((project.folder / "config.yaml").read_text())
     return project.config
 
 
 def taken_over(project: Project, hosts: Hosts, version: str) -> None:
-    """Every member runs as one of ours, and nothing is left to do."""
+    """Assert that etcdops manages every member and has nothing left to do."""
     expected = f"etcd\netcd\nenabled\n/opt/etcd/{version}/etcd"
     assert hosts.each(IS_OURS) == dict.fromkeys(NAMES, expected)
     project.healthy()

@@ -1,5 +1,4 @@
-"""Somebody who types the command that a message names, then the one that the next
-message names, and so on."""
+"""Simulate an operator who runs each command that an error message recommends."""
 
 from __future__ import annotations
 
@@ -11,19 +10,20 @@ from tests.hosts import Project
 from tests.phrases import phrase
 from tests.process import Done
 
-MOST = 4  # commands until the cluster is healthy
-# what to type on a host before the task
+MOST = 4  # maximum number of commands until the cluster is healthy
+# Matches a hint to run a command on a host and then a task.
 ON_HOST = re.compile(
     rf"(?m)^(?:error|refused): (\w+): .*?; {phrase('on the host:')} (.+?)"
     rf"{phrase('; then')} inv (\w+)"
 )
-LOOK = "status"  # shows what to do; it may be typed again after each of the others
+LOOK = "status"  # gives advice, and may be repeated after any other command
 
 
 def advice(text: str, done: Collection[str] = ()) -> list[str]:
-    """The first command that ``text`` names, other than status.
+    """Return the first command other than status that ``text`` recommends.
 
-    ``done``: tasks that were only a first step. Optional arguments are omitted.
+    Tasks in ``done`` are skipped. Positional arguments beyond the task's own are
+    dropped.
     """
     for match in re.finditer(r"\binv ([a-z][a-z.-]*[a-z])((?: [\w.=-]+)*)", text):
         name, words = match[1], match[2].split()
@@ -39,8 +39,11 @@ def advice(text: str, done: Collection[str] = ()) -> list[str]:
 
 
 def follow(project: Project, *first: str) -> list[str]:
-    """Type ``first``, else status, then what each message names, until the cluster is
-    healthy: the commands typed, those on a host with its name."""
+    """Run ``first`` (default: status), then follow the advice until status passes.
+
+    Returns the recommended commands that were run. Those run on a host are prefixed
+    with its name.
+    """
     typed: list[str] = []
     said = project.inv(*(first or (LOOK,)))
     require_no_own_advice(said, first or (LOOK,))
@@ -51,7 +54,7 @@ def follow(project: Project, *first: str) -> list[str]:
         command = [] if only_there else advice(said.stderr, {"backup"} & {*typed})
         line = " ".join(command)
         assert command or only_there, ("no command is named", typed, said)
-        assert line not in typed, ("it goes in a circle", typed, line, said)
+        assert line not in typed, ("the advice is circular", typed, line, said)
         for name, on_host, _ in on_hosts:
             only_shows = on_host.startswith("journalctl")
             project.hosts.sh(name, on_host, check=not only_shows)
@@ -75,7 +78,7 @@ def require_no_own_advice(said: Done, command: Sequence[str]) -> None:
 
 
 def answered(project: Project, command: list[str]) -> Done:
-    """Run it, and say yes if it asks."""
+    """Run a command, adding --yes if the task accepts it."""
     asks = any(
         "yes" in argument.names for argument in tasks.ns[command[0]].get_arguments()
     )

@@ -1,17 +1,17 @@
-"""Make etcd raise its alarms: fill the quota, or damage the data of a member."""
+"""Trigger etcd's alarms by filling the quota or corrupting a member's data."""
 
 from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
 
 QUOTA = 16 << 20  # bytes
-BIG = 200_000  # bytes of a value
+BIG = 200_000  # value size in bytes
 CLIENT = """
 ssl=/etc/etcd/ssl
 export PATH=/usr/local/bin:$PATH ETCDCTL_API=3 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379
 export ETCDCTL_CACERT=$ssl/ca.pem ETCDCTL_CERT=$ssl/server.pem ETCDCTL_KEY=$ssl/server-key.pem
 """
-# The value of a key, in the database of one member.
+# Changes one byte of a value in a member's database.
 FLIP = """
 systemctl stop etcd && cd /var/lib/etcd/default.etcd/member/snap || exit 1
 for at in $(grep -abo the-truth-and db | cut -d: -f1); do
@@ -19,13 +19,15 @@ for at in $(grep -abo the-truth-and db | cut -d: -f1); do
 done
 systemctl start etcd
 """
-# Else a member whose data differs does not start at all.
+# Without this, a member whose data differs does not start at all.
 UNLIKE = {"feature-gates": "InitialCorruptCheck=false"}
 
 
 def fill(hosts: Hosts, key: str, count: int = 500, size: int = BIG) -> int:
-    """Put ``key`` until the quota is full, ``count`` times at most; how many times it
-    was. ``$n`` in it counts."""
+    """Put ``key`` up to ``count`` times, stopping when the quota is full.
+
+    ``$n`` in the key expands to a counter. Returns the number of successful puts.
+    """
     script = f"""
 head -c {size} /dev/zero | tr '\\0' x >/run/big
 n=0

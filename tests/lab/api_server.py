@@ -1,5 +1,8 @@
-"""A stand-in for the API server of one host. It only knows the etcd on its host, writes
-there all the time, and says at /readyz whether it can."""
+"""A fake Kubernetes API server on one host.
+
+It writes continuously to the etcd on its own host only, and reports at /readyz whether
+the writes succeed.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,11 @@ from tests.namespaces import join_network
 
 
 class ApiServer(Background):
-    """Serves while the block runs. ``acknowledged``: the keys that it has written.
+    """A context manager that runs the fake API server.
 
-    ``is_broken``: it is never ready, whatever its etcd does.
+    Attributes:
+        acknowledged: The keys that were written successfully.
+        is_broken: If true, the server never reports ready, whatever the state of etcd.
     """
 
     def __init__(self, hosts: Hosts, name: str) -> None:
@@ -55,7 +60,7 @@ class ApiServer(Background):
             answering.join()
 
     def _write(self) -> None:
-        """Write through one connection until that breaks."""
+        """Write over one connection until it fails."""
         context = self._context(ssl.PROTOCOL_TLS_CLIENT)
         connection = http.client.HTTPSConnection(
             "127.0.0.1", 2379, timeout=5, context=context
@@ -78,7 +83,7 @@ class ApiServer(Background):
         api_server = self
 
         class Handler(BaseHTTPRequestHandler):
-            wbufsize = -1  # one answer, not a part for each line
+            wbufsize = -1  # send the response in one write
 
             def do_GET(self) -> None:
                 self.send_response(200 if api_server.is_ready else 500)
@@ -86,6 +91,6 @@ class ApiServer(Background):
                 self.wfile.write(b"ok" if api_server.is_ready else b"[-]etcd failed: x")
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress request logging."""
 
         return Handler

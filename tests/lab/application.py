@@ -1,4 +1,4 @@
-"""An application that uses the files that client.add has written."""
+"""An application that uses the files written by client.add."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ DENIED = "permission denied"
 
 
 def shop(project: Project, hosts: Hosts, command: str, host: str = "etcd02") -> str:
-    """What etcdctl says to the application on its host, with the environment that was
-    written for it."""
+    """Run etcdctl with the application's etcd.env; return the last line of output."""
     folder = project.folder / "pki/clients/shop"
     for name in (*FILES, "etcd.env"):
         hosts.put(host, f"/etc/shop/{name}", (folder / name).read_text(), 0o600)

@@ -1,4 +1,4 @@
-"""``./inv backup --follow`` beside a test."""
+"""Run ``./inv backup --follow`` in the background of a test."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def stored_files(store: Path) -> list[ArchiveFile]:
 
 
 class ArchiverProcess:
-    """Runs while the block runs. ``store`` is the folder that has the store's files."""
+    """A context manager that runs the archiver. ``store`` is the store's directory."""
 
     def __init__(self, project: Project, store: Path | None = None) -> None:
         self.project = project
@@ -41,16 +41,18 @@ class ArchiverProcess:
         self.process = self.project.start("backup", "--follow")
 
     def end(self) -> None:
-        """Kill it, if it runs. It must never have crashed."""
+        """Kill the archiver if it is running, and assert that it never crashed."""
         if self.process.runs:
             self.process.signal(signal.SIGKILL)
         done = self.process.end()
         assert "Traceback" not in done.stderr, done
 
     def catches_up(self) -> datetime:
-        """Wait until the store has all that is acknowledged now. Returns a time at
-        which the cluster had that."""
-        # the time of a segment is rounded up, and comes after the question
+        """Wait until the store has every write acknowledged so far.
+
+        Returns a time at which the cluster had all of these writes.
+        """
+        # A segment's timestamp is rounded up and is taken after the query.
         ahead = float(self.project.env.get(CLOCK, 0))
         asked = datetime.fromtimestamp(time.time() + ahead + 2, UTC)
 
@@ -66,6 +68,7 @@ class ArchiverProcess:
         return later()[0]
 
     def says(self, words: str) -> None:
+        """Wait until ``words`` appear on the archiver's stderr."""
         try:
             self.project.hosts.eventually(lambda: words in self.process.complaints, 120)
         except AssertionError as error:
@@ -81,12 +84,12 @@ def deployed(project: Callable[..., Project], **sections: object) -> Project:
 
 
 def everything(project: Project, name: str = NAMES[0]) -> list[dict[str, object]]:
-    """Each key with its value, revisions, version and lease."""
+    """Return every key with its value, revisions, version and lease."""
     answer = project.etcdctl(name, "get --prefix '' --write-out=json")
     return json.loads(answer).get("kvs", [])
 
 
 def hinted(said: str, start: str) -> list[str]:
-    """The words of the command that was printed last, and begins with ``start``."""
+    """Return the arguments of the last printed command that starts with ``start``."""
     *_, command = re.findall(rf"inv ({start}[^;\n]*)", said)
     return shlex.split(command)

@@ -1,4 +1,4 @@
-"""The password of etcd's root, and the tasks that must work with it."""
+"""etcd's root password, and the tasks that must work with authentication on."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ SECRET = 'r00t:\\"$x`'
 
 
 def every_task(project: Project) -> None:
-    """The reading tasks and those that change something, one after the other."""
+    """Run the everyday tasks, both read-only and changing, and check their results."""
     assert project.inv("status", "--json").ok().json()["healthy"]
     for task in ("health", "members", "alarms", "check-data", "space", "keys"):
         said = project.inv(task).ok().stderr.splitlines()
-        # some that can change something name the cluster first
+        # Tasks that take the lock first print a heading with the config file.
         others = [line for line in said if not re.match("==> .*config.yaml", line)]
         # Only check-data prints a line of its own, with its verdict.
         assert len(others) <= (1 if task == "check-data" else 0), (task, others)
@@ -51,7 +51,7 @@ def every_task(project: Project) -> None:
 
 
 def joins_and_leaves(project: Project, hosts: Hosts) -> None:
-    """A fourth member for a while."""
+    """Add a fourth member and remove it again."""
     with hosts.more(4):
         project.inv("add-member", "etcd04", f"--address={address('etcd04')}").ok()
         rows = project.inv("status", "--json").json()["members"]

@@ -1,4 +1,4 @@
-"""What people do with etcd's own tools, and what makes separate clusters of one."""
+"""Manual operations with etcd's own tools, including ones that split a cluster."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ def restore_without_flags(project: Project, names: Sequence[str] = NAMES) -> Non
 
 def force_new_cluster(project: Project, names: Sequence[str] = NAMES) -> None:
     project.hosts.each("systemctl stop etcd", names)
-    # One that hears from another that it was removed ends, so they must not talk yet.
+    # A member exits when a peer reports that it was removed, so keep them apart for
+    # now.
     for name in names:
         project.hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
     try:
@@ -38,8 +39,7 @@ def force_new_cluster(project: Project, names: Sequence[str] = NAMES) -> None:
 
 
 def restore_with_flags(hosts: Hosts, name: str, snapshot: str) -> None:
-    """What somebody may try on a member that is broken: etcd's own restore, under the
-    identity that it had."""
+    """Restore one member with etcdutl under its old identity, as an operator might."""
     conf = hosts.sh(name, "cat /etc/etcd/etcd.conf")
     known = dict(
         line.split("=", 1) for line in conf.splitlines() if line.startswith("ETCD")

@@ -1,4 +1,4 @@
-"""The certificates of members: which are in use, and how to let them expire."""
+"""Inspect the members' certificates, and replace them with expired ones."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SECOND = timedelta(seconds=1)
 
 
 def old_authorities(pki: Path) -> None:
-    """CAs of two years ago, so that they can have signed what has ended since."""
+    """Create CAs dated two years ago, so that they can sign expired certificates."""
     pki.mkdir(mode=0o700)
     for stem in ("ca", "peer-ca"):
         made = CA.create(
@@ -37,7 +37,7 @@ def old_authorities(pki: Path) -> None:
 
 
 def shown(project: Project) -> dict[str, int]:
-    """The serials of what every port shows."""
+    """Return the serial number of the certificate that each port presents."""
     serials = {}
     for member in project.config["members"]:
         for port, role in PORTS.items():
@@ -47,7 +47,7 @@ def shown(project: Project) -> dict[str, int]:
 
 
 def issued(project: Project) -> dict[str, int]:
-    """The serials of what pki.dir has for them."""
+    """Return the serial numbers of the server and peer certificates in pki.dir."""
     folder = project.folder / "pki/members"
     return {
         f"{name}/{role}": serial(folder / name / f"{role}.pem")
@@ -61,10 +61,10 @@ def serial(path: Path) -> int:
 
 
 def expire(project: Project, then: datetime | None = None) -> None:
-    """Every leaf that there is has ended, here and on the hosts, and every etcd begins
-    with that.
+    """Replace all member certificates with expired ones, and restart etcd.
 
-    ``then``: when they were issued [a moment ago].
+    They are replaced both in pki.dir and on the hosts. ``then`` is their issue time, by
+    default two seconds ago.
     """
     pki, then = project.folder / "pki", then or datetime.now(UTC) - 2 * SECOND
     authorities = {
@@ -96,8 +96,7 @@ def expire(project: Project, then: datetime | None = None) -> None:
 
 
 def greet(project: Project, name: str, dialled: str, port: int = 2379) -> None:
-    """Connect to a member as a client does that has dialled this name; raises if the
-    certificate does not have it."""
+    """Connect to a member; raise if its certificate is not valid for ``dialled``."""
     ca = project.folder / "pki" / ("ca.pem" if port == 2379 else "peer-ca.pem")
     address = next(
         member["address"]
@@ -113,8 +112,7 @@ def greet(project: Project, name: str, dialled: str, port: int = 2379) -> None:
 
 
 def end(project: Project, name: str, role: str) -> None:
-    """A pair of the right CA that ended yesterday, in its place on the host, by one
-    rename."""
+    """Atomically install a certificate from the right CA that expired yesterday."""
     pki = project.folder / "pki"
     stem = "peer-ca" if role == "peer" else "ca"
     authority = CA.load(

@@ -1,4 +1,4 @@
-"""Programs from conda-forge, which stay in the lab's cache."""
+"""Binaries from conda-forge, kept in the lab's cache."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from tests.hosts import mirrors
 
 
 def conda_programs(name: str, *packages: str) -> Path:
-    """The folder with the programs of ``packages``. Other versions need another
-    ``name``."""
+    """Install ``packages`` unless they are cached, and return their bin directory.
+
+    ``name`` is the cache key, so it must change with the versions.
+    """
     folder = CACHE / name
     install = [sys.executable, "-m", "dev.conda_forge", str(folder), *packages]
     with mirrors():

@@ -1,4 +1,4 @@
-"""Projects for the scenarios on real hosts."""
+"""Fixtures for the scenarios on real hosts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.lab.recorded import Recorded, programs_of, sites_in
 
 NewProject = Callable[..., Project]
 
-# A host has no devices of its own.
+# A host is a container, so its loop device nodes must be created by hand.
 MOUNT = r"""
 [ -e /dev/loop-control ] || mknod /dev/loop-control c 10 237
 for disk in data log; do
@@ -32,22 +32,24 @@ done
 
 @pytest.fixture
 def project(hosts: Hosts, tmp_path: Path) -> NewProject:
-    """Makes the project of a test, which has bare hosts to itself:
-    ``project(version=..., tls=..., ssh={...})``."""
+    """Reset the hosts, and return a factory for the test's own project.
+
+    For example, ``project(version=..., tls=..., ssh={...})``.
+    """
     hosts.bare()
     return partial(Project, hosts, tmp_path)
 
 
 @pytest.fixture(scope="module")
 def five(hosts: Hosts) -> Iterator[Hosts]:
-    """Two hosts more, etcd04 and etcd05."""
+    """The hosts, with etcd04 and etcd05 added."""
     with hosts.more(5):
         yield hosts
 
 
 @pytest.fixture
 def ours(project: NewProject, five: Hosts) -> Project:
-    """A cluster of the test's own, on three of five hosts."""
+    """A newly deployed cluster on three of five hosts."""
     five.each(BARE, ("etcd04", "etcd05"))
     new = project(ssh={"connect_timeout": 1})
     new.inv("deploy").ok()
@@ -56,7 +58,7 @@ def ours(project: NewProject, five: Hosts) -> Project:
 
 @pytest.fixture
 def with_store(cluster: Project, hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
-    """The shared cluster with a store of the test's own."""
+    """The shared cluster, with its keys deleted and a new, empty store."""
     cluster.config["backup"] = {"dir": str(tmp_path / "store")}
     cluster.write()
     kept.wipe(cluster)
@@ -69,8 +71,10 @@ def with_store(cluster: Project, hosts: Hosts, tmp_path: Path) -> Iterator[Proje
 
 @pytest.fixture
 def in_hosts_file(hosts: Hosts) -> Iterator[None]:
-    """Names for the members, on the hosts and here; on a member's own host, its name is
-    127.0.1.1 as Debian has it."""
+    """Add the members' DNS names to /etc/hosts on each host.
+
+    A host's own name resolves to 127.0.1.1, as is usual on Debian.
+    """
     lines = {
         member["name"]: f"{member['address']} {member['name']}.example.lan"
         for member in members()
@@ -91,7 +95,7 @@ def in_hosts_file(hosts: Hosts) -> Iterator[None]:
 def disks(hosts: Hosts) -> Iterator[None]:
     """Two empty disks on each host, mounted at /disks/data and /disks/log."""
     install(["e2fsprogs"])
-    # one after the other, because they share the loop devices of this machine
+    # Not in parallel, because the hosts share this machine's loop devices.
     for name in NAMES:
         hosts.sh(name, "mkdir /disks; truncate -s 1500M /disks/data.img /disks/log.img")
         for disk in ("data", "log"):
@@ -107,7 +111,7 @@ def disks(hosts: Hosts) -> Iterator[None]:
 def live(
     version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Recorded]:
-    """An etcd of the parameter ``version`` on this machine."""
+    """A local etcd of the release given by the ``version`` parameter."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path.parent / "cache"))
     sites = sites_in(tmp_path, version)
     etcd = Etcd(programs_of(sites, version), tmp_path / "data")

@@ -1,4 +1,4 @@
-"""CoreDNS on a host of the lab, built from its Go module."""
+"""CoreDNS on a lab host, built from its Go module."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.lab.members import address
 
 MODULE, VERSION = "github.com/coredns/coredns", "1.14.7"
 PROGRAM = CACHE / "programs" / f"coredns-{VERSION}"
-# Its other plugins would make the build ten times as long.
+# Including the other plugins would make the build ten times slower.
 MAIN = f"""
 package main
 
@@ -34,7 +34,7 @@ func main() {{
 
 
 def build() -> None:
-    """Build it, unless it is here."""
+    """Build CoreDNS unless it is cached."""
     PROGRAM.parent.mkdir(parents=True, exist_ok=True)
     with (
         mirrors(),
@@ -55,8 +55,7 @@ def build() -> None:
 
 
 def start(project: Project, hosts: Hosts, host: str, zone: str) -> None:
-    """Start it with the files that client.add has written, where the section says that
-    they are."""
+    """Start CoreDNS with the Corefile section and certificates from client.add."""
     build()
     folder = project.folder / "pki/clients/coredns"
     for name in ("ca.pem", "client.pem", "client-key.pem"):
@@ -75,9 +74,9 @@ def start(project: Project, hosts: Hosts, host: str, zone: str) -> None:
 
 
 def resolve(host: str, name: str) -> str:
-    """The IPv4 address that it answers for ``name``, or ''."""
+    """Return the IPv4 address that CoreDNS on ``host`` gives for ``name``, or ''."""
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
-    # one question, for a record of type A
+    # A DNS query with one question, of type A.
     question = b"\0\1\1\0\0\1" + bytes(6) + labels + b"\0\0\1\0\1"
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.settimeout(2)
@@ -86,5 +85,5 @@ def resolve(host: str, name: str) -> str:
             answer = client.recv(512)
         except OSError:  # CoreDNS is not listening yet
             return ""
-    # byte 7: the number of answers
+    # Byte 7 is the answer count.
     return socket.inet_ntoa(answer[-4:]) if answer[7] else ""

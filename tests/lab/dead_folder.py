@@ -1,4 +1,4 @@
-"""The data folder of a real etcd, what that etcd had at each revision, and damage."""
+"""A real etcd data directory with a known history, and ways to damage it."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import put
 from tests.phrases import phrase
 
-Keys = dict[bytes, tuple[bytes, int, int]]  # value, revision of the change, version
+Keys = dict[bytes, tuple[bytes, int, int]]  # value, mod revision, version
 PAGE = 4096
-LARGE = "large " * 3000  # it goes on in pages without a header
+LARGE = "large " * 3000  # spans overflow pages, which have no header
 DATABASE = "member/snap/db"
-# A download of etcd fails on this machine, without a request to its server.
+# Makes any download of etcd fail locally, without contacting the server.
 OFFLINE = {"https_proxy": "http://127.0.0.1:1", "no_proxy": ""}
 
 
@@ -55,7 +55,7 @@ def keys_in(snapshot: Path) -> tuple[int, Keys]:
 def inv(
     folder: Path, *words: str, via: Sequence[str] = (), **env: str
 ) -> subprocess.CompletedProcess[str]:
-    """Without a config.yaml. ``via``: a command that starts it."""
+    """Run ./inv without a config.yaml. ``via`` is an optional wrapper command."""
     done = subprocess.run(
         [*via, ROOT / "inv", "-f", "none", *words],
         cwd=folder,
@@ -71,7 +71,7 @@ def inv(
 
 @dataclass
 class History:
-    """What an etcd has written. ``base`` is a snapshot from the middle of that."""
+    """An etcd's keys at each revision. ``base`` is a snapshot taken halfway."""
 
     etcd: Etcd
     states: dict[int, Keys] = field(default_factory=dict)
@@ -85,7 +85,7 @@ class History:
         return max(self.states)
 
     def write(self, seed: int = 1) -> History:
-        """Requests of all kinds. The database has the history of the last 30 puts."""
+        """Send requests of all kinds, then 30 puts whose history is not compacted."""
         self.etcd.flags.append("--snapshot-count=40")
         client = RandomClient(self.etcd, seed)
         with self.etcd.running():
@@ -100,7 +100,7 @@ class History:
                 value = LARGE if number % 10 == 5 else f"value {number}"
                 self.etcd.ask("kv/put", put(f"/last/{number}", value))
                 self._note()
-        # so that a copy is quick; etcd has prepared 64 MB of zeros in each
+        # etcd preallocates 64 MB per WAL file. Drop that so that copying is fast.
         for prepared in self.etcd.data.glob("member/wal/*.tmp"):
             prepared.unlink()
         os.truncate(wal_in(self.etcd.data), 1 << 20)
@@ -114,7 +114,11 @@ class History:
         return Path(shutil.copytree(self.etcd.data, folder / "data"))
 
     def rebuild(self, folder: Path, *flags: str) -> subprocess.CompletedProcess[str]:
-        """Of ``folder``/data. A result must be what etcd had at the named revision."""
+        """Run snapshot.rebuild on ``folder``/data.
+
+        If it succeeds, assert that the snapshot matches etcd's state at the reported
+        revision.
+        """
         target = folder / "new.db"
         target.unlink(missing_ok=True)
         etcd = f"--etcd={self.etcd.programs}/etcd"
@@ -130,7 +134,7 @@ class History:
 
 
 def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -> Etcd:
-    """Type the last command that was printed."""
+    """Run the restore command that snapshot.rebuild printed last."""
     words = shlex.split(done.stdout.splitlines()[-1])
     subprocess.run(words, cwd=at, check=True, timeout=60)
     return Etcd(programs, at / "restored")
@@ -158,7 +162,7 @@ def replace_in(path: Path, old: bytes, new: bytes) -> None:
 
 
 def _place_of_value(data: Path, part: bytes) -> int:
-    """In the pages that are in use."""
+    """Return the offset of the first record in a used page that contains ``part``."""
     with bbolt.Database(data / DATABASE) as db:
         place = next(place for place, record in db.bucket(b"key") if part in record)
         return db.place_of(b"key", place)
@@ -170,7 +174,7 @@ def zero_a_page(data: Path) -> None:
 
 
 def spoil_top_page(data: Path) -> None:
-    """That which lists the buckets."""
+    """Corrupt the root page, which lists the buckets."""
     with bbolt.Database(data / DATABASE) as db:
         root = db.meta.root
     overwrite(data / DATABASE, root * PAGE + 10, b"\xff\xff")
@@ -186,14 +190,14 @@ def change_a_value(data: Path) -> None:
 
 
 def lose_last_record(data: Path) -> None:
-    """As if the last page of the keys were that of an earlier transaction."""
+    """Drop the last record, as if its page were left from an earlier transaction."""
     with bbolt.Database(data / DATABASE) as db:
         offset, header = db.headers_to_cut(b"key", db.last_key(b"key") or b"")[-1]
     overwrite(data / DATABASE, offset, header)
 
 
 def spoil_freelist(data: Path) -> None:
-    """Add one that calls the root page free."""
+    """Add a freelist that marks the root page as free."""
     path = data / DATABASE
     with bbolt.Database(path) as db:
         meta = db.meta
@@ -245,13 +249,13 @@ def lose_snap_files(data: Path) -> None:
 
 
 def tear_wal(data: Path) -> None:
-    """The power failed in the middle of the last put."""
+    """Simulate a power cut in the middle of the last put."""
     path = wal_in(data)
     overwrite(path, path.read_bytes().rindex(b"value 29"), bytes(PAGE))
 
 
 def lose_last_commit(data: Path, key: bytes) -> None:
-    """The power failed right after the last put of this key was logged."""
+    """Simulate a power cut right after the last put of ``key`` was logged."""
     with wal_in(data).open("rb") as stream:
         end = max(end for _, content, _, end in wal.records(stream) if key in content)
     overwrite(wal_in(data), end, bytes(4 * PAGE))
@@ -262,10 +266,10 @@ def damage_wal(data: Path) -> None:
 
 
 def damage_at_random(data: Path, chance: random.Random) -> None:
-    """Zeros, other bytes or a cut, in the database, in the WAL, or in both.
+    """Zero, overwrite or truncate parts of the database, the WAL, or both.
 
-    With both, the database gets only zeros or a cut, as after a power cut: nothing can
-    show a changed byte in it if the WAL does not lead there.
+    If both are damaged, the database is only zeroed or truncated, as by a power cut. A
+    changed byte in it is undetectable unless the WAL covers that write.
     """
     with wal_in(data).open("rb") as stream:
         sizes = {wal_in(data): wal.read(stream).end}

@@ -1,4 +1,4 @@
-"""What a `deploy` has changed, and that another one changes nothing."""
+"""Inspect what a `deploy` changed, and check that a second one changes nothing."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from tests.hosts import NAMES, Done, Project
 
 
 def shown(done: Done) -> list[str]:
-    """``HOST  LINE`` for each change that a real run has shown, as --dry-run prints
-    them."""
+    """Return the changes that a real run printed, in the format of --dry-run."""
     by_host: dict[str, list[str]] = {"here": [], **{name: [] for name in NAMES}}
     for line in done.stderr.splitlines():
         text = line.removeprefix("    ")
@@ -24,7 +23,7 @@ def shown(done: Done) -> list[str]:
 
 
 def settled(project: Project) -> None:
-    """Another deploy finds nothing to do, and touches nothing."""
+    """Assert that another deploy has nothing to do and touches nothing."""
     before = project.hosts.listing()
     again = project.inv("deploy", "--json").ok()
     assert again.json()["changes"] == []

@@ -30,7 +30,7 @@ def run_all(project: Project, *tasks: str) -> None:
 
 
 def elsewhere(project: Project, folder: Path, *, copied: bool = False) -> Project:
-    """The same cluster from an empty ``folder``, or from a copy of its own."""
+    """Return a project for the same cluster in ``folder``, either empty or a copy."""
     other = copy.copy(project)
     other.folder = folder
     if copied:
@@ -40,13 +40,13 @@ def elsewhere(project: Project, folder: Path, *, copied: bool = False) -> Projec
 
 
 def way_back(project: Project) -> list[str]:
-    """The command that status prints for the loss of the folder."""
+    """Return the command that status prints for recovering the project directory."""
     (command,) = re.findall("etcdops (init .*)", project.inv("status").stdout)
     return shlex.split(command)
 
 
 def keep_files(project: Project, name: str, host: str = HOST) -> None:
-    """The application gets its files, once."""
+    """Copy an application's current certificates to a host."""
     for file in ("ca.pem", "client.pem", "client-key.pem"):
         text = (project.folder / "pki/clients" / name / file).read_text()
         project.hosts.put(host, f"/root/{name}/{file}", text)

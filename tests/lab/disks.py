@@ -1,8 +1,8 @@
-"""Disks of their own for the data and the write-ahead log."""
+"""Separate disks for the database and the WAL."""
 
 from __future__ import annotations
 
-# On which file systems a member's database and its log are.
+# Prints the mount points of a member's database and WAL.
 DISKS = (
     "cd /var/lib/etcd/default.etcd/member && df --output=target snap/ wal/ | tail -n 2"
     " | tr '\\n' ' '"

@@ -1,4 +1,4 @@
-"""Every task that hosts/runtime_support.py allows for a kind, on real hosts."""
+"""Run every task that hosts/runtime_support.py allows for a runtime."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from etcdops.formats.etcd.runtime import Runtime
 from etcdops.remote.hosts.runtime_support import ROWS
 from tests.hosts import Project
 
-# What follows the name of a task. No task here restarts a member.
+# The arguments of each task. They are chosen so that no member restarts.
 WORDS = {
     "auth-disable": "--dry-run",
     "auth-enable": "--dry-run",
@@ -33,7 +33,7 @@ WORDS = {
     "upkeep.schedule": "--dry-run",
     "upkeep.unschedule": "--dry-run",
 }
-# They need another cluster than one that was just adopted, or do not end.
+# These tasks need more than a newly adopted cluster, or never exit.
 LEFT_OUT = {
     "export-metrics",
     "init",
@@ -44,13 +44,16 @@ LEFT_OUT = {
     "verify",
     "watch",
 }
-# They have worked, and found something that a deploy would change.
+# These exit codes mean that the task worked and found something that a deploy would
+# change.
 FINDINGS = {("check", 5), ("doctor", 5)}
 
 
 def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, int]:
-    """Run them on a cluster with the key /a and a backup; the exit code of each that
-    fails."""
+    """Run the tasks, and return the exit code of each one that fails.
+
+    The cluster must have the key /a and a backup.
+    """
     failed = {}
     for task, kinds in ROWS.items():
         if kind in kinds and task not in LEFT_OUT:

@@ -1,4 +1,4 @@
-"""What `doctor` and `check` have found, and a wrong clock for them to find."""
+"""Read the findings of `doctor` and `check`, and fake a skewed clock for them."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ OFF_CLOCK = (
     "#!/bin/sh\n[ \"$*\" = +%s.%N ] && exec /usr/bin/date -d '+3 seconds' +%s.%N\nexec"
     ' /usr/bin/date "$@"'
 )
-# as fast and as steady as the machine that the tests run on
+# These checks depend on the speed and load of the test machine.
 MEASURED = {"disk", "peers", "leader"}
 
 
 def findings(done: Done, check: str, level: str = "") -> list[tuple[str, str]]:
-    """What a check has found: the member, then words and way out."""
+    """Return a check's findings as ``(member, "finding; advice")`` pairs."""
     rows = [
         row
         for row in done.json()["findings"]
@@ -27,8 +27,7 @@ def states(done: Done) -> dict[str, str]:
 
 
 def calm(done: Done) -> None:
-    """Nothing needs care, but for what the machine that the tests run on is too slow
-    for."""
+    """Assert that only checks that depend on the machine's speed report problems."""
     ill = {
         check for check, state in states(done).items() if state in {"error", "warning"}
     }

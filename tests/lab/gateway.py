@@ -1,4 +1,4 @@
-"""A client of etcd's JSON gateway, with the files that client.add has written."""
+"""A client of etcd's JSON gateway that uses the files written by client.add."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 
 
 class Gateway:
-    """``token`` is sent with each request once ``log_in`` has got one."""
+    """A gateway client. After ``log_in``, it sends ``token`` with each request."""
 
     def __init__(self, folder: Path, endpoint: int = 0) -> None:
         self.folder = folder
@@ -22,7 +22,7 @@ class Gateway:
         self._tls.load_cert_chain(folder / "client.pem", folder / "client-key.pem")
 
     def ask(self, path: str, **body: str) -> dict[str, Any]:
-        """etcd's answer, also if it refuses."""
+        """Send a request and return etcd's response, even if it is an error."""
         headers = {"Authorization": self.token} if self.token else {}
         request = urllib.request.Request(
             f"{self._endpoint}/v3/{path}", json.dumps(body).encode(), headers
@@ -37,14 +37,14 @@ class Gateway:
         return reply
 
     def log_in(self) -> None:
-        """With the password of the application."""
+        """Authenticate with the application's password."""
         password = (self.folder / "password").read_text().strip()
         self.token = self.ask(
             "auth/authenticate", name=self.folder.name, password=password
         )["token"]
 
     def put(self, key: str) -> str:
-        """Write a key; returns why etcd refuses it, or ''."""
+        """Write a key, and return etcd's error message, or '' on success."""
         return str(
             self.ask(
                 "kv/put", key=base64.b64encode(key.encode()).decode(), value="MQ=="

@@ -1,5 +1,4 @@
-"""A cluster as somebody builds it who follows the guide: its paths, its cfssl
-certificates, its root-run unit."""
+"""Build a cluster by hand, with the guide's paths, cfssl certificates and unit."""
 
 from __future__ import annotations
 
@@ -42,7 +41,7 @@ NAME = {
     "names": [{"C": "CN", "L": "Hunan", "ST": "Changsha"}],
 }
 
-# Word for word, but for the addresses.
+# Verbatim from the guide, except for the addresses.
 CONF = """[Member]
 ETCD_NAME="{name}"
 ETCD_DATA_DIR="/var/lib/etcd/default.etcd"
@@ -80,7 +79,7 @@ LimitNOFILE=65536
 WantedBy=multi-user.target
 """
 
-# What the guide puts where the tests' own cleaning does not look.
+# Removes the files that ``Hosts.bare`` does not know about.
 CLEAN = r"""
 systemctl disable --now etcd member 2>/dev/null
 rm -rf /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/lib/systemd/system/etcd.service /root/kubernetes /data
@@ -91,12 +90,12 @@ true
 
 
 def root(hosts: Hosts, name: str) -> Path:
-    """The file system of a host, from out here."""
+    """Return the path at which this machine sees a host's root file system."""
     return Path(f"/proc/{hosts.pid(name)}/root")
 
 
 def programs(hosts: Hosts, version: str, folder: str = "usr/bin") -> None:
-    """The guide's tar xf and cp, on every host."""
+    """Install the etcd binaries on every host, like the guide's tar xf and cp."""
     with tarfile.open(hosts.archive(version)) as tar:
         for name in NAMES:
             target = root(hosts, name) / folder
@@ -115,8 +114,7 @@ def programs(hosts: Hosts, version: str, folder: str = "usr/bin") -> None:
 
 
 def certificates(hosts: Hosts, ssl: str = "etc/etcd/ssl") -> None:
-    """The guide's cfssl steps, in the folder that it names on the first host, and its
-    scp."""
+    """Run the guide's cfssl steps in its directory on the first host, then its scp."""
     place = root(hosts, NAMES[0]) / CERT
     place.mkdir(parents=True)
     (place / "ca-config.json").write_text(CA_CONFIG)
@@ -143,8 +141,10 @@ def certificates(hosts: Hosts, ssl: str = "etc/etcd/ssl") -> None:
 
 
 def configuration(hosts: Hosts, *, tls: bool = True, extra: str = "") -> None:
-    """The guide's etcd.conf and etcd.service; ``extra`` lines go to the end of
-    etcd.conf, where they count."""
+    """Write the guide's etcd.conf and etcd.service.
+
+    ``extra`` is appended to etcd.conf, so it overrides earlier lines.
+    """
     scheme = "https" if tls else "http"
     cluster = ",".join(f"{name}={scheme}://{ADDRESS[name]}:2380" for name in NAMES)
     for name in NAMES:
@@ -163,7 +163,7 @@ def configuration(hosts: Hosts, *, tls: bool = True, extra: str = "") -> None:
 
 
 def start(hosts: Hosts, unit: str = "etcd.service") -> None:
-    """The guide's daemon-reload, start and enable, and its check."""
+    """Run the guide's daemon-reload, start and enable."""
     hosts.each(
         f"systemctl daemon-reload && systemctl start {unit} && systemctl enable --quiet"
         f" {unit}"
@@ -171,7 +171,7 @@ def start(hosts: Hosts, unit: str = "etcd.service") -> None:
 
 
 def build(hosts: Hosts, version: str, *, tls: bool = True, extra: str = "") -> None:
-    """The whole guide."""
+    """Perform all steps of the guide."""
     hosts.each("mkdir -p /etc/etcd/ssl")
     programs(hosts, version)
     if tls:
@@ -183,7 +183,7 @@ def build(hosts: Hosts, version: str, *, tls: bool = True, extra: str = "") -> N
 def client(
     hosts: Hosts, folder: Path, *, tls: bool = True, ssl: str = "etc/etcd/ssl"
 ) -> Any:
-    """What ``Writer`` needs: a client's certificates, and where the members are."""
+    """Return a stand-in for ``Project`` with what ``Writer`` needs to connect."""
     pki = folder / "pki"
     pki.mkdir(parents=True)
     if tls:
@@ -201,8 +201,7 @@ def client(
     )
 
 
-# Not the guide's way, but another that people have: a configuration file, own places,
-# an own unit and user.
+# Another common setup: a configuration file, and custom paths, unit and user.
 FILE = """name: {name}
 data-dir: /data/etcd
 listen-peer-urls: https://{address}:2380
@@ -231,12 +230,12 @@ WantedBy=multi-user.target
 """
 
 
-# a further address of the third host, which the certificates do not have
+# A second address of the third host, which the certificates do not include.
 UNNAMED = "198.18.40.3"
 
 
 def build_otherwise(hosts: Hosts, version: str) -> None:
-    """Another way, and the CA's key on no host."""
+    """Build the alternative setup, leaving the CA key on none of the hosts."""
     programs(hosts, version, "usr/local/bin")
     certificates(hosts, PKI.lstrip("/"))
     cluster = ",".join(f"{name}=https://{ADDRESS[name]}:2380" for name in NAMES)

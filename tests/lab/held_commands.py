@@ -1,4 +1,4 @@
-"""Commands that a test holds up on a host: when, who waits, and how they go on."""
+"""Helpers for ``Hosts.hold``: when to block a command, and how to release it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ AT_RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 
 
 def reached(cluster: Project, names: list[str]) -> str:
-    """Who of ``names`` is held now."""
+    """Wait until a command is blocked on one of ``names``, and return that host."""
     waiting: list[str] = []
 
     def look() -> bool:

@@ -1,6 +1,7 @@
 """etcd as public roles, packages and guides install it: paths, units and settings.
 
-Ansible, Puppet and the package managers do not run. Their files are written by hand.
+Ansible, Puppet and the package managers are not run. The tests write equivalent files
+instead.
 """
 
 from __future__ import annotations
@@ -38,9 +39,12 @@ CLUSTER = {
 
 @dataclass(frozen=True)
 class Installation:
-    """``settings`` are in the file ``variables`` or ``yaml``, or else they are flags.
+    """One way of installing etcd.
 
-    ``tls``: the files of the CA, its key, the certificate, and its key.
+    Attributes:
+        settings: Written to the file ``variables`` or ``yaml``, or passed as flags if
+            neither is set.
+        tls: The paths of the CA certificate, the CA key, the certificate and its key.
     """
 
     version: str
@@ -53,14 +57,14 @@ class Installation:
     yaml: str = ""
     tls: Sequence[str] = ()
     more_tls: Mapping[str, object] = field(default_factory=dict)
-    head: str = ""  # of the unit
+    head: str = ""  # first lines of the unit file
 
     @property
     def unit_name(self) -> str:
         return self.unit.rpartition("/")[2]
 
     def etcdctl(self, name: str) -> str:
-        """The command with which its clients reach the member on this host."""
+        """Return the etcdctl command with which clients reach this host's member."""
         url = self._settings(name, [name])["advertise-client-urls"]
         command = f"{RELEASE}/etcdctl --endpoints={url}"
         if self.tls:
@@ -87,7 +91,7 @@ class Installation:
         hosts.eventually(lambda: hosts.sh(names[0], health, check=False))
 
     def write(self, hosts: Hosts, name: str, names: Sequence[str]) -> None:
-        """What each run of its tool does before it restarts etcd."""
+        """Write the files that each run of the installer writes before a restart."""
         settings = self._settings(name, names)
         command = self.command.replace("{etcd}", f"{self.programs}/etcd")
         service = [*self.service]
@@ -174,7 +178,7 @@ KUBESPRAY = Installation(
     tls=_files("/etc/ssl/etcd/ssl", "ca.pem ca-key.pem member.pem member-key.pem"),
     more_tls={"client-cert-auth": "True"},
 )
-# Debian's package, with the lines that older guides for Patroni add
+# Debian's package, with the settings that older Patroni guides add
 DEBIAN = Installation(
     "3.4.23",
     {
@@ -190,7 +194,7 @@ DEBIAN = Installation(
     unit=OF_PACKAGE,
     variables="/etc/default/etcd",
 )
-# The RPM, with only the URLs for clients changed
+# The RPM, with only the client URLs changed
 RPM = Installation(
     "3.5.30",
     {
@@ -248,7 +252,7 @@ INSTALLATIONS = {
         programs="/opt/kube/bin",
         tls=_files("/etc/kubernetes/ssl", "ca.pem ca-key.pem etcd.pem etcd-key.pem"),
     ),
-    # etcd's sample file with all keys filled in, as in guides for Kubernetes
+    # etcd's sample file with all keys filled in, as in Kubernetes guides
     "sample": Installation(
         "3.6.14",
         {
@@ -290,7 +294,7 @@ INSTALLATIONS = {
         yaml="/etc/etcd/etcd.conf",
         tls=_files("/etc/etcd", "ca.crt ca.key server.crt server.key"),
     ),
-    # the Ansible role githubixx.etcd
+    # The Ansible role githubixx.etcd
     "githubixx": Installation(
         "3.5.30",
         {
@@ -309,7 +313,7 @@ INSTALLATIONS = {
         ),
         more_tls={"client-cert-auth": "true"},
     ),
-    # the module of Vox Pupuli
+    # Vox Pupuli's Puppet module
     "puppet": Installation(
         "3.4.23",
         CLUSTER,
@@ -318,7 +322,7 @@ INSTALLATIONS = {
         yaml="/etc/etcd.yaml",
         head="# This file is being maintained by Puppet.",
     ),
-    # its unit has another name, and stops ours
+    # Its unit has a different name and conflicts with ours.
     "swarmstack": Installation(
         "3.4.23",
         {

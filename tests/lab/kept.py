@@ -1,5 +1,4 @@
-"""Keys of a test in a cluster: written, read, and compared with what was there at some
-moment."""
+"""Write test keys to a cluster, and compare its state with an earlier one."""
 
 from __future__ import annotations
 
@@ -14,8 +13,7 @@ PREFIX = "/kept/"
 
 
 def fill(project: Project, mark: str, count: int = 30, name: str = NAMES[0]) -> None:
-    """``count`` keys of ``mark`` in one revision, and three more of one revision
-    each."""
+    """Write ``count`` keys in one revision, then three more in one revision each."""
     puts = "".join(f"put {PREFIX}{mark}/{n:03d} {mark}{n}\n" for n in range(count))
     project.etcdctl(name, f"txn >/dev/null <<'END'\n\n{puts}\n\nEND")
     for n in range(3):
@@ -23,13 +21,12 @@ def fill(project: Project, mark: str, count: int = 30, name: str = NAMES[0]) -> 
 
 
 def wipe(project: Project, name: str = NAMES[0]) -> None:
-    """No key of any test."""
+    """Delete all keys under /."""
     project.etcdctl(name, "del --prefix / >/dev/null")
 
 
 def keys(project: Project, name: str = NAMES[0]) -> dict[str, str]:
-    """Every key with its value, as one member has it after all that the cluster has
-    agreed on."""
+    """Return all keys and values, using a linearizable read on one member."""
     answer = json.loads(project.etcdctl(name, "get --prefix '' --write-out=json"))
     return {
         _text(entry["key"]): _text(entry.get("value", ""))
@@ -38,12 +35,12 @@ def keys(project: Project, name: str = NAMES[0]) -> dict[str, str]:
 
 
 def _text(value: str) -> str:
-    """Another test may have left keys and values that are no UTF-8."""
+    """Decode base64. Other tests may have left keys or values that are not UTF-8."""
     return base64.b64decode(value).decode(errors="surrogateescape")
 
 
 def status(project: Project, name: str = NAMES[0]) -> dict[str, Any]:
-    """`endpoint status` of one member."""
+    """Return the `endpoint status` of one member."""
     fields: dict[str, Any] = json.loads(
         project.etcdctl(name, "endpoint status --write-out=json")
     )[0]["Status"]
@@ -51,18 +48,18 @@ def status(project: Project, name: str = NAMES[0]) -> dict[str, Any]:
 
 
 def revision(project: Project, name: str = NAMES[0]) -> int:
-    """The newest revision."""
+    """Return the current revision."""
     return int(status(project, name)["header"]["revision"])
 
 
 def cluster_id(project: Project, name: str = NAMES[0]) -> int:
-    """Which incarnation of the cluster this is."""
+    """Return the cluster ID, which changes with each restore."""
     return int(status(project, name)["header"]["cluster_id"])
 
 
 @dataclass(frozen=True)
 class Moment:
-    """What a cluster was and held."""
+    """A cluster's identity and contents at one point in time."""
 
     cluster: int
     keys: dict[str, str]
@@ -71,7 +68,7 @@ class Moment:
 
     @classmethod
     def of(cls, project: Project) -> Moment:
-        """Now."""
+        """Capture the current state."""
         names = [member["name"] for member in project.config["members"]]
         return cls(
             cluster_id(project),

@@ -1,5 +1,8 @@
-"""An etcd as kubeadm runs it: a static pod with kubeadm's manifest, paths and
-certificates, in namespaces of its own, and a stand-in for the kubelet."""
+"""Simulate an etcd that kubeadm manages.
+
+etcd runs as a static pod in its own namespaces, with kubeadm's manifest, paths and
+certificates. A shell script stands in for the kubelet.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +15,10 @@ from tests.lab.guide import ADDRESS
 
 MANIFESTS = "/etc/kubernetes/manifests"
 PKI = "/etc/kubernetes/pki/etcd"
-IMAGE = "/var/lib/containers/etcd"  # the folder /usr/local/bin of the image
+IMAGE = "/var/lib/containers/etcd"  # the image's /usr/local/bin
 
-# It starts the container of each manifest, and stops it when the file has left or
-# changed: SIGTERM, and SIGKILL after 30 s.
+# Starts a container for each manifest. When the manifest is removed or changed, it
+# stops the container with SIGTERM, followed by SIGKILL after 30 s.
 KUBELET = """#!/bin/sh
 cd /etc/kubernetes/manifests || exit
 mkdir -p /run/pods
@@ -40,7 +43,7 @@ while sleep 0.3; do
     done
 done
 """
-# Only the program's own folder and those that the manifest mounts are in the container.
+# The container sees only its binaries and the volumes in the manifest.
 CONTAINER = f"""
 set -e
 command=$(sed -n '/^    image:/q; s/^    - //p' "/run/pods/$1")
@@ -64,7 +67,7 @@ pivot_root . host
 PATH=/usr/local/bin
 exec $command
 """
-# From then on, the container of etcd ends at once each time that the kubelet starts it.
+# Makes the etcd container exit immediately whenever the kubelet starts it.
 BREAK_ETCD = """
 sed -i '1i [ "$1" != etcd.yaml ] || exit 1' /usr/bin/container
 systemctl stop cri-containerd-etcd.yaml.scope
@@ -84,7 +87,7 @@ systemctl daemon-reload
 
 
 def manifest(name: str) -> str:
-    """As kubeadm writes it since Kubernetes 1.34, but with shorter volumes."""
+    """Return etcd's manifest as of kubeadm 1.34, with abbreviated volumes."""
     address = ADDRESS[name]
     cluster = ",".join(f"{other}=https://{ADDRESS[other]}:2380" for other in NAMES)
     flags = {
@@ -128,8 +131,10 @@ spec:
 
 
 def api_server() -> str:
-    """A stand-in that knows only the etcd of its host, and ends if that is away when it
-    starts. It watches all keys."""
+    """Return the manifest of a fake API server that watches all keys.
+
+    It uses only the etcd on its own host, and exits if that is down at startup.
+    """
     tls = f"--cacert={PKI}/ca.crt --cert={PKI}/server.crt --key={PKI}/server.key"
     words = f"--endpoints=https://127.0.0.1:2379 {tls} watch --prefix /".split()
     lines = "".join(f"    - {word}\n" for word in ("kube-apiserver", *words))
@@ -142,13 +147,13 @@ def api_server() -> str:
 
 
 def certificates() -> dict[str, dict[str, bytes]]:
-    """What `kubeadm init phase certs` puts into its folder etcd/, by host."""
+    """Return the files that `kubeadm init phase certs` writes to etcd/, by host."""
     now, lifetime = datetime.now(UTC), timedelta(days=365)
     ca = CA.create("etcd-ca", "rsa-2048", timedelta(days=3650), now)
     files = {}
     for name in NAMES:
         files[name] = {"ca.crt": ca.certificate_pem, "ca.key": ca.key_pem or b""}
-        for file in ("server", "peer"):  # both for servers and clients
+        for file in ("server", "peer"):  # each serves as server and client
             request = LeafRequest("peer", name, (ADDRESS[name], "localhost"))
             pair = ca.issue(request, "rsa-2048", lifetime, now)
             files[name] |= {
@@ -159,8 +164,7 @@ def certificates() -> dict[str, dict[str, bytes]]:
 
 
 def install_runtime(hosts: Hosts, version: str) -> None:
-    """The programs of etcd's image, a way to start containers, and a kubelet that does
-    not run yet."""
+    """Install etcd's binaries, a container runtime and a stopped kubelet."""
     guide.programs(hosts, version, IMAGE.strip("/"))
     for name in NAMES:
         hosts.put(name, "/usr/bin/container", CONTAINER)
@@ -169,7 +173,7 @@ def install_runtime(hosts: Hosts, version: str) -> None:
 
 
 def prepare(hosts: Hosts, version: str, pki: str) -> None:
-    """``install_runtime``, and the certificates in the folder ``pki``."""
+    """Run ``install_runtime``, and write the certificates to the directory ``pki``."""
     install_runtime(hosts, version)
     for name, files in certificates().items():
         folder = guide.root(hosts, name) / pki.strip("/")
@@ -180,7 +184,7 @@ def prepare(hosts: Hosts, version: str, pki: str) -> None:
 
 
 def build(hosts: Hosts, version: str) -> None:
-    """A control plane of three hosts."""
+    """Build a control plane on three hosts."""
     prepare(hosts, version, PKI)
     for name in NAMES:
         hosts.put(name, f"{MANIFESTS}/etcd.yaml", manifest(name), 0o600)
@@ -190,7 +194,7 @@ def build(hosts: Hosts, version: str) -> None:
 
 
 def build_in_docker(hosts: Hosts, version: str) -> None:
-    """Three members as Docker runs them, with other paths in the container."""
+    """Start three members as Docker would, with different paths in the container."""
     prepare(hosts, version, "/var/lib/docker/pki")
     for name in NAMES:
         flags, _, _ = manifest(name).partition("  volumes:")

@@ -1,5 +1,4 @@
-"""A client that writes as kube-apiserver does, and has etcd drop its history again and
-again."""
+"""A client that writes like kube-apiserver and compacts frequently."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from tests.hosts import Project
 from tests.lab.writer import Client, b64, context, post
 
 LEASES = (2, 3, 60)  # seconds
-HELD = 1.5  # seconds between two moments that are kept
+HELD = 1.5  # seconds between entries of ``moments``
 
 
 def encoded(text: str) -> str:
@@ -21,10 +20,11 @@ def encoded(text: str) -> str:
 
 
 class KubernetesClient(Client):
-    """Writes while the block runs: transactions that are guarded by the revision of the
-    key, keys with a lease, and a compaction every ``compact`` seconds.
+    """A context manager that writes to the cluster in the background.
 
-    ``moments`` has all keys as they were at some revisions, as etcd has said them then.
+    It sends transactions guarded by the key's revision, attaches leases to some keys,
+    and compacts every ``compact`` seconds. ``moments`` maps sampled revisions to the
+    keys that etcd returned at each.
     """
 
     def __init__(
@@ -38,7 +38,7 @@ class KubernetesClient(Client):
         self.writes = 0
 
     def _ask(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        """The answer of the first member that gives one; {} if all refuse."""
+        """Return the first successful response from any member, or {} if all fail."""
         for _ in self._addresses:
             # If this member is down or rejects the request, try the next one.
             with suppress(OSError, http.client.HTTPException, ValueError):
@@ -51,7 +51,7 @@ class KubernetesClient(Client):
         return {}
 
     def _work(self) -> None:
-        known: dict[str, int] = {}  # the revision at which each key was changed last
+        known: dict[str, int] = {}  # last known mod revision of each key
         compacted = held = time.monotonic()
         lease = ""
         while not self._stop.is_set():
@@ -71,8 +71,7 @@ class KubernetesClient(Client):
                     self._ask("kv/compaction", {"revision": number})
 
     def _write(self, known: dict[str, int], lease: str) -> None:
-        """Create, change or delete one of 300 objects, if nobody else has changed
-        it."""
+        """Create, update or delete one of 300 objects, unless it has changed."""
         key = f"/registry/pods/{self._random.randrange(300)}"
         name = encoded(key)
         seen = known.get(key, 0)

@@ -1,8 +1,8 @@
-"""Kubernetes as people run it: `kubeadm init` and `kubeadm join`, the kubelet,
-containerd and runc. Pods really run, but have no network beyond their host.
+"""A real Kubernetes cluster, with kubeadm, the kubelet, containerd and runc.
 
-The programs of Kubernetes are conda-forge's, the others Debian's. The images are made
-here, because the hosts reach no registry.
+Pods run, but have no network beyond their host. The Kubernetes binaries come from
+conda-forge and the rest from Debian. The images are built locally, because the hosts
+cannot reach a registry.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.lab.guide import ADDRESS
 from tests.lab.prometheus import unpacked
 
 RELEASE = "1.34.3"
-FILES = Path(__file__).with_name("kubernetes_files")  # that each host gets
+FILES = Path(__file__).with_name("kubernetes_files")  # copied to each host
 PACKAGES = (
     "containerd",
     "containernetworking-plugins",
@@ -37,15 +37,15 @@ PACKAGES = (
     "libjq1",
     "libonig5",
 )
-# conda-forge's programs need these, although they use nothing of them
+# conda-forge's binaries link to these libraries, although they do not use them.
 LIBRARIES = ("ld-linux*", "libc.so.6", "libresolv.so.2", "libpthread.so.0")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-BUSYBOX = "registry.k8s.io/pause:busybox"  # the image for all other pods; it sleeps
+BUSYBOX = "registry.k8s.io/pause:busybox"  # image for all other pods; only sleeps
 ADMIN = "/etc/kubernetes/admin.conf"
 CONFIG = "/etc/kubernetes/kubeadm.yaml"
-# runc limits the devices of a container by BPF, and gives it a keyring
+# runc uses BPF to restrict a container's devices, and gives it a keyring.
 NSPAWN = "[Exec]\nCapability=CAP_BPF\nSystemCallFilter=@keyring bpf\n"
-# The root of a host is an overlay, which cannot hold those of containers.
+# A host's root is an overlay, which cannot hold the containers' overlays.
 START = """
 mkdir -p /var/lib/containerd
 mount -t tmpfs containerd /var/lib/containerd
@@ -55,13 +55,12 @@ systemctl start containerd
 for image in /root/images/*; do ctr --namespace=k8s.io images import "$image"; done
 rm -r /root/images
 """
-SECONDS = 240  # for kubeadm, and for Kubernetes to be ready
+SECONDS = 240  # timeout for kubeadm and for Kubernetes to become ready
 
 
 @dataclass(frozen=True)
 class Kubernetes:
-    """A cluster with its control plane on the hosts ``names``, and the ``project``
-    that has adopted its etcd."""
+    """A cluster whose control plane is on ``names``, with a project for its etcd."""
 
     hosts: Hosts
     names: Sequence[str]
@@ -73,18 +72,18 @@ class Kubernetes:
         return [*self.names, *self.workers]
 
     def kubectl(self, words: str, name: str = NAMES[0]) -> str:
-        """Through the API server of the host ``name``."""
+        """Run kubectl against the API server on the host ``name``."""
         return self.hosts.sh(name, f"{_kubectl(name)} {words}")
 
     def get(self, words: str, name: str = NAMES[0]) -> Any:
-        """What `kubectl get` says."""
+        """Return the parsed output of `kubectl get`."""
         return json.loads(self.kubectl(f"get {words} --output=json", name))
 
     def create(self, *objects: Mapping[str, Any]) -> None:
         self.with_file("create", *objects)
 
     def with_file(self, verb: str, *objects: Mapping[str, Any]) -> None:
-        """Such as `kubectl apply -f`, with these objects in the file."""
+        """Run `kubectl VERB -f FILE` on a file that contains ``objects``."""
         document = {"apiVersion": "v1", "kind": "List", "items": objects}
         file = guide.root(self.hosts, NAMES[0]) / "root/objects.json"
         file.write_text(json.dumps(document))
@@ -92,7 +91,7 @@ class Kubernetes:
         self.kubectl(f"{verb} {flags} --filename=/root/objects.json")
 
     def is_ready(self) -> bool:
-        """Whether all API servers are."""
+        """Return whether all API servers are ready."""
         ask = "get --raw=/readyz --request-timeout=5s"
         return all(
             self.hosts.sh(name, f"{_kubectl(name)} {ask}", check=False) == "ok"
@@ -107,8 +106,10 @@ class Kubernetes:
 def adopted(
     project: Project, names: Sequence[str] = NAMES[:1], workers: Sequence[str] = ()
 ) -> Iterator[Kubernetes]:
-    """A new cluster with these control plane hosts, after `inv adopt`. In the end,
-    new hosts take their place."""
+    """Create a cluster with its control plane on ``names``, and run `inv adopt`.
+
+    Afterwards, its hosts are replaced with new ones.
+    """
     hosts = project.hosts
     cluster = Kubernetes(hosts, names, project, workers)
     try:
@@ -127,14 +128,14 @@ def adopted(
 
 
 def install_anew(hosts: Hosts, name: str) -> None:
-    """A new host in the place of this one, with only the programs of Kubernetes."""
+    """Replace a host with a new one that has only the Kubernetes binaries."""
     _replace(hosts, [name])
     _install(hosts, [name])
     hosts.sh(name, "rm -r /etc/kubernetes")
 
 
 def run_to_end(hosts: Hosts, name: str, command: str) -> None:
-    """For kubeadm, which may take longer than ``Hosts.sh`` waits."""
+    """Run a command, such as kubeadm, that may exceed the timeout of ``Hosts.sh``."""
     hosts.sh(name, f"systemd-run --unit=kubeadm --remain-after-exit {command}")
     state = "systemctl show kubeadm --property=SubState --value"
     hosts.eventually(lambda: hosts.sh(name, state) != "running", SECONDS)
@@ -155,12 +156,12 @@ def _kubectl(name: str) -> str:
 
 
 def _nspawn_settings(name: str) -> Path:
-    """Only the hosts of the tests see this folder."""
+    """Return the path of a host's nspawn settings, in the tests' private mount."""
     return Path(f"/run/systemd/nspawn/{name}.nspawn")
 
 
 def download() -> Path:
-    """The folder with the programs of Kubernetes."""
+    """Return the directory with the Kubernetes binaries, downloading them if needed."""
     packages = [
         f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")
     ]
@@ -204,7 +205,7 @@ def _kubeadm(hosts: Hosts, name: str, words: str, template: str) -> None:
 
 
 def _images(hosts: Hosts) -> list[bytes]:
-    """All that the cluster needs. That of etcd has no shell, as the official one."""
+    """Build all required images. Like the official one, etcd's has no shell."""
     with tarfile.open(hosts.archive(VERSION)) as archive:
         etcd = {
             f"usr/local/bin/{Path(entry.name).name}": file.read()
@@ -232,7 +233,7 @@ def _multiarch(pattern: str) -> Iterator[Path]:
 
 
 def _image(tags: Sequence[str], files: Mapping[str, bytes]) -> bytes:
-    """An image of one layer, as `docker save` writes it."""
+    """Return a single-layer image in the format of `docker save`."""
     layer = _tar(files)
     digest = f"sha256:{hashlib.sha256(layer).hexdigest()}"
     architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True)

@@ -1,4 +1,4 @@
-"""An application for a real Kubernetes, and what `kubectl get` says of it."""
+"""A sample application for a real Kubernetes cluster, and queries of its state."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.lab.kubernetes_cluster import BUSYBOX, Kubernetes
 
 Document = dict[str, Any]
 DEFINITION = "widgets.example.com"
-# all kinds in a shop that no controller replaces
+# The kinds in the application whose objects no controller replaces.
 KINDS = (
     "configmaps,deployments,persistentvolumeclaims,rolebindings,secrets,"
     "serviceaccounts,services,statefulsets,widgets"
@@ -53,13 +53,13 @@ def define_widgets(cluster: Kubernetes) -> None:
 
 
 def wait_for_garbage_collector(cluster: Kubernetes) -> None:
-    """Until it knows widgets: it looks for new kinds every 30 s."""
+    """Wait until the garbage collector discovers widgets; it polls every 30 s."""
     cluster.create(document("Widget", "probe", "default"))
     cluster.kubectl("delete widget probe --cascade=foreground")
 
 
 def pod_template(name: str, **container: Any) -> Document:
-    """What a Deployment and a StatefulSet have in common."""
+    """Return the spec fields that a Deployment and a StatefulSet share."""
     spec = {
         "terminationGracePeriodSeconds": 1,
         "containers": [{"name": name, "image": BUSYBOX, **container}],
@@ -71,8 +71,11 @@ def pod_template(name: str, **container: Any) -> Document:
 
 
 def open_shop(cluster: Kubernetes, namespace: str, settings: int = 1) -> None:
-    """A Deployment, and a StatefulSet that owns its claim. And what an operator makes:
-    a Widget that owns a Secret, and so many ConfigMaps with ``settings``."""
+    """Create the sample application, and wait until it is running.
+
+    It has a Deployment, a StatefulSet that owns its claim, and a Widget that owns a
+    Secret and ``settings`` ConfigMaps, as an operator would create them.
+    """
     room = {"accessModes": ["ReadWriteOnce"], "storageClassName": namespace}
     size = {"storage": "1Mi"}
     claim = {
@@ -110,8 +113,10 @@ def open_shop(cluster: Kubernetes, namespace: str, settings: int = 1) -> None:
 
 
 def serves(cluster: Kubernetes, namespace: str) -> bool:
-    """Whether the claim is bound and both pods run: by what the kubelet does now, not
-    by the status that was restored."""
+    """Return whether the claim is bound and both pods are running.
+
+    The pods are checked against containerd, because a restored status may be stale.
+    """
     pods = cluster.get(f"pods --namespace={namespace}")["items"]
     claims = cluster.get(f"persistentvolumeclaims --namespace={namespace}")["items"]
     listed = cluster.hosts.each("ctr --namespace=k8s.io tasks list", cluster.nodes)
@@ -128,8 +133,10 @@ def serves(cluster: Kubernetes, namespace: str) -> bool:
 
 
 def contents(cluster: Kubernetes, namespace: str, name: str = "etcd01") -> Document:
-    """The UID, data and spec of the namespace and of each object in it, as the API
-    server on the host ``name`` has them."""
+    """Return the UID, data and spec of the namespace and of each object in it.
+
+    They are read from the API server on the host ``name``.
+    """
     items = cluster.get(f"{KINDS} --namespace={namespace}", name)["items"]
     return {
         f"{item['kind']} {item['metadata']['name']}": (

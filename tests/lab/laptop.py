@@ -1,7 +1,8 @@
-"""A laptop on which an ordinary user has Podman or Docker, and a copy of the project.
+"""A simulated laptop with a copy of the project and Podman or Docker.
 
-It is a set of namespaces on this machine, with its own processes, users, /run and
-network. So it meets no Podman or Docker that runs here, and no packet leaves it.
+The laptop is a set of namespaces with its own processes, users, /run and network, and
+its user is unprivileged. It is isolated from any Podman or Docker on this machine, and
+no packet leaves it.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ cat /run/dockerd.log
 exit 1
 """
 
-# Makes a repository of apt in the image, with the packages that {packages} need.
+# Creates an apt repository in the image, with {packages} and their dependencies.
 _KEEP_PACKAGES = """
 set -eu
 mkdir -p "$1/opt/packages/partial"
@@ -68,7 +69,7 @@ done >Packages
 
 
 class Laptop:
-    """Runs commands in the namespaces of the process ``pid``."""
+    """A command runner for the namespaces of the process ``pid``."""
 
     def __init__(self, pid: int, group: ControlGroup) -> None:
         session = group.folder / "session/cgroup.procs"
@@ -83,7 +84,7 @@ class Laptop:
         return Process(argv, {**ENVIRONMENT, "HOME": "/run"}, b"").end(SECONDS)
 
     def type(self, command: str, stdin: bytes = b"") -> Done:
-        """Run a command as the user, in the folder of the project."""
+        """Run a command as the user, in the project directory."""
         user = ("setpriv", "--reuid=laptop", "--regid=laptop", "--init-groups")
         argv = [*self._enter, *user, "sh", "-c", f"cd ~/etcdops && {command}"]
         return Process(argv, ENVIRONMENT, stdin).end(SECONDS)
@@ -91,7 +92,7 @@ class Laptop:
 
 @contextlib.contextmanager
 def laptop_with(engine: str) -> Iterator[Laptop]:
-    """A laptop with this engine, Debian's image and an etcd archive, and no lab yet."""
+    """Provide a laptop with ``engine``, a Debian image and an etcd archive."""
     install(["mmdebstrap", "iproute2", "openssh-client", *PACKAGES[engine]])
     with mirrors():
         base = _debian_image()
@@ -128,10 +129,10 @@ def _namespaces(archive: Path) -> Iterator[Laptop]:
 
 
 def _debian_image() -> Path:
-    """What stands in for Debian's image from the registry, as a tar file.
+    """Return a tar file that stands in for the registry's Debian image.
 
-    It is as bare, so the Containerfile really installs its packages. They come from a
-    repository in the image.
+    It is equally minimal, so the Containerfile really installs its packages. They come
+    from a repository inside the image.
     """
     recipe = (containers.RECIPE / "Containerfile").read_text()
     [packages] = re.findall(r"--no-install-recommends \\\n(.*)\\\n", recipe)

@@ -1,4 +1,4 @@
-"""A client that opens watches and never closes one."""
+"""A client that opens watches and never closes them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.lab.members import address
 
 @contextlib.contextmanager
 def leaked_watchers(project: Project, name: str) -> Iterator[None]:
-    """The member ``name`` gets 12,000 watchers, and has them until the block ends."""
+    """Keep 12,000 watchers open on the member ``name`` during the block."""
     key = base64.b64encode(b"/leak").decode()
     body = json.dumps({"create_request": {"key": key}}).encode()
     (project.folder / "watches").write_bytes(body * 12_000)

@@ -1,12 +1,12 @@
-"""Look for secrets where none may be."""
+"""Search for leaked secrets."""
 
 from __future__ import annotations
 
 from tests.hosts import Done, Project
 from tests.watch import Watch
 
-# What must never be: a key that others may open for a moment, and an argument that is a
-# secret.
+# Deliberate leaks that prove that the watcher works: a key that is briefly
+# world-readable, and a secret in a command line.
 SLIP = f"""umask 022; (echo '-----BEGIN PRIVATE KEY-----'; echo {"A" * 64}) >/root/slip; chmod 600 /root/slip
 env true a-slip; rm /root/slip"""
 
@@ -14,8 +14,7 @@ env true a-slip; rm /root/slip"""
 def unseen(
     watch: Watch, project: Project, said: list[Done], secrets: dict[str, bytes]
 ) -> None:
-    """None of ``secrets`` in the arguments of a command, in what the tasks said, in
-    their records, and in a journal."""
+    """Assert that no secret is in any command line, output, run record or journal."""
     for words in (b"env\0true\0a-slip\0", b"sudo\0", b"etcdctl\0", b"tar\0-xf\0"):
         assert any(words in command for command in watch.commands), words
     journal = "\n".join(

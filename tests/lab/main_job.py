@@ -1,5 +1,8 @@
-"""The main job, which the tests of other platforms do: deploy, back up, archive the
-WAL, lose the host, and get every key back on a new one."""
+"""The core scenario that the tests repeat on other platforms.
+
+Deploy, take a backup, archive the WAL, lose the host, and restore every key on a new
+one.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from tests.lab.members import address
 from tests.phrases import phrase
 from tests.stores.conftest import BUCKET, KEY, SECRET, age
 
-# So large a backup goes to S3 in two parts.
+# Enough 1 MB values for the backup to be uploaded to S3 in two parts.
 LARGE_VALUES = 9
 
 
@@ -23,7 +26,7 @@ def member(name: str) -> dict[str, Any]:
 
 
 def encrypt_into_bucket(project: Project, endpoint: str) -> None:
-    """Let the store be the tests' bucket at this server, with age."""
+    """Configure an age-encrypted store in the test bucket at ``endpoint``."""
     project.config["backup"] = {
         "s3": {"bucket": BUCKET, "endpoint": endpoint},
         "age": age(project.folder).model_dump(),
@@ -36,7 +39,7 @@ def encrypt_into_bucket(project: Project, endpoint: str) -> None:
 
 
 def main_job(project: Project, lost: str = "etcd01", new: str = "etcd02") -> None:
-    """Afterwards the host ``lost`` is off, and the only member is on ``new``."""
+    """Run the scenario. It leaves ``lost`` off and the only member on ``new``."""
     project.config["members"] = [member(lost)]
     project.config.setdefault("backup", {})["continuous"] = CONTINUOUS
     project.write()
@@ -62,8 +65,8 @@ def main_job(project: Project, lost: str = "etcd01", new: str = "etcd02") -> Non
 
 
 def _wait_for_archive(project: Project) -> None:
-    """Wait until the store, of whatever kind, has all that is acknowledged now."""
-    asked = time.time() + 2  # the time of a segment is rounded up
+    """Wait until the store, of any type, has every write acknowledged so far."""
+    asked = time.time() + 2  # a segment's timestamp is rounded up
 
     def has_all() -> bool:
         spans = project.inv("snapshot.list", "--json").ok().json()["stored_log"]

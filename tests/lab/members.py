@@ -1,4 +1,4 @@
-"""Members that come, go and move: what the tests of it look at."""
+"""Helpers for tests that add, remove, replace and move members."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from tests.process import Process
 
 FIVE = (*NAMES, "etcd04", "etcd05")
 
-# What must be left of a member on its host: its data, set aside, and nothing that could
-# start.
+# Lists what a removed member left on its host. Only its set-aside data may remain, and
+# nothing that could start etcd.
 REMAINS = r"""
 systemctl is-active etcd etcdops-backup.timer
 ls -A /etc/etcd /etc/systemd/system/etcd.service /etc/systemd/system/*/etcd* /var/lib/etcd/default.etcd 2>/dev/null
@@ -23,7 +23,7 @@ ls /var/lib/etcd/aside-*
 pgrep -x etcd
 true
 """
-KEPT = "/root/former-certificates"  # certificates that a host had once
+KEPT = "/root/former-certificates"  # a host's former certificates
 CLEAN = "inactive\ninactive\ndefault.etcd\netc"
 
 
@@ -32,24 +32,27 @@ def address(name: str) -> str:
 
 
 def reread(project: Project) -> None:
-    """What the tool has made of config.yaml, which is JSON still."""
+    """Reload ``project.config`` from config.yaml, which tasks keep in JSON form."""
     project.config = json.loads((project.folder / "config.yaml").read_text())
 
 
 def members(project: Project, name: str) -> dict[str, int]:
-    """The members, with their ids, as the one on host ``name`` knows them."""
+    """Return the member IDs by name, according to the member on host ``name``."""
     rows = json.loads(project.etcdctl(name, "member list --write-out=json"))["members"]
     return {row.get("name", ""): row["ID"] for row in rows}
 
 
 def listed(project: Project, name: str) -> set[str]:
-    """Their names alone."""
+    """Return the member names, according to the member on host ``name``."""
     return set(members(project, name))
 
 
 def is_whole(project: Project, hosts: Hosts, *names: str) -> None:
-    """The cluster has exactly these members, config.yaml too; each is as deploy would
-    have it, and guarded."""
+    """Assert that the cluster and config.yaml have exactly these members.
+
+    Each member must be healthy, have a matching identity file, and need no change from
+    a deploy.
+    """
     reread(project)
     assert {member["name"] for member in project.config["members"]} == set(names)
     where = {
@@ -79,7 +82,7 @@ def is_whole(project: Project, hosts: Hosts, *names: str) -> None:
 
 @contextlib.contextmanager
 def cut_off(hosts: Hosts, name: str) -> Iterator[None]:
-    """A host that reaches no member, while we reach it."""
+    """Prevent a host from reaching any member, while SSH to it still works."""
     routes = [f"ip route {{}} unreachable {address(member)}" for member in NAMES]
     hosts.sh(name, "; ".join(routes).format(*["add"] * 3))
     try:
@@ -89,13 +92,12 @@ def cut_off(hosts: Hosts, name: str) -> Iterator[None]:
 
 
 def keep_certificates(hosts: Hosts, name: str) -> None:
-    """Keep what a host has in /etc/etcd/ssl now, as a copy of its disk would."""
+    """Save a host's current /etc/etcd/ssl, as a copy of its disk would."""
     hosts.sh(name, f"rm -rf {KEPT}; cp -a /etc/etcd/ssl {KEPT}")
 
 
 def give_certificate(project: Project, name: str, application: str) -> None:
-    """Put what an application has got where ``let_in`` looks: it tries to come in as a
-    client and as a member."""
+    """Install an application's certificate for ``let_in`` to try in every role."""
     folder = project.folder / "pki/clients" / application
     pem = "".join(
         (folder / file).read_text() for file in ("client.pem", "client-key.pem")
@@ -106,8 +108,10 @@ def give_certificate(project: Project, name: str, application: str) -> None:
 
 
 def let_in(project: Project, name: str, folder: str = KEPT) -> list[str]:
-    """Which ports let in who has the certificates in ``folder`` of a host, and comes
-    from its address."""
+    """Return the ports that accept the certificates in ``folder`` on host ``name``.
+
+    The connections originate from that host.
+    """
     hosts, ports = project.hosts, []
     for member in project.config["members"]:
         tls = (
@@ -137,8 +141,7 @@ def let_in(project: Project, name: str, folder: str = KEPT) -> list[str]:
 
 
 def _answers(pid: int, at: str, path: str, pair: str) -> bool:
-    """Whether a port answers an HTTP request that comes from the host whose init is
-    ``pid``."""
+    """Return whether an HTTPS request succeeds from the host whose init is ``pid``."""
     argv = [
         "nsenter",
         f"--net=/proc/{pid}/ns/net",
@@ -155,8 +158,10 @@ def _answers(pid: int, at: str, path: str, pair: str) -> bool:
 
 
 def killed_at(project: Project, held: Held, program: str, run: Process) -> None:
-    """The run dies when it has come to ``held``, and the script on the host with it, as
-    with a power cut: what it was about to do has not happened."""
+    """Kill a run and its host script once it reaches ``held``.
+
+    As after a power cut, the blocked command never executes.
+    """
     held.reached()
     run.signal(signal.SIGKILL)
     run.end()
@@ -168,5 +173,5 @@ def killed_at(project: Project, held: Held, program: str, run: Process) -> None:
 
 
 def host_at(where: str) -> str:
-    """The host with this address."""
+    """Return the name of the host that has this address."""
     return f"etcd0{where[-1]}"

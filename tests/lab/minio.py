@@ -1,4 +1,4 @@
-"""MinIO on loopback. Unlike rclone's S3 server, it has versions and policies."""
+"""MinIO on loopback. Unlike rclone's S3 server, it supports versions and policies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ADMIN = "admin"
 
 
 class Minio:
-    """All its users have the same secret."""
+    """A MinIO server whose users all have the same secret key."""
 
     def __init__(self, folder: Path) -> None:
         packages = (f"minio-server=={SERVER}", f"minio-client=={CLIENT}")
@@ -39,7 +39,7 @@ class Minio:
 
     @contextmanager
     def running(self) -> Iterator[Minio]:
-        """Without a bucket."""
+        """Run the server during the block, without creating a bucket."""
         address = f"--address={self.url.removeprefix('http://')}"
         command = [self.programs / "minio", "server", address, self.folder / "data"]
         with subprocess.Popen(command, env=self._env) as process:
@@ -62,7 +62,7 @@ class Minio:
         return session.resource("s3", endpoint_url=self.url).Bucket(BUCKET)
 
     def mc(self, user: str, *words: str) -> str:
-        """What MinIO's client prints. It knows this server as ``test``."""
+        """Run MinIO's client and return its output. The server's alias is ``test``."""
         login = self.url.replace("//", f"//{user}:{SECRET}@")
         return subprocess.run(
             [self.programs / "mc", *words],

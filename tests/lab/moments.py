@@ -1,11 +1,11 @@
-"""Times that a restore can go back to."""
+"""Helpers for restoring to a point in time."""
 
 from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
 from tests.phrases import phrase
 
-# As a power cut may leave it. The WAL stays as it is.
+# Damages the database as a power cut might, leaving the WAL intact.
 DAMAGE_DATABASE = """
 dd if=/dev/urandom of=/var/lib/etcd/default.etcd/member/snap/db bs=4096 count=64 \
     conv=notrunc status=none
@@ -14,9 +14,9 @@ systemctl start --no-block etcd
 
 
 def record(hosts: Hosts) -> str:
-    """Record the revision on each host, as happens every minute.
+    """Record the current revision on each host, as the timer does every minute.
 
-    Returns the time of it, once that has passed.
+    Waits until the recorded second has passed, and returns its timestamp.
     """
     hosts.each("systemctl start etcdops-times.service")
     last = max(hosts.each("tail -n 1 /var/lib/etcdops/times").values()).split()[0]
@@ -25,6 +25,6 @@ def record(hosts: Hosts) -> str:
 
 
 def back_to(said: str) -> int:
-    """The revision that a restore has chosen."""
+    """Return the target revision from the output of a restore."""
     label = f"{phrase('back to')} {phrase('revision')} "
     return int(said.partition(label)[2].split()[0])

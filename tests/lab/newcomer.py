@@ -1,4 +1,4 @@
-"""Somebody who has a copy of this project, uv, and an empty home."""
+"""A new user with a copy of this project, uv, and an empty home directory."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.process import Done
 
 FOLDERS = ("etcdops", "dev", "docs", "files", "templates")
 FILES = ("inv", "tasks.py", "pyproject.toml", "README.md", "LICENSE", "*.lock")
-# They would lead to the home or the programs of whoever runs the tests.
+# These variables would point to the home or the tools of the user who runs the tests.
 FOREIGN = ("ETCDOPS", "PYTHON", "VIRTUAL_ENV", "XDG_", "PIPX_", "UV_TOOL", "UV_CACHE")
 
 
 def copy_project(folder: Path) -> Path:
-    """The files of this checkout as they are now, also those that are not committed."""
+    """Copy the project from the working tree, including uncommitted changes."""
     compiled = shutil.ignore_patterns("__pycache__")
     for name in FOLDERS:
         shutil.copytree(ROOT / name, folder / name, ignore=compiled)
@@ -33,7 +33,7 @@ def copy_project(folder: Path) -> Path:
 
 
 class Newcomer:
-    """``user`` is the number of their account and of their group."""
+    """A user account. ``user`` is both its UID and its GID."""
 
     def __init__(self, home: Path, user: int = 0) -> None:
         self.home = home
@@ -55,7 +55,7 @@ class Newcomer:
         subprocess.run(["chown", "-hR", owner, folder], check=True, timeout=60)
 
     def types(self, lines: str, folder: Path | None = None) -> Done:
-        """Run lines of a shell in ``folder`` or at home, until one fails."""
+        """Run a script with `sh -e` in ``folder``, by default the home directory."""
         began = time.monotonic()
         with outside():
             done = subprocess.run(

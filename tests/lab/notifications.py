@@ -1,4 +1,4 @@
-"""A service that receives notifications, and the programs that hosts call it with."""
+"""A server that receives notifications, and the HTTP clients that hosts use."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.hosts import NAMES, Hosts, install
 
 
 class Listener(ThreadingHTTPServer):
-    """A service for cron jobs. ``calls`` has the path and the body of each request."""
+    """A cron monitoring service. ``calls`` has the path and body of each request."""
 
     daemon_threads = True
 
@@ -30,7 +30,7 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
         self.server.calls.append((self.path, body))
         if self.server.silent:
-            self.rfile.read()  # until the caller has given up
+            self.rfile.read()  # block until the client gives up
         self.send_response(200)
         self.end_headers()
 
@@ -39,8 +39,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def add_program(hosts: Hosts, name: str) -> None:
-    """``name`` of this machine on all hosts, which have the same Debian, with its
-    libraries."""
+    """Copy a binary and its libraries to all hosts, which run the same Debian."""
     install([name])
     program = f"/usr/bin/{name}"
     libraries = re.findall(

@@ -13,7 +13,7 @@ from etcdops.paths import ROOT
 from tests.hosts import VERSION, Hosts, Project
 
 OPERATOR = "etcd04"
-HOME = "/home/ops/100% of $HOME"  # where the project is there
+HOME = "/home/ops/100% of $HOME"  # the project's location on that host
 INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
 PYTHON = f"python3.{sys.version_info.minor}"
 PACKAGES = f".venv/lib/{PYTHON}/site-packages"
@@ -30,7 +30,7 @@ def output(*argv: str | Path) -> list[str]:
 
 
 def send(hosts: Hosts, folder: Path, names: Sequence[str | Path], to: str) -> None:
-    """Copy files of this machine to the operator's host."""
+    """Copy files from this machine to the operator's host."""
     with subprocess.Popen(
         ["tar", "-C", folder, "-ch", "--", *names], stdout=subprocess.PIPE
     ) as tar:
@@ -62,7 +62,7 @@ def install_on_operators_host(new: Project) -> None:
 
 
 def install_program(hosts: Hosts, clone: str) -> None:
-    """Python, and this project with its .venv in the folder ``clone``."""
+    """Install Python, and this project with its .venv in the directory ``clone``."""
     there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
     libraries = (
         set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))

@@ -1,4 +1,4 @@
-"""A host that is away or has lost its disk, and what must hold meanwhile."""
+"""Take a host down or destroy its data, and check the cluster's behavior."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LEFTOVERS = (
     "ls -d /opt/.etcdops.*; find /etc /opt /usr/local /var/lib -name '*.etcdops-new';"
     " true"
 )
-# A linearizable read: it needs a leader that a quorum follows.
+# A linearizable read, which needs a leader with a quorum.
 LED = (
     "cd /etc/etcd/ssl && ETCDCTL_API=3 /usr/local/bin/etcdctl"
     " --endpoints=https://127.0.0.1:2379 --cacert=ca.pem --cert=server.pem"
@@ -26,11 +26,11 @@ def nothing_half_written(hosts: Hosts) -> None:
 
 @contextlib.contextmanager
 def without(name: str, fault: str, cluster: Project) -> Iterator[None]:
-    """A host off, or cut off, for a while, once the others have a leader; the cluster
-    is healthy again afterwards.
+    """Power off or disconnect a host during the block.
 
-    Where it led, the others need a second or more to elect: what is proposed meanwhile
-    gets lost, and times out.
+    The block starts once the other members have a leader, because an election takes a
+    second or more and proposals made during it time out. Afterwards, wait until the
+    cluster is healthy.
     """
     lab = cluster.hosts.lab
     (lab.off if fault == "off" else lab.cut)(name)
@@ -53,13 +53,16 @@ def lose_a_disk(project: Project) -> None:
 
 
 def away_from_the_others(cluster: Project, name: str, other: str) -> None:
-    """One member has no part in the cluster: it is told, nothing is begun that costs
-    another one, all else goes on."""
+    """Assert how tasks behave while the member ``name`` is unavailable.
+
+    health reports the member, tasks that would take down a second member are refused,
+    and reads, writes and backups still work.
+    """
     rows = cluster.inv("health", "--json").failed(5, f"error: {name}: ").json()
     assert [row["member"] for row in rows if not row["healthy"]] == [name]
     cluster.inv("put", "/away", name).ok()
     assert cluster.inv("get", "/away").ok().stdout == name
-    # `restart` alone would restart a member that hangs
+    # Without an argument, `restart` would restart the hung member.
     cluster.refuses(3, f"{name}: ", task=("restart", other), kind="unhealthy")
     cluster.refuses(3, task=("remove-member", other, "--yes"))
     assert cluster.refusal_kinds() == {"would-lose-quorum": [other]}

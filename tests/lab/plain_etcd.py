@@ -1,4 +1,4 @@
-"""An etcd as a plain process on loopback, without a host."""
+"""etcd as a plain process on loopback, without a lab host."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def free_url() -> str:
 
 
 class Member:
-    """An etcd of one member, unless ``flags`` say otherwise."""
+    """An etcd process, which by default forms a one-member cluster."""
 
     def __init__(self, programs: Path, folder: Path, *flags: str) -> None:
         self.programs, self.folder, self.flags = programs, folder, flags
@@ -63,7 +63,7 @@ class Member:
         self.process.wait()
 
     def last_words(self) -> str:
-        """What it logs until it ends by itself."""
+        """Start etcd, wait until it exits by itself, and return its log."""
         self.start()
         try:
             self.process.wait(60)
@@ -88,7 +88,7 @@ class Member:
 
 
 def until(text: str, ask: Callable[[], str]) -> str:
-    """The first answer that has ``text``."""
+    """Call ``ask`` until its result contains ``text``, and return that result."""
     deadline = time.monotonic() + 60
     while text not in (said := ask()):
         assert time.monotonic() < deadline, said

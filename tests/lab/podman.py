@@ -1,4 +1,4 @@
-"""An etcd that Debian's Podman runs."""
+"""etcd in a container under Debian's Podman."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from tests.hosts import VERSION, Hosts, mirrors
 from tests.lab import guide
 from tests.lab.members import address
 
-HOST = "etcd04"  # which is deleted afterwards, with its packages
+HOST = "etcd04"  # deleted afterwards, along with its packages
 URL = f"http://{address(HOST)}"
-# The lab's hosts are containers: they can limit neither devices nor processes.
+# The lab's hosts are containers themselves, so they cannot limit devices or processes.
 START = f"""
 mkdir -p /opt/data
 podman --root=/opt/podman --runroot=/run/podman-test --tmpdir=/run/podman-tmp \\
@@ -29,7 +29,7 @@ podman --root=/opt/podman --runroot=/run/podman-test --tmpdir=/run/podman-tmp \\
 
 
 def install_podman(hosts: Hosts, work: Path) -> None:
-    """The host has no way out, so this machine downloads what it lacks."""
+    """Install Podman from packages downloaded here, because the host is offline."""
     root = guide.root(hosts, HOST)
     status = shutil.copy(root / "var/lib/dpkg/status", work)
     (work / "partial").mkdir()
@@ -38,7 +38,7 @@ def install_podman(hosts: Hosts, work: Path) -> None:
     with mirrors():
         run(["apt-get", *options, "install", "podman", "crun"], seconds=300)
     shutil.copytree(work, root / "root/packages")
-    # on a busy machine it takes longer than a command of the tests may
+    # On a busy machine, this exceeds the timeout of ``Hosts.sh``.
     install = "dpkg --install /root/packages/*.deb && touch /root/installed"
     hosts.sh(HOST, f"systemd-run --quiet --unit=test-dpkg sh -c '{install}'")
     hosts.eventually((root / "root/installed").exists, 300)
@@ -46,7 +46,7 @@ def install_podman(hosts: Hosts, work: Path) -> None:
 
 @contextmanager
 def host_with_podman(hosts: Hosts, work: Path) -> Iterator[None]:
-    """``HOST`` is there meanwhile, with all that ``START`` needs."""
+    """Provide ``HOST`` during the block, with everything that ``START`` needs."""
     with hosts.more(4):
         (work / "packages").mkdir()
         install_podman(hosts, work / "packages")

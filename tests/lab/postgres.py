@@ -1,5 +1,4 @@
-"""PostgreSQL and Patroni from Debian's packages on two hosts of the lab, with the files
-that client.add has written."""
+"""Debian's PostgreSQL and Patroni on two lab hosts, configured by client.add."""
 
 from __future__ import annotations
 
@@ -19,7 +18,8 @@ from tests.lab.members import address
 
 PACKAGES = ("patroni", "python3-idna", "python3-openssl", "postgresql-15")
 CACHE = cache.CACHE / "postgres"
-# It logs in again by itself, and runs with the libraries of Debian's 3.0.2.
+# This release reauthenticates by itself, and works with the dependencies of Debian's
+# 3.0.2.
 NEWER = "patroni==4.1.5 --hash=sha256:7aad8c1539e6c51c269a8005169dd54ddc7668437b7900fa6099d7894e224c84 --hash=sha256:9233df8cef01ac62e92cf6e564afe80ada284d87d2b4393874d807dde753cd05"
 LOCAL = "/usr/local/lib/python3.11/dist-packages"
 PSQL = "/usr/lib/postgresql/15/bin/psql -U postgres -h 127.0.0.1 -qAtc"
@@ -51,8 +51,8 @@ patroni --version >&2
 cd /
 find usr etc var/lib/dpkg var/lib/postgresql -xdev -cnewer /root/debs -print0 | tar --null --no-recursion -T - -cf -
 """
-# Runs on each node, and notes the number of each row whose commit PostgreSQL has
-# acknowledged there. That number is the time.
+# Runs on each node. It inserts timestamps, and logs whether the local PostgreSQL
+# acknowledged each commit.
 WRITER = """
 import time, psycopg2
 connection = None
@@ -73,8 +73,7 @@ LAG = "alter role replicator nologin; select pg_terminate_backend(pid) from pg_s
 
 
 class Postgres:
-    """A PostgreSQL primary and its replica under Patroni, and a client that writes all
-    the time."""
+    """A primary and a replica under Patroni, with clients that write continuously."""
 
     def __init__(self, project: Project, primary: str, replica: str) -> None:
         self.project, self.hosts, self.primary, self.names = (
@@ -86,8 +85,7 @@ class Postgres:
         self.folder = project.folder / "pki/clients/patroni"
 
     def install(self) -> None:
-        """Fetch the packages out where the mirrors are, and install them on the
-        hosts."""
+        """Download the packages on this machine, and install them on the hosts."""
         with mirrors():
             base = image.ensure(print, "bookworm")
             (CACHE / "partial").mkdir(parents=True, exist_ok=True)
@@ -107,7 +105,7 @@ class Postgres:
         names = "\n".join(sorted(path.name for path in CACHE.glob("*.deb")))
         digest = hashlib.sha256(names.encode()).hexdigest()[:12]
         installed = CACHE / "installed" / f"{base.name}-{digest}.tar"
-        # dpkg takes minutes, so the second host and later runs copy what it has written
+        # dpkg takes minutes, so the second host and later runs reuse its files.
         install = partial(self._install_on_primary, names.split())
         cache.make_once(installed, 900, "the files of PostgreSQL", install)
         for name in self.names:
@@ -119,7 +117,7 @@ class Postgres:
                 )
 
     def _install_on_primary(self, packages: list[str], work: Path) -> Path:
-        """Run dpkg there, and return an archive of the files that it has written."""
+        """Run dpkg on the primary, and return an archive of the files it wrote."""
         tar = subprocess.Popen(["tar", "-cf", "-", "-C", CACHE, *packages], stdout=-1)
         unpack = "mkdir -p /root/debs && tar -xf - -C /root/debs"
         self._root(self.primary, unpack, stdin=tar.stdout)
@@ -129,7 +127,7 @@ class Postgres:
         return archive
 
     def update_patroni(self) -> None:
-        """Put a newer release before that of Debian."""
+        """Install a newer Patroni that takes precedence over Debian's."""
         folder = self.project.folder / "newer"
         (self.project.folder / "newer.txt").write_text(NEWER)
         uv = Path(sys.executable).with_name("uv")
@@ -163,7 +161,7 @@ class Postgres:
         stdin: Any = subprocess.DEVNULL,
         stdout: Any = None,
     ) -> None:
-        """Like ``Hosts.sh``, for what takes long or is large."""
+        """Run a script like ``Hosts.sh``, but with streams and a longer timeout."""
         into = ["nsenter", "--target", str(self.hosts.pid(name)), "--all"]
         path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
         subprocess.run(
@@ -175,8 +173,7 @@ class Postgres:
         )
 
     def configure(self, section: str = "") -> None:
-        """Tell Patroni how to reach etcd: by this ``section``, else by the one that
-        client.add has written, as it is."""
+        """Write Patroni's config with the etcd ``section``, by default client.add's."""
         if not section:
             section = (self.folder / "patroni.yaml").read_text()
             self.copy_certificates()
@@ -186,8 +183,10 @@ class Postgres:
             self.hosts.sh(name, "chown -R postgres /etc/patroni")
 
     def reconnect(self, section: str = "") -> None:
-        """Patroni reads the way to etcd only at its start. While it is paused, it
-        leaves PostgreSQL running when it stops."""
+        """Apply new etcd settings, which Patroni reads only at startup.
+
+        Patroni is paused for the restart, so that it leaves PostgreSQL running.
+        """
         self.patronictl("pause")
         self.configure(section)
         self.restart_patroni()
@@ -195,7 +194,7 @@ class Postgres:
         self.patronictl("resume")
 
     def start(self, section: str = "") -> None:
-        """Start Patroni, first where the primary is to be, then the client."""
+        """Start Patroni on the primary, then on the replica, then start the clients."""
         self.configure(section)
         for name in self.names:
             self.start_patroni(name)
@@ -218,29 +217,29 @@ class Postgres:
         return self.hosts.sh(name or self.primary, f"{PSQL} '{query}'", check=False)
 
     def switch_over(self) -> None:
-        """Make the replica the primary, and wait until the other node follows it."""
+        """Promote the replica, and wait until the old primary follows it."""
         self.type(f"{PATRONICTL} switchover --force --candidate={self.replica}")
         self.primary = self.replica
         self.hosts.eventually(lambda: self.leads() and self.can_fail_over(), 90)
 
     def let_replica_lag(self) -> None:
-        """From now on, each commit is lost if the replica is promoted."""
+        """Stop replication, so that promoting the replica would lose later commits."""
         self.sql(LAG)
         self.takes_writes()
 
     def type(self, command: str) -> str:
-        """A command of patronictl, as an operator types it on a node."""
+        """Run a patronictl command line on the primary, as an operator would."""
         return self.hosts.sh(self.primary, command)
 
     def type_what_is_left(self, printed: str) -> list[str]:
-        """Type each patronictl that a run has printed, and return their verbs."""
+        """Run each patronictl command in ``printed``, and return their subcommands."""
         commands = re.findall(r"[:;] (patronictl .*?([\w-]+) demo.*)", printed)
         for command, _ in commands:
             print(command, self.type(command), sep="\n")
         return [verb for _, verb in commands]
 
     def advice(self) -> str:
-        """What doctor says of Patroni."""
+        """Return doctor's findings about applications."""
         done = self.project.inv("doctor", "--json")
         return "\n".join(words for _, words in findings(done, "applications"))
 
@@ -263,8 +262,11 @@ class Postgres:
         return self.sql("select pg_is_in_recovery()") == "t"
 
     def has_lost_nothing(self, since: int, *, failed_writes: bool = False) -> None:
-        """The primary has every commit that any node has acknowledged, and no other
-        node has acknowledged one ``since`` then, in nanoseconds."""
+        """Assert that the primary has every commit that any node acknowledged.
+
+        After ``since``, in nanoseconds, the other node must have accepted no write, and
+        the primary must have rejected none unless ``failed_writes`` is true.
+        """
         self.takes_writes()
         writes = {name: self._writes(name) for name in self.names}
         rows = set(map(int, self.sql("select number from w").split()))
@@ -277,7 +279,7 @@ class Postgres:
                 assert later == {True}, f"{name} has refused writes"
 
     def copy_certificates(self) -> None:
-        """What client.add has written last, or client.renew."""
+        """Copy the latest certificates from client.add or client.renew to the nodes."""
         for name in self.names:
             for file in ("ca.pem", "client.pem", "client-key.pem"):
                 self.hosts.put(
@@ -289,7 +291,7 @@ class Postgres:
             self.hosts.sh(name, "chown -R postgres /etc/patroni")
 
     def log_in(self) -> None:
-        """Give Patroni its user and password, and reload it."""
+        """Add the user and password to Patroni's config, and reload it."""
         password = (self.folder / "password").read_text().strip()
         lines = f"  username: patroni\\n  password: {password}"
         self.hosts.each(
@@ -302,18 +304,18 @@ class Postgres:
         self.type(f"{PATRONICTL} {command} --wait")
 
     def leads(self) -> bool:
-        """Whether Patroni has just said that it has the lock."""
+        """Return whether Patroni's last log line reports that it holds the lock."""
         log = self.hosts.sh(
             self.primary, "journalctl -u test-patroni -o cat --no-pager -n 1"
         )
         return "the leader with the lock" in log
 
     def can_fail_over(self) -> bool:
-        """Whether the replica follows the primary."""
+        """Return whether the replica is streaming from the primary."""
         return self.sql("select state from pg_stat_replication") == "streaming"
 
     def never_failed(self) -> bool:
-        """Whether the same primary has taken every write since its start."""
+        """Return whether the original primary has accepted every write."""
         state = self.sql(
             "select timeline_id, pg_is_in_recovery() from pg_control_checkpoint()"
         )

@@ -1,8 +1,8 @@
-"""Records the commits of a real etcd, and simulates power cuts from the recording.
+"""Record the commits of a real etcd, and simulate power cuts from the recording.
 
 In a simulated power cut, the meta pages have reached the disk, but some other pages
 still have their previous contents. bbolt reuses pages quickly, so those contents are
-usually a valid but outdated page. No byte is made up.
+usually a valid but outdated page. No bytes are invented.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from etcdops.formats.etcd_state.snapshots import password_hashes_in, users_in
 from tests.lab.dead_folder import DATABASE, PAGE, wal_in
 from tests.lab.random_requests import PASSWORD, Body, Etcd, coded
 
-SIZES = [40, 300, 300, 700, 1500, 3000, 9000]  # the largest need pages without a header
+SIZES = [40, 300, 300, 700, 1500, 3000, 9000]  # the largest need overflow pages
 
 
 @dataclass(frozen=True)
 class State:
-    """All that a restore keeps. A key has its value, lease, revisions and version."""
+    """What a restore preserves. A record has a key's value, lease and revisions."""
 
     records: dict[bytes, bytes]
     leases: dict[bytes, bytes]
@@ -42,7 +42,7 @@ class State:
             last = {Stored.FromString(data).key: data for _, data in db.bucket(b"key")}
             leases = dict(db.bucket(b"lease"))
         live = {k: data for k, data in last.items() if Stored.FromString(data).version}
-        # etcd 3.4 salts a password again when it replays the request
+        # etcd 3.4 picks a new salt when it replays the request.
         has_password = {k: bool(v) for k, v in password_hashes_in(database).items()}
         return cls(live, leases, (users_in(database), has_password))
 
@@ -55,12 +55,12 @@ class State:
 
 
 class Client:
-    """Writes like Kubernetes, plus plain puts, range deletions and user changes."""
+    """A client that writes like Kubernetes, and also puts, deletes and adds users."""
 
     def __init__(self, etcd: Etcd, chance: random.Random) -> None:
         self.etcd = etcd
         self.chance = chance
-        self.revisions: dict[str, int] = {}  # of the keys without a lease
+        self.revisions: dict[str, int] = {}  # for keys without a lease
         self.leases: list[str] = []
         self.revision = 0
         self.serial = 0
@@ -159,7 +159,7 @@ class Recording:
 
     @classmethod
     def make(cls, etcd: Etcd, seed: int, steps: int, objects: int = 700) -> Recording:
-        """Record a cluster that starts with a restore, so its WAL is not a start."""
+        """Record a restored cluster, whose WAL cannot serve as a starting point."""
         client = Client(etcd, random.Random(seed))
         first = etcd.data.with_name("first.db")
         with etcd.running():
@@ -206,7 +206,7 @@ class Recording:
         with log.open("rb") as stream:
             end = wal.read(stream).end
             stream.seek(0)
-            # without most of the 64 MB of zeros that etcd has preallocated
+            # Omit most of the 64 MB of zeros that etcd preallocates.
             (step / "member/wal" / log.name).write_bytes(
                 stream.read(end) + bytes(16 * PAGE)
             )
@@ -235,7 +235,7 @@ class Recording:
         return self.state(step)
 
     def writes(self, step: int, commits: int) -> list[tuple[int, int]]:
-        """Return the step and the page of each write that the commits have made."""
+        """Return the step and page number of each write in the last ``commits``."""
         path = self.steps[step] / DATABASE
         if commits == 1:
             # A step can have several commits; only the last may be damaged here.
@@ -261,7 +261,7 @@ class Recording:
                 file.write(before[page] if page < len(before) else bytes(PAGE))
 
     def restart(self, data: Path, times: int = 3) -> bool:
-        """Start etcd as a kubelet would. Return whether it ever began to serve."""
+        """Start etcd repeatedly, as a kubelet would; return whether it ever served."""
         etcd = self.etcd
         argv = [
             etcd.programs / "etcd",

@@ -1,7 +1,4 @@
-"""Debian's Prometheus, as a process of this test.
-
-Its packages are unpacked, not installed.
-"""
+"""Debian's Prometheus as a child process, from packages that are only unpacked."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ URL = "http://127.0.0.1:9090"
 
 
 def unpacked(package: str) -> Path:
-    """The folder with the files of a package of the hosts' Debian."""
+    """Unpack a package of the hosts' Debian release, and return its directory."""
     with mirrors():
         release = debian.default_release()
         folder = CACHE / "packages" / f"{package}_{release}"
@@ -37,7 +34,7 @@ def unpacked(package: str) -> Path:
 
 
 def start_exporter(hosts: Hosts, names: Sequence[str] = NAMES) -> None:
-    """Debian's node-exporter on these hosts, with its own defaults."""
+    """Start Debian's node exporter on these hosts, with its default settings."""
     program = unpacked("prometheus-node-exporter") / "usr/bin/prometheus-node-exporter"
     for name in names:
         shutil.copy(program, f"/proc/{hosts.pid(name)}/root/usr/local/bin/")
@@ -50,7 +47,7 @@ def start_exporter(hosts: Hosts, names: Sequence[str] = NAMES) -> None:
 
 
 class Prometheus:
-    """It reads what `inv monitoring` has written into ``folder``."""
+    """A Prometheus server that uses the files from `inv monitoring` in ``folder``."""
 
     def __init__(self, folder: Path, data: Path, interval: str = "15s") -> None:
         self.programs = unpacked("prometheus") / "usr/bin"
@@ -65,7 +62,7 @@ class Prometheus:
         self._data = data
 
     def promtool(self, *words: str) -> str:
-        """What promtool says; it must find no mistake."""
+        """Run promtool, assert that it succeeds, and return its output."""
         argv = [self.programs / "promtool", *words]
         done = subprocess.run(
             argv, cwd=self.folder, capture_output=True, text=True, timeout=300
@@ -74,8 +71,7 @@ class Prometheus:
         return done.stdout
 
     def check(self) -> None:
-        """Let promtool check the configuration and the rules, and run the tests of the
-        rules."""
+        """Check the configuration and rules with promtool, and run the rule tests."""
         self.promtool("check", "config", str(self._config))
         self.promtool("test", "rules", "rules_test.yml")
 
@@ -98,35 +94,35 @@ class Prometheus:
         self._log.close()
 
     def get(self, path: str, **values: object) -> Any:
-        """The data of an answer of its API."""
+        """Call the HTTP API, and return the ``data`` field of the response."""
         with urllib.request.urlopen(
             f"{URL}/api/v1/{path}?{urllib.parse.urlencode(values)}", timeout=10
         ) as answer:
             return json.load(answer)["data"]
 
     def query(self, expression: str) -> list[dict[str, Any]]:
-        """What an expression gives now."""
+        """Evaluate an instant query."""
         return self.get("query", query=expression)["result"]
 
     def firing(self) -> set[tuple[str, str]]:
-        """The alerts that fire, with their members."""
+        """Return the name and member of each firing alert."""
         return {
             (alert["metric"]["alertname"], alert["metric"].get("member", ""))
             for alert in self.query('ALERTS{alertstate="firing"}')
         }
 
     def pending_or_firing(self) -> list[dict[str, Any]]:
-        """All alerts but those about speed, which a busy test machine causes."""
+        """Return all alerts except the latency alerts that a busy machine triggers."""
         return self.query('ALERTS{alertname!~"Etcd(Disk|Network)Slow"}')
 
     def answers(self, expression: str, seconds: float = WAIT) -> list[dict[str, Any]]:
-        """Wait until an expression gives something."""
+        """Wait until a query returns samples, and return them."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             try:
                 if samples := self.query(expression):
                     return samples
-            except OSError:  # it has not started yet
+            except OSError:  # Prometheus is not listening yet
                 pass
             time.sleep(0.2)
         raise AssertionError((expression, self.get("targets")))

@@ -1,4 +1,4 @@
-"""A real etcd on 127.0.0.1, and random requests of every kind, also wrong ones."""
+"""A real etcd on 127.0.0.1, and random requests of every kind, valid or not."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _free_url() -> str:
 
 
 class Etcd:
-    """A cluster of one member, with its data in ``data``."""
+    """A one-member cluster whose data directory is ``data``."""
 
     def __init__(self, programs: Path, data: Path) -> None:
         self.programs = programs
@@ -77,7 +77,7 @@ class Etcd:
             process.wait(60)
 
     def ask(self, path: str, body: Body, user: str = "root") -> Body:
-        """etcd's answer, also if it refuses."""
+        """Send a request and return etcd's response, even if it is an error."""
         headers = {"Authorization": self.tokens[user]} if self.tokens.get(user) else {}
         with self._connect() as link:
             link.request("POST", f"/v3/{path}", json.dumps(body), headers)
@@ -94,7 +94,7 @@ class Etcd:
         return contextlib.closing(http.client.HTTPConnection(address, timeout=30))
 
     def ask_as(self, user: str, path: str, body: Body) -> Body:
-        """It logs in only if it must, because that takes long."""
+        """Send a request as ``user``. Logging in is slow, so do it only if required."""
         answer = self.ask(path, body, user)
         if re.search("auth token|user name is empty", answer.get("message", "")):
             self.log_in(user)
@@ -140,7 +140,7 @@ class Etcd:
 
 
 class RandomClient:
-    """Sends the same requests for the same ``seed``."""
+    """A client whose sequence of requests is determined by ``seed``."""
 
     def __init__(self, etcd: Etcd, seed: int) -> None:
         self.etcd = etcd

@@ -1,4 +1,4 @@
-"""A real etcd on 127.0.0.1 with a backup, its WAL and witnesses, to replay them."""
+"""A real etcd on 127.0.0.1 with a backup, WAL and witnesses, for replay tests."""
 
 from __future__ import annotations
 
@@ -40,8 +40,11 @@ def txn(**steps: Body) -> Body:
 
 
 def held_in(snapshot: Path) -> dict[str, object]:
-    """Keys with their versions and revisions, leases, alarms, users and roles. Of a
-    password only whether there is one: each etcd 3.4 takes another salt."""
+    """Return a snapshot's keys with their metadata, leases, alarms, users and roles.
+
+    Passwords are reduced to whether one is set, because etcd 3.4 picks a new salt on
+    replay.
+    """
     with state_in(snapshot) as state, Database(snapshot) as db:
         users = db.bucket(b"authUsers")
         return whole(state) | {
@@ -65,7 +68,7 @@ class Recorded:
     witnesses: list[Witness | AuthWitness] = field(default_factory=list)
 
     def send(self, path: str, body: Body, user: str = "root") -> bool:
-        """Whether etcd has accepted it."""
+        """Send a request, and return whether etcd accepted it."""
         return "code" not in self.etcd.ask_as(user, path, body)
 
     def put(self, key: str, value: str = "1", **more: object) -> None:
@@ -73,14 +76,14 @@ class Recorded:
 
     @contextmanager
     def full(self) -> Iterator[None]:
-        """The alarm NOSPACE is on during the block."""
+        """Raise the NOSPACE alarm during the block."""
         alarm = {"memberID": 7, "alarm": 1}
         assert self.send("maintenance/alarm", alarm | {"action": 1})
         yield
         assert self.send("maintenance/alarm", alarm | {"action": 2})
 
     def add_users(self) -> None:
-        """root, and app with a role of that name; and turn authentication on."""
+        """Add the users root and app, each with its own role; enable authentication."""
         for name in ("root", "app"):
             assert self.send("auth/user/add", {"name": name, "password": PASSWORD})
             assert self.send("auth/role/add", {"name": name})
@@ -128,7 +131,7 @@ class Recorded:
         )
 
     def replayed(self, revision: int = END, recording: Recording | None = None) -> Path:
-        """The snapshot that a real etcd makes."""
+        """Replay the WAL with a real etcd, and return the resulting snapshot."""
         target = self.etcd.data.with_name("replayed.db")
 
         def save(wal: WalReplay[EtcdReplayer]) -> None:
@@ -141,7 +144,7 @@ class Recorded:
         return target
 
     def browsed(self) -> list[KeyValue]:
-        """The changes after the backup, as snapshot.changes gets them."""
+        """Return the changes since the backup, as snapshot.changes reads them."""
 
         def read(wal: WalReplay[Replayer]) -> list[KeyValue]:
             return [change for _, changes in wal.writes(END) for change in changes]
@@ -149,7 +152,7 @@ class Recorded:
         return replay.to_look(self.sites, self.recording, read)
 
     def check(self) -> None:
-        """Both kinds of replay lead to what the live etcd holds."""
+        """Assert that both kinds of replay reproduce the state of the live etcd."""
         live = self.snapshot("live")
         assert held_in(self.replayed()) == held_in(live.path)
         after = max(
@@ -162,7 +165,7 @@ class Recorded:
 
 
 def sites_in(folder: Path, version: str) -> Sites:
-    """With the releases of the lab, and no hosts."""
+    """Return ``Sites`` that use the lab's release archives and no hosts."""
     run = Run(folder / "config.yaml")
     archive = f"{RELEASES}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
     run.config = config(version, release={"archive": archive})

@@ -1,4 +1,4 @@
-"""Other releases of etcd: their archives, a change to one, and one that is broken."""
+"""Helpers for obtaining, switching to and breaking etcd releases."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ MEND = "mv {0}.good {0}; rm -f /usr/local/sbin/timeout"
 
 
 def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
-    """The release section for all of these."""
+    """Return a ``release`` section that covers all of ``versions``."""
     folders = {hosts.archive(version).parent for version in versions}
     (folder,) = folders
     return {"archive": f"{folder}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}
 
 
 def unpack(version: str, folder: Path) -> Path:
-    """The folder with the programs of a release, in the empty ``folder``."""
+    """Unpack a release into the empty ``folder``, and return its binary directory."""
     with outside():
         archive = go_modules.obtain_etcd(version, print)
     with tarfile.open(archive) as tar:
@@ -38,18 +38,20 @@ def unpack(version: str, folder: Path) -> Path:
 
 
 def on(hosts: Hosts) -> set[str]:
-    """The releases that run."""
+    """Return the releases that the members are running."""
     return {Path(path).parent.name for path in hosts.each(RUNS).values()}
 
 
 def written(project: Project) -> Any:
-    """config.yaml as it stands now."""
+    """Return the current contents of config.yaml."""
     return json.loads((project.folder / "config.yaml").read_text())
 
 
 def goes(project: Project, hosts: Hosts, task: str, to: str) -> None:
-    """One change of release under two kinds of writes: none fails for who tries again,
-    and none is lost."""
+    """Upgrade or downgrade while the canary and a client write.
+
+    No write may be lost, and no canary write may fail.
+    """
     with Writer(project) as writer:
         done = project.start(task, f"--to={to}", "--json").end(600)
     watched(done)

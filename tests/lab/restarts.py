@@ -1,4 +1,4 @@
-"""Which member leads, in which order members restart, and what the canary saw."""
+"""Inspect the leader, the order of restarts, and the canary's results."""
 
 from __future__ import annotations
 
@@ -26,8 +26,7 @@ def leader(project: Project) -> str:
 
 
 def away(hosts: Hosts) -> dict[str, tuple[int, int]]:
-    """When each member was last gone: from, to, in the microseconds of their common
-    clock."""
+    """Return when each member last stopped and started, in monotonic microseconds."""
     return {
         name: (int(text.split()[0]), int(text.split()[1]))
         for name, text in hosts.each(AWAY).items()
@@ -35,7 +34,7 @@ def away(hosts: Hosts) -> dict[str, tuple[int, int]]:
 
 
 def one_at_a_time(hosts: Hosts, last: str) -> None:
-    """Each member was back before the next one went, and ``last`` went last."""
+    """Assert that the restarts did not overlap, and that ``last`` restarted last."""
     gone = sorted(away(hosts).items(), key=lambda item: item[1])
     for (one, (_, back)), (other, (left, _)) in pairwise(gone):
         assert back < left, (one, other, gone)
@@ -43,14 +42,14 @@ def one_at_a_time(hosts: Hosts, last: str) -> None:
 
 
 def leads(cluster: Project) -> str:
-    """Who leads, as every member says."""
+    """Return the only leader, even if status reports a problem."""
     rows = cluster.inv("status", "--json").json()["members"]
     (leader,) = [row["member"] for row in rows if row["role"] == "leader"]
     return str(leader)
 
 
 def left(project: Project, name: str = NAMES[0]) -> tuple[int, int]:
-    """How many keys and leases a canary has left."""
+    """Return the number of canary keys and the number of leases in the cluster."""
     keys = json.loads(
         project.etcdctl(name, f"get --prefix {CANARY} --keys-only --write-out=json")
     )
@@ -59,7 +58,7 @@ def left(project: Project, name: str = NAMES[0]) -> tuple[int, int]:
 
 
 def watched(done: Any) -> dict[str, Any]:
-    """What the canary noticed: it wrote, and no write failed or was lost."""
+    """Assert that the canary wrote without failures or losses; return its report."""
     canary: dict[str, Any] = done.ok().json()["canary"]
     print(f"noticed: {canary}")
     assert canary["writes"] > 0
@@ -68,7 +67,7 @@ def watched(done: Any) -> dict[str, Any]:
 
 
 def in_turn(project: Project) -> tuple[str, str, str]:
-    """The members in the order in which they are restarted."""
+    """Return the members in restart order: the two followers, then the leader."""
     led = leader(project)
     first, second = sorted(set(NAMES) - {led})
     return first, second, led

@@ -1,4 +1,4 @@
-"""A restore that is killed at some moment, and what a cluster holds afterwards."""
+"""Kill a restore at a chosen step, and check the cluster's state afterwards."""
 
 from __future__ import annotations
 
@@ -41,21 +41,23 @@ MOMENTS: dict[str, tuple[str, str]] = {
         'case $* in "-rf -- /var/lib/etcd/restore-"*) true ;; *) false ;; esac',
     ),
 }
-# What runs on a host for a task: the connection is gone with the task, and the script
-# is not.
+# Kills a task's host scripts, which outlive the task and its SSH connection.
 KILL_SCRIPTS = (
     "for pid in $(pgrep -f '^timeout (-k 5|100) '); do kill -9 -$pid; done; true"
 )
 
 
 def nothing_staged(hosts: Hosts, names: tuple[str, ...] = NAMES) -> None:
-    """No trace of a restore, but for what it has set aside."""
+    """Assert that a restore left nothing on the hosts except set-aside data."""
     assert set(hosts.each(LEFTOVERS, names).values()) == {""}
 
 
 def is_restored(project: Project, then: Moment, before: Moment | None) -> None:
-    """Another cluster than ``before``, healthy and settled, with every key of ``then``
-    on every member and no other."""
+    """Assert that every member has exactly the keys of ``then``.
+
+    The cluster must be healthy, need no deploy, and have a different ID than
+    ``before``.
+    """
     names = tuple(member["name"] for member in project.config["members"])
     for name in names:
         assert kept.keys(project, name) == then.keys, name
@@ -74,7 +76,7 @@ def is_restored(project: Project, then: Moment, before: Moment | None) -> None:
 
 
 def is_untouched(project: Project, before: Moment) -> None:
-    """The very cluster that it was, with every key and its own data directories."""
+    """Assert that the cluster ID, keys and data directories are unchanged."""
     nothing_staged(project.hosts)
     project.inv("health").ok()
     assert Moment.of(project) == before
@@ -83,7 +85,7 @@ def is_untouched(project: Project, before: Moment) -> None:
 
 @contextlib.contextmanager
 def held_at(ours: Project, moment: str) -> Iterator[list[str]]:
-    """The hosts on which a restore waits when it comes to ``moment``."""
+    """Block a restore at ``moment``, and yield the hosts on which it may block."""
     hosts = ours.hosts
     program, when = MOMENTS[moment]
     holders = list(NAMES) if moment == "last snapshot" else ["etcd02"]
@@ -97,8 +99,7 @@ def held_at(ours: Project, moment: str) -> Iterator[list[str]]:
 
 
 def killed(ours: Project, name: str, moment: str) -> None:
-    """A restore of ``name``, killed at ``moment`` with all that it runs on the
-    hosts."""
+    """Start a restore of ``name``, and kill it and its host scripts at ``moment``."""
     with held_at(ours, moment) as holders:
         run = ours.start("restore", name, "--yes")
         reached(ours, holders)

@@ -1,4 +1,4 @@
-"""Let the backup timer elapse, and see which member has made a backup."""
+"""Trigger the scheduled backup, and find out which member took it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ START = f"systemctl start {UNIT} 2>/dev/null; systemctl show -P Result {UNIT}"
 
 
 def backups(hosts: Hosts) -> set[tuple[str, str]]:
-    """Every whole backup: on which host, and its name."""
+    """Return the host and name of each backup, and assert that all are complete."""
     whole = set()
     for name, text in hosts.each(f"ls -A {DIR} 2>/dev/null; true").items():
         files = set(text.split())
@@ -28,20 +28,21 @@ def backups(hosts: Hosts) -> set[tuple[str, str]]:
 def run(
     hosts: Hosts, names: tuple[str, ...] = NAMES
 ) -> tuple[dict[str, str], set[tuple[str, str]]]:
-    """The timer elapses on all members at once: how each run ended, and the backups
-    that came of it."""
+    """Start the backup service on all members at once, as their timers would.
+
+    Returns each host's systemd result and the new backups.
+    """
     before = backups(hosts)
     results = hosts.each(START, names)
     return results, backups(hosts) - before
 
 
 def said(hosts: Hosts, name: str) -> str:
-    """What the last run on a host put into the journal, and on a busy host whatever ran
-    in the minute before."""
+    """Return the journal of a host's last run, or else that of the last minute."""
     return hosts.sh(
         name,
-        # journald looks up whose line it is only when it gets to it: a script that has
-        # ended by then has no invocation
+        # journald attributes a line only when it processes it. If the script has exited
+        # by then, the line has no invocation ID.
         f"journalctl --sync; id=$(systemctl show -P InvocationID {UNIT})\n"
         'said=$(journalctl -q -o cat "_SYSTEMD_INVOCATION_ID=$id")\n'
         f'[ -n "$said" ] || said=$(journalctl -q -o cat -u {UNIT} --since=-1min)\n'
@@ -50,7 +51,7 @@ def said(hosts: Hosts, name: str) -> str:
 
 
 def one(hosts: Hosts, names: tuple[str, ...] = NAMES) -> str:
-    """Who made the backup: exactly one did, and all ended well."""
+    """Run the scheduled backup, and return the one member that took a backup."""
     results, made = run(hosts, names)
     assert set(results.values()) == {"success"}, {
         name: said(hosts, name) for name in names
@@ -61,7 +62,7 @@ def one(hosts: Hosts, names: tuple[str, ...] = NAMES) -> str:
 
 
 def schedule_only(project: Project) -> Done:
-    """`snapshot.schedule`, and then no backup on the hosts, not even its first one."""
+    """Run `snapshot.schedule`, and delete the initial backup that it takes."""
     done = project.inv("snapshot.schedule").ok()
     project.hosts.each(f"rm -f {DIR}/*")
     return done

@@ -1,4 +1,4 @@
-"""The single-file executable: its build, and a shell on a host that has a copy."""
+"""Build the single-file executable, and run it in a shell on a host."""
 
 from __future__ import annotations
 
@@ -50,13 +50,13 @@ def other_version(executable: Path, label: str) -> bytes:
 
 @dataclass(frozen=True)
 class Node:
-    """A host on which someone types commands."""
+    """A host on which a user runs commands."""
 
     hosts: Hosts
     name: str
 
     def path(self, path: str) -> Path:
-        """Return how this machine reaches ``path`` on the host."""
+        """Return the path at which this machine sees ``path`` on the host."""
         return Path(f"/proc/{self.hosts.pid(self.name)}/root{path}")
 
     def copy(self, source: Path | bytes, path: str) -> None:
@@ -80,5 +80,5 @@ class Node:
         return Process(argv, environment, stdin)
 
     def types(self, script: str, user: str = "root") -> Done:
-        """Run lines of a shell in the home directory of ``user``, until one fails."""
+        """Run a script with `sh -e` in the home directory of ``user``."""
         return self.start(script, user).end(300)

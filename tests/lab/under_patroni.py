@@ -1,4 +1,4 @@
-"""Which test of test_patroni.py runs which of the tasks that change something."""
+"""The changing tasks that each test in test_patroni.py covers."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ REPAIRS = (
 TAKEOVER = "adopt deploy disable-tls downgrade enable-tls"
 GOING_BACK = "restore start stop"
 DISASTER = "recover restore"
-# They are in the test of REPAIRS, and leave no record of their runs.
+# These run in the same test as REPAIRS, but leave no run record.
 KEYS = "del put"
 TESTED = {*f"{ROLLING} {REPAIRS} {TAKEOVER} {GOING_BACK} {DISASTER} {KEYS}".split()}
 
-# Why the others need no such test.
+# The remaining tasks, by the reason why they need no such test.
 LEFT_OUT = {
     "they only change files on the operator's machine": (
         "config gen-ca gen-server-cert init snapshot.prune upkeep.schedule"
@@ -36,6 +36,6 @@ LEFT_OUT = {
 
 
 def has_run(project: Project, tasks: str) -> None:
-    """Each of these ``tasks`` has succeeded in the project. A dry run has no record."""
+    """Assert that each of ``tasks`` has succeeded. Dry runs leave no record."""
     runs = history.past_runs(project.folder / ".etcdops/runs")
     assert not {*tasks.split()} - {run.task for run in runs if run.exit == 0}

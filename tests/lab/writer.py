@@ -1,5 +1,4 @@
-"""A client that writes to all endpoints in turn, and remembers each write that was
-acknowledged."""
+"""A client that writes to each endpoint in turn and records acknowledged writes."""
 
 from __future__ import annotations
 
@@ -22,8 +21,7 @@ PREFIX = "/written/"
 
 
 class Background:
-    """Does its ``_work`` on a thread of its own while the block runs, until ``_stop``
-    is set."""
+    """A context manager that runs ``_work`` in a thread until ``_stop`` is set."""
 
     def __init__(self) -> None:
         self._stop = threading.Event()
@@ -47,7 +45,7 @@ class Background:
 
 
 class Client(Background):
-    """A client of the cluster's members, with the certificate of the operator."""
+    """A background client that connects with the operator's certificate."""
 
     def __init__(self, project: Project) -> None:
         super().__init__()
@@ -56,12 +54,15 @@ class Client(Background):
 
 
 class Writer(Client):
-    """Writes while the block runs; a write that failed is tried again elsewhere.
+    """A context manager that writes keys, moving on to the next member on failure.
 
-    ``fresh``: it shakes hands anew for each write, with what lies in pki.dir then. With
-    both ``schemes`` it is one that somebody moves from one to the other: where one gets
-    no answer, it tries the other. So it does with ``ports``. ``patience``: seconds for
-    an answer, which a member without a quorum never gives.
+    Args:
+        schemes: The URL schemes to use. Given two, the writer switches to the other
+            after a failure, like a client that is being migrated.
+        ports: The ports to use, which alternate in the same way.
+        fresh: Reconnect for each write, with the current certificates in pki.dir.
+        patience: The request timeout in seconds. A member without a quorum never
+            responds.
     """
 
     def __init__(
@@ -77,24 +78,26 @@ class Writer(Client):
         self._hosts = project.hosts
         self._fresh, self._patience = fresh, patience
         usual = "https" if project.config["cluster"]["tls"] else "http"
-        # the one that worked last
+        # For each address, the scheme that last worked comes first.
         self._schemes = {
             address: list(schemes or (usual,)) for address in self._addresses
         }
-        self.spoken: Counter[str] = Counter()  # writes by each scheme
+        self.spoken: Counter[str] = Counter()  # number of writes per scheme
         self.failures: list[str] = []
         self._ports = {address: list(ports) for address in self._addresses}
         self.acknowledged: list[str] = []
 
     def goes_on(self, writes: int = 5, seconds: float = WAIT) -> None:
-        """Wait until so many more have been acknowledged: the cluster serves."""
+        """Wait until the cluster has acknowledged this many more writes."""
         seen = len(self.acknowledged)
         self._hosts.eventually(lambda: len(self.acknowledged) >= seen + writes, seconds)
 
     def lost(self, *, without: Collection[str] = ()) -> dict[str, set[str]]:
-        """For each member but those at the addresses ``without``, the acknowledged
-        writes that it does not have."""
-        acknowledged = set(self.acknowledged)  # first, because it may still be writing
+        """Return the acknowledged writes that are missing, by member address.
+
+        Members at the addresses in ``without`` are not checked.
+        """
+        acknowledged = set(self.acknowledged)  # copy first; writes may continue
         assert acknowledged
         start, end = PREFIX.encode(), PREFIX[:-1].encode() + b"0"
         body = {"key": b64(start), "range_end": b64(end), "keys_only": True}
@@ -137,7 +140,7 @@ class Writer(Client):
                 self.spoken[self._schemes[address][0]] += 1
                 if self._fresh:
                     open_.pop(address).close()
-                self._stop.wait(0.06)  # leave the processor to those who are tested
+                self._stop.wait(0.06)  # leave CPU time for the code under test
             except (OSError, http.client.HTTPException) as error:
                 self.failures.append(repr(error))
                 if address in open_:
@@ -163,14 +166,14 @@ class Writer(Client):
 
 
 def context(pki: Path) -> ssl.SSLContext:
-    """To connect with the operator's certificate."""
+    """Return a TLS context with the operator's certificate."""
     context = ssl.create_default_context(cafile=str(pki / "ca.pem"))
     until = time.monotonic() + 1
     while True:
         try:
             context.load_cert_chain(pki / "client.pem", pki / "client-key.pem")
             return context
-        except ssl.SSLError:  # of its two files, one is new already
+        except ssl.SSLError:  # only one of the two files is renewed so far
             if time.monotonic() > until:
                 raise
             time.sleep(0.01)
@@ -179,7 +182,7 @@ def context(pki: Path) -> ssl.SSLContext:
 def post(
     connection: http.client.HTTPConnection, path: str, body: dict[str, Any]
 ) -> dict[str, Any]:
-    """What etcd's gateway answers; ``HTTPException`` when that is no 200."""
+    """Call etcd's JSON gateway; raise ``HTTPException`` unless it returns 200."""
     connection.request(
         "POST", path, json.dumps(body), {"Content-Type": "application/json"}
     )

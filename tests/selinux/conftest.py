@@ -1,7 +1,7 @@
-"""One emulated machine that enforces Debian's policy of SELinux.
+"""An emulated machine that enforces Debian's SELinux policy.
 
-It is in a network namespace of this process, which has no way out. It has no firewalld,
-because firewall-cmd may get no answer in time on such a machine.
+It runs in an isolated network namespace of this process. It has no firewalld, because
+firewall-cmd may time out under emulation.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ ip link set tap0 up
 
 
 class Machine:
-    """A project in ``folder``, for one member on the machine."""
+    """A project in ``folder`` for a single member on the emulated machine."""
 
     def __init__(self, folder: Path, key: Path, archives: str) -> None:
         self._folder = folder
@@ -69,7 +69,7 @@ class Machine:
                 "name": "test",
                 "version": OLD,
                 "start_timeout": 600,
-                # a new folder directly below / gets the label default_t
+                # A new directory directly under / is labeled default_t.
                 "data_dir": "/data/etcd",
                 "wal_dir": "/data/log",
                 "settings": {"heartbeat-interval": 1000, "election-timeout": 10000},
@@ -99,16 +99,16 @@ class Machine:
         return done
 
     def sh(self, script: str) -> list[str]:
-        """The lines that a script prints, as root."""
+        """Run a script as root, and return its output lines."""
         lines = self.inv("ssh", "all", script).ok().lines
         return [line.removeprefix("etcd01  ") for line in lines]
 
 
 def _build(work: Path) -> Path:
-    """A folder with the disk, the kernel, and the key of the user ops."""
+    """Build a directory with the disk, the kernel and the SSH key of the user ops."""
     built = emulator.new_folder(work)
     root = image.bootstrap("bookworm", PACKAGES, CUSTOMIZE, work)
-    # setfiles needs no SELinux on this machine, and mke2fs keeps the labels
+    # setfiles works without SELinux on this machine, and mke2fs preserves the labels.
     policy = root / "etc/selinux/default"
     rules = policy / "policy/policy.33"
     labels = policy / "contexts/files/file_contexts"

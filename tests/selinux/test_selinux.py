@@ -1,4 +1,4 @@
-"""The life of a member on a machine that enforces SELinux."""
+"""A member's life cycle on a machine that enforces SELinux."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ from etcdops import paths
 from tests.phrases import phrase
 from tests.selinux.conftest import NEW, Machine
 
-# /var/lib/etcd is left out: it is /data/etcd under a second name, with other labels.
+# /var/lib/etcd is omitted: it is another path to /data/etcd, for which the policy
+# expects different labels.
 WRONG_LABELS = (
     "restorecon -nvR /etc/etcd /etc/systemd/system /opt /usr/local /var/lib/etcdops"
     " /data"
 )
 DENIALS = "sed -n '/avc: *denied/p' /var/log/audit/audit.log"
 SPARE_THE_PROCESSOR = "systemctl stop etcdops-times.timer"
-# The policy does not let etcd be a program of this domain.
+# The policy does not allow etcd to run in this domain.
 CONFINE = rf"""
 mkdir -p {paths.DROP_INS}
 printf '[Service]\nSELinuxContext=system_u:system_r:sshd_t:s0\nRestart=no\n' \

@@ -1,5 +1,4 @@
-"""The machines of the Vagrantfile, up for real, and the project as shipped in front of
-them."""
+"""Boot the Vagrantfile's machines, and manage them with the shipped config.yaml."""
 
 from __future__ import annotations
 
@@ -26,7 +25,7 @@ from tests.namespaces import Namespaces, outside
 from tests.process import Done, Process
 from tests.vagrant.libvirt import Libvirt
 
-# Not libvirt-daemon-system, which would start one for the whole machine.
+# libvirt-daemon-system is omitted, because it would start a system-wide libvirtd.
 PACKAGES = (
     "vagrant",
     "vagrant-libvirt",
@@ -36,17 +35,16 @@ PACKAGES = (
     "dnsmasq-base",
     "iptables",
 )
-# a session that was killed leaves it, and the next one clears it away
+# A killed session leaves this directory behind, and the next one removes it.
 PLACE = Path("/var/lib/etcdops-vagrant-tests")
-UP_SECONDS = 1800  # three machines, emulated, beside whatever else this machine does
-TASK_SECONDS = 1200  # of one run of ./inv
-# emulated, a member may take minutes until it answers within the time that a task waits
+UP_SECONDS = 1800  # for three emulated machines on a busy system
+TASK_SECONDS = 1200  # timeout for one run of ./inv
+# An emulated member may need minutes before it responds within a task's timeout.
 HEALTHY_SECONDS = 900.0
 
 
 class Machines:
-    """A copy of Vagrantfile and config.yaml as they are, in ``folder``, and a home with
-    nothing but Vagrant's in it."""
+    """Copies of the Vagrantfile and config.yaml, with a private home directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / "project"
@@ -70,12 +68,12 @@ class Machines:
         }
 
     def take_release_from(self, archive: Path) -> None:
-        """Nothing can be downloaded here."""
+        """Configure a local release archive, because the test network is offline."""
         with (self.folder / "config.yaml").open("a") as file:
             file.write(f"release:\n  archive: {archive}\n")
 
     def prepare_for_emulation(self) -> None:
-        """Type the commands that the manual has for emulated machines."""
+        """Run the commands that the manual recommends for emulated machines."""
         page = (ROOT / "docs/hosts.md").read_text()
         commands = re.findall(
             r"^    \./inv (config cluster\.settings\..*)$", page, re.M
@@ -85,7 +83,7 @@ class Machines:
             self.inv(*command.split()).ok()
 
     def vagrant(self, *words: str) -> str:
-        """What vagrant says; it does not outlive us."""
+        """Run vagrant and return its output. It is killed if this process dies."""
         clean = [
             "setpriv",
             "--pdeathsig",
@@ -106,26 +104,26 @@ class Machines:
             ) from None
 
     def inv(self, *words: str) -> Done:
-        """./inv, from its start to its end."""
+        """Run ./inv to completion."""
         argv = [ROOT / "inv", *words]
         process = Process(argv, self.environment, b"", folder=str(self.folder))
         return process.end(TASK_SECONDS)
 
     def healthy(self) -> None:
-        """Wait until the whole cluster is."""
+        """Wait until the cluster is healthy."""
         until = time.monotonic() + HEALTHY_SECONDS
         while (done := self.inv("health")).code:
             assert time.monotonic() < until, done
 
     def host(self, name: str) -> Host:
-        """testinfra's, as root, by the way that vagrant itself takes."""
+        """Return a testinfra host that uses Vagrant's SSH configuration and sudo."""
         path = self.folder / "ssh_config"
         if not path.exists():
             path.write_text(self.vagrant("ssh-config"))
         return testinfra.get_host(f"ssh://{name}", ssh_config=str(path), sudo=True)
 
     def etcdctl(self, name: str, words: str) -> str:
-        """etcdctl on a machine, through its own member."""
+        """Run etcdctl on a machine against its local member."""
         ssl = "/etc/etcd/ssl"
         flags = (
             f"--cacert={ssl}/ca.pem --cert={ssl}/client.pem --key={ssl}/client-key.pem"
@@ -138,7 +136,7 @@ class Machines:
 
 @pytest.fixture(scope="session")
 def machines() -> Iterator[Machines]:
-    """All of them up; destroyed at the end."""
+    """The running machines, which are destroyed at the end of the session."""
     with Path(f"{PLACE}.lock").open("a") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         shutil.rmtree(PLACE, ignore_errors=True)
@@ -150,8 +148,7 @@ def machines() -> Iterator[Machines]:
 
 
 def brought_up(folder: Path) -> Iterator[Machines]:
-    """Packages, box and release out where the mirrors are, and the rest in a network
-    without a way out."""
+    """Obtain packages, box and release, then boot in an isolated network."""
     hosts.install(PACKAGES)
     machines = Machines(folder)
     with outside():

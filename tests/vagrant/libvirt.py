@@ -1,9 +1,8 @@
-"""A libvirtd that nobody else on this machine sees, and that takes all of its machines
-along when it ends.
+"""A private libvirtd whose machines are killed when it exits.
 
-It stands in the namespaces of `tests.namespaces`: a network without a way out, and
-folders of its own over those that a libvirtd of this machine would use. And in a
-process namespace, whose processes the kernel ends at one stroke.
+It runs in the namespaces of `tests.namespaces`, with an isolated network and private
+directories mounted over those of a system-wide libvirtd. It also has its own PID
+namespace, so the kernel kills all of its processes at once.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import time
 from pathlib import Path
 
 CONF = {
-    # Its helper for the machines' consoles is another daemon.
+    # The default console handler would require another daemon.
     "qemu.conf": (
         'stdio_handler = "file"\nuser = "root"\ngroup = "root"\nsecurity_driver ='
         ' "none"\n'
@@ -22,9 +21,8 @@ CONF = {
         'auth_unix_ro = "none"\nauth_unix_rw = "none"\nunix_sock_rw_perms = "0700"\n'
     ),
 }
-# libvirtd does not start without this account, whomever qemu.conf names. Debian's
-# libvirt-daemon-system makes it, but that package would also start a libvirtd for the
-# whole machine.
+# libvirtd needs this account, whatever user qemu.conf specifies. Debian's
+# libvirt-daemon-system creates it, but would also start a system-wide libvirtd.
 ACCOUNT = {
     "/etc/passwd": "libvirt-qemu:x:64055:64055::/var/lib/libvirt:/usr/sbin/nologin",
     "/etc/group": "libvirt-qemu:x:64055:",
@@ -36,8 +34,7 @@ FOLDERS = (
     "/var/cache/libvirt",
     "/run/libvirt",
 )
-# The shell is the first process of the namespace, so it reaps, and is the one that must
-# die with us.
+# The shell is PID 1 of the namespace: it reaps orphans, and must die with this process.
 _CONTAINED = (
     *(
         "setpriv",
@@ -55,8 +52,10 @@ _CONTAINED = (
 
 
 class Libvirt:
-    """The daemon, with what it keeps in ``folder``; mounts are gone with the namespace
-    that it was started in."""
+    """The daemon, with its state in ``folder``.
+
+    Its bind mounts disappear with the mount namespace in which it was started.
+    """
 
     def __init__(self, folder: Path, seconds: float = 60) -> None:
         for path in FOLDERS:
@@ -91,13 +90,13 @@ class Libvirt:
             time.sleep(0.1)
 
     def domains(self) -> list[str]:
-        """The machines that it knows, on or off."""
+        """Return the names of all machines, whether running or not."""
         argv = ["virsh", "--connect", "qemu:///system", "list", "--all", "--name"]
         return subprocess.run(
             argv, capture_output=True, text=True, check=True, timeout=60
         ).stdout.split()
 
     def end(self) -> None:
-        """End it, and whatever it has started."""
+        """Kill the daemon and everything that it started."""
         self._process.kill()
         self._process.wait(30)

@@ -1,5 +1,4 @@
-"""`vagrant up` and the shipped config.yaml: everything that the README says of the
-two."""
+"""The README's claims about `vagrant up` and the shipped config.yaml."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from tests.vagrant.conftest import Machines
 
 @pytest.fixture(scope="session")
 def cluster(machines: Machines) -> Machines:
-    """The machines, with the cluster on them."""
+    """The machines, with the cluster deployed on them."""
     machines.inv("deploy").ok()
     return machines
 
@@ -20,7 +19,7 @@ def cluster(machines: Machines) -> Machines:
 def test_deploy_status_and_verify(cluster: Machines) -> None:
     assert cluster.inv("deploy", "--json").ok().json()["changes"] == []
     cluster.healthy()
-    # three emulated machines may be too slow for one look
+    # A single attempt may time out on three emulated machines.
     looks = (cluster.inv("status", "--json") for _ in range(3))
     rows = next(look for look in looks if look.code == 0).json()["members"]
     assert [(row["member"], row["healthy"]) for row in rows] == [
@@ -32,8 +31,7 @@ def test_deploy_status_and_verify(cluster: Machines) -> None:
 
 
 def test_only_the_private_network_is_served(cluster: Machines) -> None:
-    """And never the first interface, through which vagrant itself comes and which has
-    the way out."""
+    """etcd must not listen on eth0, which Vagrant uses for SSH and internet access."""
     for member in cluster.config.members:
         host = cluster.host(member.name)
         assert host.check_output("hostname") == member.name
@@ -52,7 +50,7 @@ def test_only_the_private_network_is_served(cluster: Machines) -> None:
         assert first not in host.file("/etc/etcd/etcd.conf").content_string
 
 
-def test_a_key_through_every_member(cluster: Machines) -> None:
+def test_writes_through_each_member_reach_all_members(cluster: Machines) -> None:
     for name in cluster.names:
         cluster.etcdctl(name, f"put /through/{name} {name}")
     expected = "\n".join(
@@ -73,7 +71,7 @@ def test_backup_and_restore(cluster: Machines) -> None:
     assert cluster.inv("get", "/kept").ok().lines == ["before"]
 
 
-def test_a_machine_loses_its_power(cluster: Machines) -> None:
+def test_member_catches_up_after_a_power_cut(cluster: Machines) -> None:
     lost = cluster.names[-1]
     cluster.inv("put", "/power", "on").ok()
     cluster.vagrant("halt", "--force", lost)

@@ -1,7 +1,6 @@
-"""Vagrant itself accepts the Vagrantfile for both providers, and would not accept a
-setting that there is not. Each provider gets the right box.
+"""Validate the Vagrantfile and its choice of box with Vagrant, for both providers.
 
-Neither VirtualBox nor libvirtd is asked for anything.
+Neither VirtualBox nor libvirtd is contacted.
 """
 
 from __future__ import annotations
@@ -24,12 +23,11 @@ PROVIDERS = ("virtualbox", "libvirt")
 DEBIAN = "debian/bookworm64"
 PACKAGES = ("vagrant", "vagrant-libvirt")
 VBOXMANAGE = (
-    # all that Vagrant wants to hear of it before it reads a provider's settings
+    # Vagrant needs only the version before it reads the provider's settings.
     "#!/bin/sh\necho 7.0.20r163906\n"
 )
 
-# Prints the box of a machine as Vagrant sees it: its name, its address, and whether
-# Vagrant has it.
+# Prints a machine's box name and URL, and whether the box is installed.
 SHOW_BOX = """
 require "vagrant"
 machine = Vagrant::Environment.new.machine(:etcd01, ARGV[0].to_sym)
@@ -39,7 +37,7 @@ puts [machine.config.vm.box, machine.config.vm.box_url&.first, !!machine.box].to
 
 @pytest.fixture
 def place(tmp_path: Path) -> Path:
-    """Vagrant is installed; a home folder with the Vagrantfile."""
+    """Install Vagrant, and return a home directory that holds the Vagrantfile."""
     install(PACKAGES)
     shutil.copy(ROOT / "Vagrantfile", tmp_path)
     (tmp_path / "bin").mkdir()
@@ -73,7 +71,7 @@ def box_of(place: Path, provider: str, **variables: str) -> list[Any]:
 
 
 def add_debian(place: Path, provider: str) -> None:
-    """Give Vagrant an empty box with the name that it had in the registry."""
+    """Add an empty box under the name that Debian's box had in the registry."""
     (place / "metadata.json").write_text(json.dumps({"provider": provider}))
     with tarfile.open(place / "empty.box", "w") as tar:
         tar.add(place / "metadata.json", "metadata.json")
@@ -82,7 +80,7 @@ def add_debian(place: Path, provider: str) -> None:
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
-def test_vagrant_takes_it(place: Path, provider: str) -> None:
+def test_vagrantfile_is_valid(place: Path, provider: str) -> None:
     done = validate(place, (ROOT / "Vagrantfile").read_text(), provider)
     assert (done.returncode, done.stdout) == (
         0,
@@ -91,7 +89,7 @@ def test_vagrant_takes_it(place: Path, provider: str) -> None:
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
-def test_vagrant_would_not_take_a_setting_that_there_is_not(
+def test_validation_rejects_an_unknown_provider_setting(
     place: Path, provider: str
 ) -> None:
     done = validate(
@@ -122,7 +120,7 @@ def test_a_box_is_downloaded_unless_vagrant_has_debian(
     assert box_of(place, provider) == [DEBIAN, None, True]
 
 
-def test_the_built_box_comes_first_for_libvirt(place: Path) -> None:
+def test_libvirt_prefers_the_locally_built_box(place: Path) -> None:
     add_debian(place, "libvirt")
     built = place / box.FILE_NAME
     built.touch()
@@ -131,7 +129,9 @@ def test_the_built_box_comes_first_for_libvirt(place: Path) -> None:
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
-def test_the_variables_come_before_all_defaults(place: Path, provider: str) -> None:
+def test_environment_variables_override_the_default_box(
+    place: Path, provider: str
+) -> None:
     (place / box.FILE_NAME).touch()
     url = "file:///srv/rocky-9.box"
     assert box_of(place, provider, ETCD_LAB_BOX="mine") == ["mine", None, False]

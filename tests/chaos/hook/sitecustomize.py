@@ -1,11 +1,13 @@
-"""Python loads this by itself where its folder is on PYTHONPATH: it kills ./inv at one
-exact boundary, or only counts.
+"""A test hook that logs the boundaries of a run and kills ./inv at one of them.
 
-A boundary is a command on a host, or a name that changes in a folder of this machine.
-ETCDOPS_CRASH_LOG gets a line for each; ETCDOPS_CRASH_AT is where the process group
-dies: "before 2 apply.push" is before the second command of that step, on whatever host,
-for no two runs look equally often in between; "after" it; or "within 2 0.25
-apply.push", so many seconds after it was begun. Nothing of it is in the product.
+Python imports this module automatically when its directory is on PYTHONPATH. A boundary
+is a command on a host, or a rename, link or removal in the project directory. Each is
+logged to the file ETCDOPS_CRASH_LOG.
+
+ETCDOPS_CRASH_AT selects where the process group is killed. "before 2 apply.push" means
+before the second command of that step, on any host; "after 2 apply.push" means after
+it, and "within 2 0.25 apply.push" means 0.25 s into it. Commands are counted per step
+because the number of polls varies between runs.
 """
 
 from __future__ import annotations
@@ -22,9 +24,9 @@ from collections.abc import Callable
 from typing import Any
 
 ROOT = os.path.dirname(os.environ.get("ETCDOPS_CONFIG", "/nowhere"))
-# events of the interpreter, and which argument is the name
+# Audit events, each with the index of its path argument.
 NAMES = {"os.rename": 1, "os.link": 1, "os.remove": 0}
-# modules that only pass the commands of others on
+# Modules that only forward commands for their callers.
 PASS_ON = ("etcdops.remote.ssh", "etcdops.remote.hosts.run_etcdctl")
 lock = threading.Lock()
 count = 0
@@ -32,7 +34,7 @@ names: dict[str, int] = {}
 
 
 def boundary(where: str, what: str) -> tuple[int, bool]:
-    """The number of the next one, which is noted; and whether it is the one."""
+    """Log a boundary, and return its number and whether it is the selected one."""
     global count
     with lock:
         count += 1
@@ -47,11 +49,11 @@ def note(line: str) -> None:
 
 def die() -> None:
     os.killpg(0, signal.SIGKILL)
-    time.sleep(60)  # until it arrives, nothing else happens on this thread
+    time.sleep(60)  # block this thread until the signal arrives
 
 
 def caller() -> str:
-    """Which step of etcdops has the command run."""
+    """Return the name of the etcdops step that is running the command."""
     frame: Any = sys._getframe(1)
     while frame:
         module = frame.f_globals.get("__name__", "")
@@ -64,7 +66,7 @@ def caller() -> str:
 def has_task_ended() -> bool:
     """Return whether only the final sync with the store remains.
 
-    After a kill there, the same command would be a second one.
+    After a kill there, repeating the command would perform the task a second time.
     """
     frame: Any = sys._current_frames()[threading.main_thread().ident or 0]
     while frame and frame.f_code.co_qualname != "Syncer.push":
@@ -73,7 +75,7 @@ def has_task_ended() -> bool:
 
 
 def watched(run: Callable[..., Any]) -> Callable[..., Any]:
-    """``Host.run`` with a boundary before and after it."""
+    """Wrap ``Host.run`` with boundaries before, during and after the command."""
 
     @functools.wraps(run)
     def work(host: Any, script: str, *args: str, **options: Any) -> Any:
@@ -97,7 +99,7 @@ def watched(run: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def heard(event: str, arguments: tuple[Any, ...]) -> None:
-    """A name in the project's folder is about to change."""
+    """Treat a rename, link or removal in the project directory as a boundary."""
     if event not in NAMES:
         return
     path = (
@@ -105,10 +107,11 @@ def heard(event: str, arguments: tuple[Any, ...]) -> None:
         if isinstance(arguments[NAMES[event]], str | bytes | os.PathLike)
         else ""
     )
-    # That comes when the task has ended, so the same command would be a second one.
+    # The project record is written after the task has finished, so repeating the
+    # command would perform the task a second time.
     is_record_of_folder = path.startswith(f"{ROOT}/backups/folder")
     if path.startswith(f"{ROOT}/") and not is_record_of_folder:
-        # what is in the folder may have a new name each time
+        # Use only the top-level name, because the names below it vary between runs.
         name = os.path.relpath(path, ROOT).partition("/")[0]
         _, here = boundary("here", f"{event.removeprefix('os.')} {name}")
         if here and phase == "before":
@@ -116,7 +119,7 @@ def heard(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 class Watcher(importlib.abc.MetaPathFinder):
-    """Puts ``watched`` into etcdops.remote.ssh.host once that is imported."""
+    """An import hook that applies ``watched`` to etcdops.remote.ssh.host."""
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
         if name != "etcdops.remote.ssh.host":
@@ -134,7 +137,7 @@ class Watcher(importlib.abc.MetaPathFinder):
         return spec
 
 
-# ./inv itself, and no child of it
+# Activate only in ./inv itself, not in its children.
 if "ETCDOPS_CRASH_LOG" in os.environ and os.getpgrp() == os.getpid():
     log = os.open(
         os.environ["ETCDOPS_CRASH_LOG"], os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600
