@@ -35,15 +35,18 @@ MATRIX = {
             *_tests(
                 "lab",
                 trouble=(
-                    "host_that_is_off_before_the_first_deploy power_cut_in_the_middle"
+                    "first_deploy_changes_nothing_while_a_host_is_off"
+                    " deploy_can_be_repeated_after_a_power_cut"
                 ),
             ),
-            *_tests("lab", trouble="etcd_that_cannot_start_on_one_host"),
+            *_tests(
+                "lab", trouble="deploy_resumes_after_etcd_fails_to_start_on_one_host"
+            ),
             *_tests(
                 "chaos",
                 bootstrap=(
-                    "two_hosts_are_lost_while_the_members_start"
-                    " members_cannot_call_each_other"
+                    "deploy_resumes_after_two_hosts_fail_during_bootstrap"
+                    " deploy_is_refused_while_peer_ports_are_blocked"
                 ),
             ),
         ),
@@ -54,8 +57,8 @@ MATRIX = {
         " again",
         _tests(
             "lab",
-            deploy="from_nothing_to_a_cluster_and_then_nothing_to_do",
-            trouble="run_that_is_cut_short",
+            deploy="deploy_creates_a_cluster_and_is_idempotent",
+            trouble="interrupted_deploy_can_be_repeated",
         ),
     ),
     3: Scenario(
@@ -63,13 +66,17 @@ MATRIX = {
         "deploy is refused and names the host; the data is never deleted, only set"
         " aside by its owner",
         _tests(
-            "lab", guards="unfit_host[data-of-another-cluster] host_of_another_cluster"
+            "lab",
+            guards=(
+                "unsuitable_host_is_refused[data-of-another-cluster]"
+                " host_of_another_cluster_is_refused"
+            ),
         ),
     ),
     4: Scenario(
         "one member starts with a different token",
         "the mismatch is reported; only data that never joined is set aside",
-        _tests("lab", guards="one_member_begins_with_another_token"),
+        _tests("lab", guards="member_with_a_different_token_is_reported"),
     ),
     5: Scenario(
         "the service starts with its data disk unmounted or wiped",
@@ -77,16 +84,18 @@ MATRIX = {
         " the other members are untouched",
         _tests(
             "lab",
-            guards="lost_data_directory_of_a_member",
-            replace="wiped_directory_and_then_a_new_host_while_the_leader_dies",
+            guards="member_without_its_data_directory_stays_down",
+            replace="wiped_member_is_replaced_even_if_the_leader_dies",
         ),
     ),
     6: Scenario(
         "two of three members are wiped",
         "nothing happens automatically; recover uses the survivor once confirmed",
         (
-            *_tests("chaos", disk="two_of_three_are_wiped"),
-            *_tests("lab", recover="two_of_three_hosts_are_lost"),
+            *_tests(
+                "chaos", disk="recover_is_required_after_two_of_three_members_are_wiped"
+            ),
+            *_tests("lab", recover="cluster_is_recovered_from_one_survivor_of_three"),
         ),
     ),
     7: Scenario(
@@ -95,22 +104,24 @@ MATRIX = {
         (
             *_tests(
                 "lab",
-                everyday="one_member_stopped",
-                rolling="member_that_does_not_come_back_ends_the_run",
+                everyday="stopped_member_is_reported_and_blocks_restart",
+                rolling="failed_restart_stops_the_rollout",
             ),
             *_tests(
                 "lab", trouble="unreachable_host_stops_a_change_before_the_first_host"
             ),
-            *_tests("lab", space="no_defragmentation_while_a_member_is_away"),
-            *_tests("chaos", network="another_member_is_lost_while_one_restarts"),
+            *_tests("lab", space="defrag_is_refused_while_a_member_is_down"),
+            *_tests(
+                "chaos", network="rolling_restart_stops_when_another_member_is_lost"
+            ),
             *_tests(
                 "chaos",
                 network=(
-                    "member_that_sends_nothing_to_the_others"
-                    " member_that_the_others_cannot_call"
+                    "cluster_tolerates_a_member_that_cannot_reach_its_peers"
+                    " doctor_reports_a_member_that_its_peers_cannot_reach"
                 ),
             ),
-            *_tests("chaos", frozen="frozen_member"),
+            *_tests("chaos", frozen="cluster_tolerates_a_frozen_member"),
         ),
     ),
     8: Scenario(
@@ -120,13 +131,13 @@ MATRIX = {
         (
             *_tests(
                 "lab",
-                trouble="run_that_is_cut_short",
-                restore="host_that_is_lost_in_the_middle",
+                trouble="interrupted_deploy_can_be_repeated",
+                restore="host_lost_during_the_swap_is_rolled_back_later",
             ),
+            *_tests("lab", operation="run_continues_after_losing_a_connection"),
             *_tests(
-                "lab", operation="a_connection_that_is_lost_in_the_middle_of_a_command"
+                "chaos", network="deploy_resumes_after_connection_loss_during_a_command"
             ),
-            *_tests("chaos", network="line_is_cut_in_the_middle_of_a_command"),
         ),
     ),
     9: Scenario(
@@ -137,17 +148,15 @@ MATRIX = {
                 "unit/remote/runs",
                 lock="second_run_is_refused_until_the_first_has_ended",
             ),
-            *_tests(
-                "lab", operation="of_two_that_begin_in_the_same_instant_one_goes_on"
-            ),
+            *_tests("lab", operation="only_one_of_two_simultaneous_runs_proceeds"),
             *_tests(
                 "lab",
-                operation=(
-                    "what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it"
-                ),
+                operation=("lock_blocks_only_changes_and_expires_after_a_kill"),
             ),
-            *_tests("lab", backup="two_backups_at_once"),
-            *_tests("chaos", operators="second_one_is_refused_and_reading_goes_on"),
+            *_tests("lab", backup="concurrent_backups_both_succeed"),
+            *_tests(
+                "chaos", operators="second_operator_is_refused_while_the_lock_is_held"
+            ),
         ),
     ),
     10: Scenario(
@@ -155,23 +164,23 @@ MATRIX = {
         "the member list decides how to continue; no member is added twice",
         _tests(
             "lab",
-            replace="wiped_directory_and_then_a_new_host_while_the_leader_dies",
-            growth="run_that_is_killed",
+            replace="wiped_member_is_replaced_even_if_the_leader_dies",
+            growth="killed_add_can_be_finished_or_removed",
         ),
     ),
     11: Scenario(
         "a new member never starts",
         "it never becomes more than a learner and is removed again; the cluster is"
         " unchanged",
-        _tests("lab", growth="one_that_never_starts_leaves_the_cluster_as_it_was"),
+        _tests("lab", growth="member_that_never_starts_is_rolled_back"),
     ),
     12: Scenario(
         "a member is added while one of three is dead",
         "refused; the dead member must be removed first, as replace-member does",
         _tests(
             "lab",
-            growth="nobody_is_added_while_one_is_down",
-            replace="dead_host_that_comes_back_in_the_middle",
+            growth="add_is_refused_for_a_down_member_or_bad_address",
+            replace="lost_host_that_returns_during_replacement_is_cleaned",
         ),
     ),
     13: Scenario(
@@ -180,8 +189,8 @@ MATRIX = {
         _tests(
             "lab",
             membership=(
-                "only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back"
-                " down_to_one"
+                "only_the_dead_member_is_removable_and_it_stays_out"
+                " cluster_shrinks_to_one_member_and_no_further"
             ),
         ),
     ),
@@ -190,9 +199,7 @@ MATRIX = {
         "its unit is removed and its data set aside; etcd stays down",
         _tests(
             "lab",
-            membership=(
-                "only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back"
-            ),
+            membership=("only_the_dead_member_is_removable_and_it_stays_out"),
         ),
     ),
     15: Scenario(
@@ -200,8 +207,11 @@ MATRIX = {
         "refused before anything stops",
         _tests(
             "lab",
-            restore="damaged_snapshot snapshot_of_another_cluster",
-            backup="damage_is_told",
+            restore=(
+                "damaged_snapshot_is_rejected"
+                " snapshot_of_another_cluster_requires_of_cluster"
+            ),
+            backup="verify_reports_each_kind_of_damage",
         ),
     ),
     16: Scenario(
@@ -213,25 +223,32 @@ MATRIX = {
             *_tests(
                 "lab",
                 backup=(
-                    "source_that_is_cut_off_in_the_middle"
-                    " cluster_without_quorum_has_no_backup"
+                    "backup_switches_member_if_the_source_is_cut_off"
+                    " backup_fails_without_a_quorum"
                 ),
             ),
             *_tests(
-                "lab", backup="learner_is_never_the_source disk_of_the_store_is_full"
+                "lab",
+                backup=("learner_is_never_the_source full_store_keeps_earlier_backups"),
             ),
             *_tests(
                 "lab",
                 backup=(
-                    "disk_of_the_store_gets_full_while_it_is_written"
-                    " etcd_that_dies_in_the_middle"
+                    "store_filling_up_leaves_no_partial_backup"
+                    " backup_succeeds_if_a_member_is_killed"
                 ),
             ),
-            *_tests("lab", schedule="member_that_is_cut_off_makes_none full_disk"),
+            *_tests(
+                "lab",
+                schedule=(
+                    "partitioned_member_takes_no_backup"
+                    " full_disk_fails_the_backup_and_status_reports_it"
+                ),
+            ),
             *_tests(
                 "chaos",
-                network="member_that_sends_nothing_to_the_others",
-                frozen="frozen_member",
+                network="cluster_tolerates_a_member_that_cannot_reach_its_peers",
+                frozen="cluster_tolerates_a_frozen_member",
             ),
         ),
     ),
@@ -241,8 +258,8 @@ MATRIX = {
         _tests(
             "lab",
             restore=(
-                "full_disk_of_one_host_stops_nothing"
-                " etcd_that_refuses_to_start_on_one_host"
+                "full_disk_fails_the_restore_without_stopping_etcd"
+                " failed_start_on_one_host_rolls_the_restore_back"
             ),
         ),
     ),
@@ -252,14 +269,15 @@ MATRIX = {
         _tests(
             "lab",
             recover=(
-                "two_of_three_hosts_are_lost three_of_five_hosts_are_lost_and_come_back"
+                "cluster_is_recovered_from_one_survivor_of_three"
+                " newest_survivor_is_used_and_three_lost_hosts_rejoin"
             ),
         ),
     ),
     19: Scenario(
         "a single member is restored by hand",
         "no task does this; the member is detected and replaced",
-        _tests("lab", replace="one_member_restored_by_hand"),
+        _tests("lab", replace="manually_restored_member_is_detected_and_replaced"),
     ),
     20: Scenario(
         "the NOSPACE alarm is raised",
@@ -269,11 +287,11 @@ MATRIX = {
             *_tests(
                 "lab",
                 space=(
-                    "way_out_of_a_full_quota"
-                    " stops_where_live_data_alone_fills_the_quota"
+                    "space_recovers_from_a_full_quota"
+                    " space_keeps_the_alarm_if_live_data_fills_the_quota"
                 ),
             ),
-            *_tests("lab", space="corrupt_is_never_ended"),
+            *_tests("lab", space="space_never_clears_the_corrupt_alarm"),
         ),
     ),
     21: Scenario(
@@ -281,11 +299,9 @@ MATRIX = {
         "it goes down while the others serve; no task that needs space starts; it"
         " returns once space is freed",
         (
-            *_tests("chaos", disk="disk_is_full_on_one_member"),
-            *_tests("lab", space="no_defragmentation_without_room_on_the_disk"),
-            *_tests(
-                "lab", trouble="disk_that_gets_full_when_a_running_member_is_changed"
-            ),
+            *_tests("chaos", disk="cluster_keeps_serving_while_one_disk_is_full"),
+            *_tests("lab", space="defrag_is_refused_without_free_disk_space"),
+            *_tests("lab", trouble="full_disk_leaves_a_running_members_files_intact"),
         ),
     ),
     22: Scenario(
@@ -293,15 +309,15 @@ MATRIX = {
         "the minority is identified by its hash and replaced before the alarm is"
         " cleared",
         (
-            *_tests("chaos", disk="flipped_byte_and_its_member_replaced"),
+            *_tests("chaos", disk="corrupted_member_is_detected_and_replaced"),
             *_tests(
                 "lab",
                 space=(
-                    "one_flipped_byte_is_found_and_its_member_named"
-                    " corrupt_is_never_ended"
+                    "check_data_identifies_the_member_with_a_flipped_byte"
+                    " space_never_clears_the_corrupt_alarm"
                 ),
             ),
-            *_tests("lab", space="way_out_of_corrupt"),
+            *_tests("lab", space="replacing_the_corrupt_member_repairs_the_cluster"),
         ),
     ),
     23: Scenario(
@@ -312,19 +328,26 @@ MATRIX = {
             *_tests(
                 "chaos",
                 expired=(
-                    "all_pairs_of_all_members_have_ended"
-                    " member_that_was_restarted_with_an_ended_pair"
+                    "expired_certificates_are_renewed_without_a_restart"
+                    " member_with_expired_peer_certificate_rejoins_after_renewal"
                 ),
             ),
             *_tests(
                 "lab",
                 doctor=(
-                    "fault[certificate-has-ended] fault[clock]"
-                    " days_left_tell_both_certificates"
+                    "doctor_reports_fault[certificate-has-ended]"
+                    " doctor_reports_fault[clock]"
+                    " days_left_cover_served_and_installed_certificates"
                 ),
             ),
-            *_tests("lab", guards="lost_pki_folder new_ca_that_no_member_has_read_yet"),
-            *_tests("lab", check="fault[CA-that-has-ended]"),
+            *_tests(
+                "lab",
+                guards=(
+                    "deploy_is_refused_without_the_pki_directory"
+                    " new_ca_signs_only_after_members_restart"
+                ),
+            ),
+            *_tests("lab", check="check_reports_fault[CA-that-has-ended]"),
         ),
     ),
     24: Scenario(
@@ -332,11 +355,15 @@ MATRIX = {
         "refused before any change; a member that does not restart is rolled back to"
         " its old release",
         (
-            *_tests("lab", upgrade="what_cannot_be_is_said_before_anything_is_done"),
+            *_tests("lab", upgrade="impossible_upgrade_is_refused_before_any_restart"),
             *_tests(
-                "lab", upgrade="to_the_next_minor to_the_next_patch_release_and_back"
+                "lab",
+                upgrade=(
+                    "minor_upgrade_rolls_back_a_failed_member_and_resumes"
+                    " upgrade_and_downgrade_by_one_step"
+                ),
             ),
-            *_tests("lab", upgrade="killed_in_the_middle_the_same_command_goes_on"),
+            *_tests("lab", upgrade="killed_upgrade_resumes"),
             *_tests("lab", trouble="bad_archive_reaches_no_host"),
         ),
     ),
@@ -347,11 +374,13 @@ MATRIX = {
             *_tests(
                 "lab",
                 recover=(
-                    "a_host_that_answers_is_not_lost"
+                    "host_that_rejects_the_login_is_not_considered_lost"
                     " refused_while_enough_hosts_have_their_data"
                 ),
             ),
-            *_tests("lab", recover="three_of_five_hosts_are_lost_and_come_back"),
+            *_tests(
+                "lab", recover="newest_survivor_is_used_and_three_lost_hosts_rejoin"
+            ),
         ),
     ),
 }
