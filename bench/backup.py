@@ -73,22 +73,22 @@ SWAP = (
 
 @dataclass(frozen=True)
 class Cost:
-    """``serves``: seconds until the cluster served again, or else until the end.
-    ``processor``: seconds, here and on all hosts. ``link``: bytes, both ways."""
+    """``time_to_serve``: seconds until the cluster served again, or else until the end.
+    ``cpu``: seconds, here and on all hosts. ``link``: bytes, both ways."""
 
     seconds: float
-    serves: float
-    processor: float
+    time_to_serve: float
+    cpu: float
     link: float
 
     def __str__(self) -> str:
         return (
-            f"{self.seconds:7.1f} {self.serves:7.1f} {self.processor:10.1f}"
+            f"{self.seconds:7.1f} {self.time_to_serve:7.1f} {self.cpu:10.1f}"
             f" {self.link / MIB:8.1f}"
         )
 
 
-class Backups(Bench):
+class BackupBench(Bench):
     """A lab of three hosts with a large database."""
 
     @property
@@ -122,41 +122,44 @@ class Backups(Bench):
 
     def all(self, command: str, *names: str) -> None:
         """A command on several hosts, side by side."""
-        side_by_side(
+        run_parallel(
             [["ssh", "-F", self._ssh, name, command] for name in names or self.names]
         )
 
     @property
     def saved(self) -> Path:
         """The backup that was made by hand."""
-        return self._folder / "floor.db"
+        return self._work_dir / "floor.db"
 
-    def backup_by_hand(self) -> None:
+    def manual_backup(self) -> None:
         name = self.names[1]
         self.ssh(name, f"{LOCAL} snapshot save /root/floor.db 2>/dev/null")
-        side_by_side([["scp", "-qF", self._ssh, f"{name}:/root/floor.db", self.saved]])
+        run_parallel([["scp", "-qF", self._ssh, f"{name}:/root/floor.db", self.saved]])
 
-    def restore_by_hand(self) -> None:
-        self.stage_by_hand()
-        self.swap_by_hand()
+    def manual_restore(self) -> None:
+        self.manual_stage()
+        self.manual_swap()
 
-    def stage_by_hand(self) -> None:
+    def manual_stage(self) -> None:
         """The restored data beside the old, on every host."""
         token = f"floor-{time.time():.0f}"
-        urls = {one.name: one.for_peers.url("https") for one in self.config.members}
+        urls = {
+            member.name: member.peer_endpoint.url("https")
+            for member in self.config.members
+        }
         cluster = ",".join(f"{name}={url}" for name, url in urls.items())
-        side_by_side(
+        run_parallel(
             [["scp", "-qF", self._ssh, self.saved, f"{name}:/root/"] for name in urls]
         )
         prepare = partial(PREPARE.format, cluster=cluster, token=token)
-        side_by_side(
+        run_parallel(
             [
                 ["ssh", "-F", self._ssh, name, prepare(name=name, url=url)]
                 for name, url in urls.items()
             ]
         )
 
-    def swap_by_hand(self) -> None:
+    def manual_swap(self) -> None:
         """Stop, two renames, start. systemctl returns when etcd serves."""
         self.all("systemctl stop etcd", *self.names[1:])
         self.all("systemctl stop etcd", self.names[0])
@@ -164,27 +167,29 @@ class Backups(Bench):
 
     def project(self, name: str, code: Path = ROOT) -> Project:
         """A project for these hosts, with a store of its own."""
-        folder = self._folder / name
-        folder.mkdir()
-        (folder / "config.yaml").write_text(
-            lab_tasks.CONFIG.read_text().replace("dir: pki", f"dir: {self._folder}/pki")
+        directory = self._work_dir / name
+        directory.mkdir()
+        (directory / "config.yaml").write_text(
+            lab_tasks.CONFIG.read_text().replace(
+                "dir: pki", f"dir: {self._work_dir}/pki"
+            )
         )
         for file in ("id_ed25519", "known_hosts"):
-            (folder / file).symlink_to(paths.LAB / file)
-        return Project(folder / "config.yaml", code)
+            (directory / file).symlink_to(paths.LAB / file)
+        return Project(directory / "config.yaml", code)
 
     def measure(self, work: Callable[[], float | None]) -> Cost:
         """``work`` may return when the cluster served again."""
-        processor = -self._processor_of_hosts() - processor_here()
+        cpu = -self._host_cpu_seconds() - local_cpu_seconds()
         link = -link_bytes()
-        began = time.monotonic()
+        started = time.monotonic()
         served = work()
         ended = time.monotonic()
         link += link_bytes()
-        processor += processor_here() + self._processor_of_hosts()
-        return Cost(ended - began, (served or ended) - began, processor, link)
+        cpu += local_cpu_seconds() + self._host_cpu_seconds()
+        return Cost(ended - started, (served or ended) - started, cpu, link)
 
-    def _processor_of_hosts(self) -> float:
+    def _host_cpu_seconds(self) -> float:
         read = "sed -n 's/^usage_usec //p' /sys/fs/cgroup/cpu.stat"
         return sum(int(self.ssh(name, read)) for name in self.names) / 1e6
 
@@ -217,13 +222,13 @@ class Project:
     config: Path
     code: Path
 
-    def inv(self, *words: str) -> float | None:
+    def inv(self, *arguments: str) -> float | None:
         """Returns when it has reported a restored cluster, which it has checked by
         then."""
         main = "from etcdops.cli import main; main()"
-        argv = [sys.executable, "-c", main, "-f", str(self.config), *words]
+        argv = [sys.executable, "-c", main, "-f", str(self.config), *arguments]
         served = None
-        said = ""
+        output = ""
         with subprocess.Popen(
             argv,
             cwd=self.code,
@@ -232,11 +237,13 @@ class Project:
             text=True,
         ) as process:
             for line in process.stdout or ():
-                said += line
+                output += line
                 if line.startswith("restored in"):
                     served = time.monotonic()
         if process.returncode:
-            raise SystemExit(f"{words[0]} ended with {process.returncode}:\n{said}")
+            raise SystemExit(
+                f"{arguments[0]} ended with {process.returncode}:\n{output}"
+            )
         return served
 
     def backup(self) -> None:
@@ -250,14 +257,14 @@ def text() -> str:
     return "".join(RECORD % os.urandom(9).hex() for _ in range(100))
 
 
-def side_by_side(commands: Sequence[Sequence[str | Path]]) -> None:
+def run_parallel(commands: Sequence[Sequence[str | Path]]) -> None:
     running = [subprocess.Popen(argv) for argv in commands]
     codes = [process.wait(3600) for process in running]
     if any(codes):
         raise SystemExit(f"failed: {commands[0]}")
 
 
-def processor_here() -> float:
+def local_cpu_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
 
@@ -292,57 +299,63 @@ def limited_link(megabits: int) -> Iterator[None]:
             subprocess.run(command.split(), check=False)
 
 
-def released_code(folder: Path) -> Path:
-    folder.mkdir()
+def released_code(directory: Path) -> Path:
+    directory.mkdir()
     archive = subprocess.check_output(["git", "archive", RELEASED], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-    return folder
+    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+    return directory
 
 
 def heading(title: str) -> None:
     print(f"\n{title:<42} seconds  serves  processor MiB sent", flush=True)
 
 
-def shown(what: str, *costs: Cost) -> Cost:
+def print_medians(what: str, *costs: Cost) -> Cost:
     """Print the medians."""
     cost = Cost(*map(statistics.median, zip(*map(astuple, costs), strict=True)))
     print(f"{what:<42} {cost}", flush=True)
     return cost
 
 
-def ratio(what: str, value: float, most: float) -> None:
-    verdict = "" if value <= most else "  MISSED"
-    print(f"{what:<42} {value:7.2f}  (at most {most}){verdict}", flush=True)
+def ratio(what: str, value: float, limit: float) -> None:
+    verdict = "" if value <= limit else "  MISSED"
+    print(f"{what:<42} {value:7.2f}  (at most {limit}){verdict}", flush=True)
 
 
-def with_text(bench: Backups, size: int) -> None:
+def measure_compressible(bench: BackupBench, size: int) -> None:
     project = bench.project("text")
     project.inv("deploy")
     bench.fill_with_text(size)
     measure = bench.measure
     heading("data that packs")
-    saved = shown("backup by hand", measure(bench.backup_by_hand))
-    backup = shown("inv backup", measure(project.backup))
+    saved = print_medians("backup by hand", measure(bench.manual_backup))
+    backup = print_medians("inv backup", measure(project.backup))
     memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
-    restore = shown("inv restore", measure(project.restore))
+    restore = print_medians("inv restore", measure(project.restore))
     with limited_link(100):
-        slow = shown("inv restore, 100 Mbit/s", measure(project.restore))
+        slow = print_medians("inv restore, 100 Mbit/s", measure(project.restore))
     bench.reset()
-    onto_empty = shown("inv restore onto empty hosts", measure(project.restore))
-    by_hand = shown("restore by hand", measure(bench.restore_by_hand))
+    onto_empty = print_medians("inv restore onto empty hosts", measure(project.restore))
+    by_hand = print_medians("restore by hand", measure(bench.manual_restore))
     with limited_link(100):
-        slow_by_hand = shown(
-            "restore by hand, 100 Mbit/s", measure(bench.restore_by_hand)
+        slow_by_hand = print_medians(
+            "restore by hand, 100 Mbit/s", measure(bench.manual_restore)
         )
     print(f"the database has {bench.saved.stat().st_size / MIB:.0f} MiB")
     print(f"until the backup, no process here took more than {memory:.0f} MiB")
     ratio("bytes: backup / by hand", backup.link / saved.link, 0.25)
     ratio("bytes: restore / by hand", restore.link / by_hand.link, 0.3)
     ratio("bytes: onto empty hosts / by hand", onto_empty.link / by_hand.link, 0.4)
-    ratio("serves at 100 Mbit/s / by hand", slow.serves / slow_by_hand.serves, 0.7)
+    ratio(
+        "serves at 100 Mbit/s / by hand",
+        slow.time_to_serve / slow_by_hand.time_to_serve,
+        0.7,
+    )
 
 
-def with_noise(bench: Backups, size: int, rounds: int, released: Path) -> None:
+def measure_incompressible(
+    bench: BackupBench, size: int, rounds: int, released: Path
+) -> None:
     ours = bench.project("noise")
     projects = {"inv": ours, "0.1.0": bench.project("released", released)}
     ours.inv("deploy")
@@ -353,21 +366,21 @@ def with_noise(bench: Backups, size: int, rounds: int, released: Path) -> None:
         costs.setdefault(f"{name} restore", []).append(bench.measure(project.restore))
         bench.all("rm -rf /var/lib/etcd/aside-*")
     heading("data that does not pack")
-    medians = {what: shown(what, *costs[what]) for what in costs}
-    shown("backup by hand", bench.measure(bench.backup_by_hand))
-    shown("restore by hand", bench.measure(bench.restore_by_hand))
+    medians = {what: print_medians(what, *costs[what]) for what in costs}
+    print_medians("backup by hand", bench.measure(bench.manual_backup))
+    print_medians("restore by hand", bench.measure(bench.manual_restore))
     for task in ("backup", "restore"):
         now, then = medians[f"inv {task}"], medians[f"0.1.0 {task}"]
         ratio(f"seconds: {task} / 0.1.0", now.seconds / then.seconds, 1.15)
-        ratio(f"processor: {task} / 0.1.0", now.processor / then.processor, 1.15)
+        ratio(f"processor: {task} / 0.1.0", now.cpu / then.cpu, 1.15)
     downtime(bench, ours)
 
 
-def downtime(bench: Backups, project: Project) -> None:
+def downtime(bench: BackupBench, project: Project) -> None:
     """Apart from the rest, because the writer takes much of a processor."""
-    bench.stage_by_hand()
+    bench.manual_stage()
     with bench.writer() as by_hand:
-        bench.swap_by_hand()
+        bench.manual_swap()
     project.inv("deploy")  # the hosts still have the record of the old cluster
     with bench.writer() as ours:
         project.restore()
@@ -382,10 +395,10 @@ def main() -> None:
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:
         released = released_code(Path(name, "code"))
-        bench = Backups(Path(name), 3)
-        with_text(bench, size)
+        bench = BackupBench(Path(name), 3)
+        measure_compressible(bench, size)
         bench.reset()
-        with_noise(bench, size, rounds, released)
+        measure_incompressible(bench, size, rounds, released)
         bench.reset()
 
 

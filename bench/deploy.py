@@ -48,7 +48,7 @@ HEALTH = (
 class Bench:
     """One lab of ``hosts`` hosts, and what is measured on it."""
 
-    def __init__(self, folder: Path, hosts: int) -> None:
+    def __init__(self, directory: Path, hosts: int) -> None:
         self._run = Run(lab_tasks.CONFIG)
         lab = lab_tasks.open_lab(self._run)
         if owner := lab.other_owner:
@@ -58,10 +58,10 @@ class Bench:
         machines = lab_tasks.open_lab(self._run).status()
         lab_tasks.CONFIG.write_text(config_text(machines, *self._release()))
         self._run = Run(lab_tasks.CONFIG)
-        self._folder = folder
+        self._work_dir = directory
         self.config: Config = load_config(lab_tasks.CONFIG)
         self._names = [member.name for member in self.config.members]
-        self._ssh = folder / f"ssh_config.{hosts}"
+        self._ssh = directory / f"ssh_config.{hosts}"
         self._ssh.write_text(
             "".join(
                 self._host_block(member.name, member.address)
@@ -78,32 +78,32 @@ class Bench:
             paths = f"{layout.CONF_DIR}/ssl {layout.CONF} {layout.UNIT}".replace(
                 " /", " "
             ).removeprefix("/")
-            taken = subprocess.run(
+            host_files = subprocess.run(
                 ["ssh", "-F", self._ssh, name, f"tar -cf - -C / {paths}"],
                 stdout=subprocess.PIPE,
                 check=True,
             ).stdout
-            (self._folder / f"{name}.tar").write_bytes(self._payload(taken))
+            (self._work_dir / f"{name}.tar").write_bytes(self._payload(host_files))
 
     def floor(self) -> None:
         """(a)"""
-        self._quiet(
+        self._run_quietly(
             [
                 ROOT / "bench" / "floor.sh",
                 self._ssh,
                 self.config.cluster.version,
-                self._folder,
+                self._work_dir,
                 *self._names,
             ]
         )
 
     def deploy(self) -> None:
         """(b) on fresh hosts, (c) with nothing to do."""
-        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy"])
+        self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy"])
 
-    def look(self) -> None:
+    def dry_run(self) -> None:
         """(c) without lock and record."""
-        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy", "--dry-run"])
+        self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy", "--dry-run"])
 
     def gate(self) -> None:
         """(f)"""
@@ -111,7 +111,7 @@ class Bench:
 
     def health(self) -> None:
         """(d)"""
-        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "health"])
+        self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "health"])
 
     def plain_health(self) -> None:
         """The floor of (d): every member asked by ssh, side by side."""
@@ -140,7 +140,7 @@ class Bench:
             " LogLevel ERROR\n"
         )
 
-    def _payload(self, taken: bytes) -> bytes:
+    def _payload(self, host_files: bytes) -> bytes:
         """The host's files as a first start wants them, and the release."""
         archive = Path(self.config.release.archive)
         digest = subprocess.run(
@@ -148,7 +148,7 @@ class Bench:
         ).stdout.split()[0]
         out = io.BytesIO()
         with (
-            tarfile.open(fileobj=io.BytesIO(taken)) as old,
+            tarfile.open(fileobj=io.BytesIO(host_files)) as old,
             tarfile.open(fileobj=out, mode="w") as new,
         ):
             for entry in old:
@@ -165,7 +165,7 @@ class Bench:
             new.addfile(sums, io.BytesIO(text))
         return out.getvalue()
 
-    def _quiet(self, argv: Sequence[str | Path]) -> None:
+    def _run_quietly(self, argv: Sequence[str | Path]) -> None:
         done = subprocess.run(
             argv,
             stdout=subprocess.PIPE,
@@ -179,37 +179,37 @@ class Bench:
 
 def seconds(work: Callable[[], None]) -> float:
     """How long ``work`` takes."""
-    began = time.monotonic()
+    started = time.monotonic()
     work()
-    return time.monotonic() - began
+    return time.monotonic() - started
 
 
-def measure(folder: Path, hosts: int, rounds: int) -> dict[str, float]:
+def measure(directory: Path, hosts: int, rounds: int) -> dict[str, float]:
     """The medians of ``rounds`` rounds on a lab of ``hosts`` hosts."""
-    bench = Bench(folder, hosts)
+    bench = Bench(directory, hosts)
     bench.prepare()
     bench.reset()
-    figures: dict[str, list[float]] = {}
+    timings: dict[str, list[float]] = {}
     for _ in range(rounds):
         for name, work, fresh in (
             ("floor", bench.floor, True),
             ("deploy", bench.deploy, True),
             ("deploy again", bench.deploy, False),
-            ("dry run", bench.look, False),
+            ("dry run", bench.dry_run, False),
             ("gate", bench.gate, False),
             ("ssh health", bench.plain_health, False),
             ("health", bench.health, False),
         ):
             if fresh:
                 bench.reset()
-            figures.setdefault(name, []).append(seconds(work))
-    for name, values in figures.items():
+            timings.setdefault(name, []).append(seconds(work))
+    for name, values in timings.items():
         spread = f"{min(values):.2f} to {max(values):.2f}"
         print(
             f"{hosts} hosts  {name:<13} {statistics.median(values):6.2f} s  ({spread})",
             flush=True,
         )
-    return {name: statistics.median(values) for name, values in figures.items()}
+    return {name: statistics.median(values) for name, values in timings.items()}
 
 
 def main() -> None:

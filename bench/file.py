@@ -23,17 +23,17 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 from etcdops.config.settings import ReleaseSection  # noqa: E402
-from etcdops.recovery.replay.etcd_locator import Sites  # noqa: E402
+from etcdops.recovery.replay.etcd_locator import EtcdLocator  # noqa: E402
 from etcdops.recovery.replay.etcd_replayer import etcd_replayer  # noqa: E402
-from etcdops.recovery.replay.etcd_requests import own_request  # noqa: E402
+from etcdops.recovery.replay.etcd_requests import root_request  # noqa: E402
 from etcdops.remote.runs.run import Run  # noqa: E402
 from etcdops.tasks.lab import archives  # noqa: E402
 
 OBJECTS = 524_288  # two in each page of 4 KiB
-FOLDER = "/registry/example.com/widgets/shop/"
+KEY_PREFIX = "/registry/example.com/widgets/shop/"
 COMMANDS = (
     "snapshot.verify",
-    f"get {FOLDER}w7",
+    f"get {KEY_PREFIX}w7",
     "get --namespace=shop --object=widget/w7",
 )
 KEY_COUNTS = (500_000, 5_000_000)
@@ -44,7 +44,7 @@ def sessions(number: int) -> Iterator[bytes]:
     """Small keys in one folder, which are not written in the order of their names."""
     for counter in range(number):
         key = b"/app/sessions/%016x" % (counter * 0x9E3779B97F4A7C15 % 2**64)
-        yield own_request("put", (1, key), (2, b"v" * 20))
+        yield root_request("put", (1, key), (2, b"v" * 20))
 
 
 def puts() -> Iterator[bytes]:
@@ -55,9 +55,9 @@ def puts() -> Iterator[bytes]:
             "metadata": {"name": f"w{number}", "uid": str(number)},
             "spec": "x" * 1700,
         }
-        key = f"{FOLDER}w{number}".encode()
+        key = f"{KEY_PREFIX}w{number}".encode()
         value = json.dumps(widget).encode()
-        yield own_request("put", (1, key), (2, value))
+        yield root_request("put", (1, key), (2, value))
 
 
 def write_snapshot(file: Path, requests: Iterator[bytes]) -> None:
@@ -65,54 +65,54 @@ def write_snapshot(file: Path, requests: Iterator[bytes]) -> None:
     run = Run(ROOT / "config.yaml")
     release = ReleaseSection(archive=str(archive))
     run.config = run.config.model_copy(update={"release": release})
-    with etcd_replayer(Sites(run, file.parent), None, version) as etcd:
+    with etcd_replayer(EtcdLocator(run, file.parent), None, version) as etcd:
         while batch := list(islice(requests, 1000)):
             etcd.send(batch)
         etcd.save(file)
 
 
-def measure(command: str, folder: str) -> tuple[float, float, float]:
+def measure(command: str, directory: str) -> tuple[float, float, float]:
     """Seconds on the clock, seconds of the processor, and MiB of memory."""
     argv = [str(ROOT / "inv"), *command.split(), "--snapshot=large.db"]
-    began = time.monotonic()
-    process = subprocess.Popen(argv, cwd=folder, stdout=subprocess.DEVNULL)
-    _, status, used = os.wait4(process.pid, 0)
+    started = time.monotonic()
+    process = subprocess.Popen(argv, cwd=directory, stdout=subprocess.DEVNULL)
+    _, status, usage = os.wait4(process.pid, 0)
     if status:
         raise SystemExit(f"{command} has failed")
-    seconds = time.monotonic() - began
-    return seconds, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
+    seconds = time.monotonic() - started
+    return seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024
 
 
-def medians(command: str, folder: str, rounds: int) -> list[float]:
-    runs = [measure(command, folder) for _ in range(rounds)]
+def medians(command: str, directory: str, rounds: int) -> list[float]:
+    runs = [measure(command, directory) for _ in range(rounds)]
     return list(map(statistics.median, zip(*runs, strict=True)))
 
 
 def many_keys(rounds: int) -> None:
     for number in KEY_COUNTS:
-        with tempfile.TemporaryDirectory() as folder:
-            write_snapshot(Path(folder, "large.db"), sessions(number))
+        with tempfile.TemporaryDirectory() as directory:
+            write_snapshot(Path(directory, "large.db"), sessions(number))
             for command in LISTINGS:
-                _, processor, memory = medians(command, folder, rounds)
+                _, cpu, memory = medians(command, directory, rounds)
                 print(
-                    f"{number:9,} keys  processor {processor:5.1f} s  {memory:3.0f} MiB"
+                    f"{number:9,} keys  processor {cpu:5.1f} s  {memory:3.0f} MiB"
                     f"  {command}",
                     flush=True,
                 )
 
 
 def one_key(rounds: int) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, "large.db")
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, "large.db")
         write_snapshot(file, puts())
         print(f"{file.stat().st_size >> 20} MiB")
         baseline = 0.0
         for command in COMMANDS:
-            seconds, processor, memory = medians(command, folder, rounds)
+            seconds, cpu, memory = medians(command, directory, rounds)
             baseline = baseline or seconds
             print(
                 f"{seconds:5.1f} s  {seconds / baseline:.2f} times  processor"
-                f" {processor:4.1f} s  {memory:3.0f} MiB  {command}"
+                f" {cpu:4.1f} s  {memory:3.0f} MiB  {command}"
             )
 
 

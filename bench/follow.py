@@ -23,16 +23,20 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
-from past import VALUE, Past, ask, coded, in_transactions  # noqa: E402
+from past import VALUE, HistoryBench, in_transactions, send_request, to_base64  # noqa: E402
 
-from etcdops.recovery.store.archive.file_names import FOLDER, ArchiveFile, files_in  # noqa: E402
-from etcdops.recovery.store.local import FolderStore  # noqa: E402
+from etcdops.recovery.store.archive.file_names import (  # noqa: E402
+    ARCHIVE_DIR,
+    ArchiveFile,
+    parse_listing,
+)
+from etcdops.recovery.store.local import LocalStore  # noqa: E402
 from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 SECONDS = 120
 CLIENTS = 4
 LARGE_VALUES = 32_000  # of 3,600 bytes
-WRITES_A_SECOND = 100
+WRITES_PER_SECOND = 100
 # The clock ticks of the script, with its children, and of the sshd that has started it.
 TICKS = r"""
 timeout=$(pgrep -f '^timeout -k 5 86400')
@@ -42,18 +46,20 @@ done
 """
 
 
-class Followed(Past):
+class FollowBench(HistoryBench):
     """A lab of one host whose WAL is archived."""
 
     def write_evenly(self, client: int) -> None:
         connection = self.connect()
-        pause = CLIENTS / WRITES_A_SECOND
-        began = time.monotonic()
-        for number in range(int(SECONDS / pause)):
+        interval = CLIENTS / WRITES_PER_SECOND
+        started = time.monotonic()
+        for number in range(int(SECONDS / interval)):
             # counted from the start, so that a slow write does not lower the rate
-            time.sleep(max(began + number * pause - time.monotonic(), 0))
-            key = coded(b"/fill/%d/%d" % (client, number))
-            ask(connection, "put", {"key": key, "value": coded(os.urandom(300))})
+            time.sleep(max(started + number * interval - time.monotonic(), 0))
+            key = to_base64(b"/fill/%d/%d" % (client, number))
+            send_request(
+                connection, "put", {"key": key, "value": to_base64(os.urandom(300))}
+            )
 
     def seconds_on_host(self) -> float:
         done = self._run.fleet.on(self._names[0], lambda host: host.run(TICKS))
@@ -69,19 +75,19 @@ class Followed(Past):
         return seconds, number
 
 
-def stored(store: FolderStore) -> list[ArchiveFile]:
-    return files_in(store.files(FOLDER))
+def archived_files(store: LocalStore) -> list[ArchiveFile]:
+    return parse_listing(store.files(ARCHIVE_DIR))
 
 
 def main() -> None:
     os.environ.pop("ETCDOPS_CONFIG", None)
     inv = [str(ROOT / "inv"), "-f", str(lab_tasks.CONFIG)]
     with tempfile.TemporaryDirectory() as name:
-        bench = Followed(Path(name), 1)
+        bench = FollowBench(Path(name), 1)
         bench.reset()
         bench.deploy()
         bench.write(in_transactions(0, LARGE_VALUES), VALUE * 18)
-        store = FolderStore(Path(name, "store"))
+        store = LocalStore(Path(name, "store"))
         for key, value in (("dir", store.where), ("continuous.keep", "7d")):
             subprocess.run([*inv, "config", f"backup.{key}", value], check=True)
         # the lab may have had another cluster
@@ -95,31 +101,31 @@ def main() -> None:
         bench.reset()
 
 
-def measure(bench: Followed, store: FolderStore) -> None:
+def measure(bench: FollowBench, store: LocalStore) -> None:
     for _ in range(SECONDS):  # the first segment comes only after a backup
-        if stored(store):
+        if archived_files(store):
             break
         time.sleep(1)
     hashing_before, hashes_before = bench.hashes()
     before = bench.seconds_on_host()
-    began = time.monotonic()
+    started = time.monotonic()
     oldest = 0.0
     with ThreadPoolExecutor(CLIENTS) as pool:
         clients = [pool.submit(bench.write_evenly, number) for number in range(CLIENTS)]
         while not all(client.done() for client in clients):
             # a segment's time is rounded up
-            end = stored(store)[-1].end.time.timestamp() - 1
+            end = archived_files(store)[-1].end.time.timestamp() - 1
             oldest = max(oldest, time.time() - end)
             time.sleep(0.1)  # the precision of that age
     for client in clients:
         client.result()
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started
     share = (bench.seconds_on_host() - before) / seconds
     hashing, hashes = bench.hashes()
     hashes -= hashes_before
     hash_share = (hashing - hashing_before) / seconds
-    rate = SECONDS * WRITES_A_SECOND / seconds
-    files = stored(store)
+    rate = SECONDS * WRITES_PER_SECOND / seconds
+    files = archived_files(store)
     size = sum(file.size for file in files) / (files[-1].end.entry - files[0].first)
     print(f"{share:6.1%}    of a processor on the host, at {rate:.0f} writes a second")
     print(f"{hash_share:6.1%}    more in etcd, for {hashes:.0f} hashes")

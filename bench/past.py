@@ -38,10 +38,10 @@ from etcdops.formats.etcd_files.crc32c import crc32c  # noqa: E402
 from etcdops.formats.etcd_files.protobuf import message  # noqa: E402
 from etcdops.formats.etcd_files.wal_entries import parse_request  # noqa: E402
 from etcdops.output import MIB  # noqa: E402
-from etcdops.recovery.replay.etcd_locator import Sites  # noqa: E402
-from etcdops.recovery.replay.etcd_requests import CHANGES_DATA  # noqa: E402
+from etcdops.recovery.replay.etcd_locator import EtcdLocator  # noqa: E402
+from etcdops.recovery.replay.etcd_requests import MUTATING_KINDS  # noqa: E402
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files  # noqa: E402
-from etcdops.recovery.store.local import FolderStore  # noqa: E402
+from etcdops.recovery.store.local import LocalStore  # noqa: E402
 from etcdops.recovery.store.manifest import by_age  # noqa: E402
 from etcdops.remote.runs.run import Run  # noqa: E402
 from etcdops.tasks.backup.archiver.archiver import Archiver  # noqa: E402
@@ -49,7 +49,7 @@ from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 REQUESTS = 95_500
 PUTS = 215_000
-LARGE = 125  # puts in a transaction
+PUTS_PER_TRANSACTION = 125  # puts in a transaction
 CLIENTS = 8
 KEYS = 200_000  # then the same ones are written again
 VALUE = b"v" * 200
@@ -59,7 +59,7 @@ PEER = "unix://localhost:1"
 CLIENT = "unix://localhost:2"
 
 
-def coded(data: bytes) -> str:
+def to_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
@@ -69,7 +69,7 @@ def keys_of(request: int) -> range:
     return range(first, first + (6 if request % 4 == 3 else 1))
 
 
-class Past(Bench):
+class HistoryBench(Bench):
     """A lab of one host with a long WAL."""
 
     def connect(self) -> http.client.HTTPSConnection:
@@ -84,14 +84,17 @@ class Past(Bench):
         connection = self.connect()
         for keys in requests:
             puts = [
-                {"key": coded(b"/fill/%07d" % (key % KEYS)), "value": coded(value)}
+                {
+                    "key": to_base64(b"/fill/%07d" % (key % KEYS)),
+                    "value": to_base64(value),
+                }
                 for key in keys
             ]
             if len(puts) == 1:
-                ask(connection, "put", puts[0])
+                send_request(connection, "put", puts[0])
             else:
                 steps = [{"request_put": put} for put in puts]
-                ask(connection, "txn", {"success": steps})
+                send_request(connection, "txn", {"success": steps})
 
     def fill(self, times: int, archive: Callable[[], None]) -> int:
         """Returns the last revision before the deletion."""
@@ -104,23 +107,29 @@ class Past(Bench):
             self.compact()
             archive()
         connection = self.connect()
-        deleted = {"key": coded(b"/fill/0000"), "range_end": coded(b"/fill/0001")}
-        revision = ask(connection, "deleterange", deleted)
+        deleted = {
+            "key": to_base64(b"/fill/0000"),
+            "range_end": to_base64(b"/fill/0001"),
+        }
+        revision = send_request(connection, "deleterange", deleted)
         self.compact()
         archive()
         return revision - 1
 
     def compact(self) -> None:
         connection = self.connect()
-        revision = ask(connection, "range", {"key": coded(b"/")})
-        ask(connection, "compaction", {"revision": revision, "physical": True})
+        revision = send_request(connection, "range", {"key": to_base64(b"/")})
+        send_request(connection, "compaction", {"revision": revision, "physical": True})
 
 
 def in_transactions(first: int, count: int) -> list[range]:
-    return [range(key, key + LARGE) for key in range(first, first + count, LARGE)]
+    return [
+        range(key, key + PUTS_PER_TRANSACTION)
+        for key in range(first, first + count, PUTS_PER_TRANSACTION)
+    ]
 
 
-def ask(
+def send_request(
     connection: http.client.HTTPSConnection, what: str, body: dict[str, Any]
 ) -> int:
     """Send a request, and return the revision after it."""
@@ -138,31 +147,31 @@ def memory_of(pid: int) -> int:
 
 
 def measure_program(
-    name: str, argv: Sequence[str | Path], folder: Path, until: bytes = b""
+    name: str, argv: Sequence[str | Path], directory: Path, until: bytes = b""
 ) -> float:
     """Print the processor time and the memory of a program, and return the first. It is
     killed when it has said ``until``."""
     memory = 0
     with tempfile.NamedTemporaryFile() as file:
-        said = Path(file.name)
-        process = subprocess.Popen(argv, stdout=file, stderr=file, cwd=folder)
+        output_file = Path(file.name)
+        process = subprocess.Popen(argv, stdout=file, stderr=file, cwd=directory)
         is_done = False
         while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
             memory = max(memory, memory_of(process.pid))
-            if until and not is_done and (is_done := until in said.read_bytes()):
+            if until and not is_done and (is_done := until in output_file.read_bytes()):
                 process.kill()
             time.sleep(0.05)  # Linux keeps no peak for a tree of processes, so sample
-        _, process.returncode, used = ended
+        _, process.returncode, usage = ended
         if process.returncode and not is_done:
-            raise SystemExit(f"{name} has failed:\n{said.read_text()}")
-    seconds = used.ru_utime + used.ru_stime
+            raise SystemExit(f"{name} has failed:\n{output_file.read_text()}")
+    seconds = usage.ru_utime + usage.ru_stime
     print(f"{seconds:6.1f} s  {memory / 1024:4.0f} MiB  {name}", flush=True)
     return seconds
 
 
-def measure(*words: str) -> float:
-    argv = [ROOT / "inv", "-f", str(lab_tasks.CONFIG), *words]
-    return measure_program(" ".join(words), [str(word) for word in argv], ROOT)
+def measure(*arguments: str) -> float:
+    argv = [ROOT / "inv", "-f", str(lab_tasks.CONFIG), *arguments]
+    return measure_program(" ".join(arguments), [str(word) for word in argv], ROOT)
 
 
 def append_to_wal(data: Path, requests: Iterable[bytes]) -> int:
@@ -183,23 +192,23 @@ def append_to_wal(data: Path, requests: Iterable[bytes]) -> int:
         return file.tell()
 
 
-def compare_with_etcd(run: Run, store: FolderStore, folder: Path) -> None:
+def compare_with_etcd(run: Run, store: LocalStore, directory: Path) -> None:
     """Restore the newest backup and the WAL after it: with etcd alone, and with us."""
-    programs = Path(Sites(run, folder).find(run.config.cluster.version).programs)
+    bin_dir = Path(EtcdLocator(run, directory).find(run.config.cluster.version).bin_dir)
     backup = max(store.manifests(), key=by_age)
-    data = folder / "default.etcd"
+    data = directory / "default.etcd"
     flags = [
         f"--initial-cluster=default={PEER}",
         f"--initial-advertise-peer-urls={PEER}",
     ]
     restore = [
-        f"{programs}/etcdutl",
+        f"{bin_dir}/etcdutl",
         "snapshot",
         "restore",
         f"{store.where}/{backup.file}",
     ]
     name = f"etcdutl snapshot restore, {backup.size // MIB} MiB"
-    restoring = measure_program(name, [*restore, *flags], folder)
+    restoring = measure_program(name, [*restore, *flags], directory)
     archive = ArchiveReader(run.config, store, archive_files(store), set())
     first = (backup.entry or 0) + 1
     size = append_to_wal(
@@ -209,13 +218,13 @@ def compare_with_etcd(run: Run, store: FolderStore, folder: Path) -> None:
             for entry in archive.entries_from(first)
             if entry.index >= first
             and (request := parse_request(entry))
-            and request.kind in CHANGES_DATA
+            and request.kind in MUTATING_KINDS
         ),
     )
     flags += [f"--listen-peer-urls={PEER}", f"--listen-client-urls={CLIENT}"]
-    start = [f"{programs}/etcd", *flags, f"--advertise-client-urls={CLIENT}"]
+    start = [f"{bin_dir}/etcd", *flags, f"--advertise-client-urls={CLIENT}"]
     name = f"etcd's own start on {size // MIB} MiB of WAL"
-    starting = measure_program(name, start, folder, until=b"ready to serve client")
+    starting = measure_program(name, start, directory, until=b"ready to serve client")
     shutil.rmtree(data)
     ours = measure("restore", "latest", "--dry-run")
     print(
@@ -223,8 +232,8 @@ def compare_with_etcd(run: Run, store: FolderStore, folder: Path) -> None:
     )
 
 
-def measure_all(bench: Past, folder: Path, times: int) -> None:
-    store = FolderStore(folder / "store")
+def measure_all(bench: HistoryBench, directory: Path, times: int) -> None:
+    store = LocalStore(directory / "store")
     measure("config", "backup.dir", store.where)
     measure("config", "backup.continuous.keep", "7d")
     run = Run(lab_tasks.CONFIG)
@@ -236,7 +245,7 @@ def measure_all(bench: Past, folder: Path, times: int) -> None:
     measure("backup", "--new-timeline")  # the lab may have had another cluster
     archive()  # which begins with a backup
     before = f"--revision={bench.fill(times, archive)}"
-    compare_with_etcd(run, store, folder)
+    compare_with_etcd(run, store, directory)
     measure("snapshot.changes", "--since=2")
     measure("restore-keys", "/fill/0000", before, "--yes")
     bench.write(in_transactions(0, LARGE_VALUES), VALUE * 18)
@@ -244,14 +253,14 @@ def measure_all(bench: Past, folder: Path, times: int) -> None:
     measure("backup")
     bench.write(list(map(keys_of, range(100))))
     archive()
-    compare_with_etcd(run, store, folder)
+    compare_with_etcd(run, store, directory)
 
 
 def main() -> None:
     times = int(os.environ.get("ETCDOPS_BENCH_TIMES", "1"))
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:
-        bench = Past(Path(name), 1)
+        bench = HistoryBench(Path(name), 1)
         bench.reset()
         bench.deploy()
         measure_all(bench, Path(name), times)

@@ -30,7 +30,7 @@ from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of  # noqa: 
 from etcdops.recovery.plan.coverage import NO_DAMAGE  # noqa: E402
 from etcdops.recovery.plan.planner import plan  # noqa: E402
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime  # noqa: E402
-from etcdops.recovery.repository.retention import retention_of  # noqa: E402
+from etcdops.recovery.repository.retention import plan_retention  # noqa: E402
 from etcdops.recovery.repository.store_health import StoreHealth  # noqa: E402
 from etcdops.recovery.snapshots.snapshot_ref import Latest  # noqa: E402
 from etcdops.recovery.store.archive.file_names import ArchiveFile, end_of  # noqa: E402
@@ -114,7 +114,7 @@ def jobs(listing: Listing, file: Path) -> dict[str, Callable[[], object]]:
         "latest": lambda: plan(catalog(), Latest()),
         "a time": lambda: plan(catalog(), AtTime(middle.taken + 30 * MINUTE)),
         "a revision": lambda: plan(catalog(), AtRevision(middle.revision + 30)),
-        "retention": lambda: retention_of(
+        "retention": lambda: plan_retention(
             catalog(), NO_DAMAGE, keep, timedelta(7), NOW
         ),
         "status": status,
@@ -130,7 +130,7 @@ def seconds_of(job: Callable[[], object]) -> float:
 
 def main(rounds: int) -> None:
     os.environ.pop("ETCDOPS_CONFIG", None)
-    with tempfile.TemporaryDirectory() as folder, socket.socket() as lost_host:
+    with tempfile.TemporaryDirectory() as directory, socket.socket() as lost_host:
         lost_host.bind(("127.0.0.1", 0))  # it refuses connections
         address, port = lost_host.getsockname()
         member = {
@@ -143,14 +143,14 @@ def main(rounds: int) -> None:
             "cluster": {"name": "prod", "version": "3.6.16"},
             "members": [member],
         }
-        config = Path(folder, "config.yaml")
+        config = Path(directory, "config.yaml")
         config.write_text(json.dumps(settings))
-        snapshot = Path(folder, "snapshot.db")
+        snapshot = Path(directory, "snapshot.db")
         snapshot.write_bytes(gzip.decompress(SNAPSHOT.read_bytes()))
         backups = hourly_backups(snapshot)
         for size in SIZES:
             listing = listing_of(backups[:size])
-            fill_store(Path(folder, "backups"), listing, snapshot)
+            fill_store(Path(directory, "backups"), listing, snapshot)
             print(f"{size} backups:", end="")
             for name, job in jobs(listing, config).items():
                 seconds = statistics.median(seconds_of(job) for _ in range(rounds))

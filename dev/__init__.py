@@ -6,7 +6,7 @@ other relatively.
 
 from __future__ import annotations
 
-from etcdops.cli.task import Run, end, task
+from etcdops.cli.task import Run, exit_on_failure, task
 
 
 @task(
@@ -29,7 +29,7 @@ def test(run: Run, tier: str = "", part: str = "") -> None:
     """
     from .testing import test
 
-    end(test(run, tier, part))
+    exit_on_failure(test(run, tier, part))
 
 
 @task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})

@@ -15,10 +15,10 @@ from pathlib import Path
 import rattler
 
 
-async def install(folder: Path, packages: Sequence[str]) -> None:
-    """``folder`` appears when all is in it."""
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=folder.parent) as work:
+async def install(directory: Path, packages: Sequence[str]) -> None:
+    """``directory`` appears when all is in it."""
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=directory.parent) as work:
         cache = Path(work, "cache")
         new = Path(work, "new")
         records = await rattler.solve(
@@ -33,9 +33,9 @@ async def install(folder: Path, packages: Sequence[str]) -> None:
             cache_dir=cache,
             show_progress=False,
             # some programs have their folder written into them
-            alternative_target_prefix=folder.absolute(),
+            alternative_target_prefix=directory.absolute(),
         )
-        new.rename(folder)
+        new.rename(directory)
 
 
 if __name__ == "__main__":

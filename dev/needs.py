@@ -28,7 +28,7 @@ class Machine:
     has_sshd: bool
 
     @classmethod
-    def look(cls) -> Machine:
+    def detect(cls) -> Machine:
         """This machine."""
         return cls(
             is_linux=sys.platform == "linux",
@@ -40,7 +40,7 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class LeftOut:
+class SkippedTests:
     """The tests with one mark, and what this machine lacks for them."""
 
     mark: str
@@ -48,7 +48,7 @@ class LeftOut:
     need: str
 
 
-def left_out(machine: Machine) -> list[LeftOut]:
+def skipped_tests(machine: Machine) -> list[SkippedTests]:
     """The tests that cannot run on this machine, each with the first thing it lacks."""
     has = {
         "Linux": machine.is_linux,
@@ -65,26 +65,28 @@ def left_out(machine: Machine) -> list[LeftOut]:
         ("linux", "the tests of the hosts' scripts", [linux]),
     ]
     return [
-        LeftOut(mark, tests, missing[0])
+        SkippedTests(mark, tests, missing[0])
         for mark, tests, needed in groups
         if (missing := [need for need in needed if not has[need]])
     ]
 
 
-def install_sshd(machine: Machine, say: Callable[[str], None]) -> None:
+def install_sshd(machine: Machine, report: Callable[[str], None]) -> None:
     """Install sshd if it is missing and this machine lets us, but not as a service.
 
     Tests install all other programs by themselves, when they need them.
     """
     if machine.has_sshd or not (machine.is_root and machine.has_apt):
         return
-    say(f"the tests need sshd; {NO_SSHD_SERVICE} keeps it from starting as a service")
+    report(
+        f"the tests need sshd; {NO_SSHD_SERVICE} keeps it from starting as a service"
+    )
     NO_SSHD_SERVICE.parent.mkdir(exist_ok=True)
     NO_SSHD_SERVICE.write_text(
         "The tests of etcdops have installed sshd. Delete this file if you want it as a"
         " service.\n"
     )
-    debian.install(["openssh-server"], say)
+    debian.install(["openssh-server"], report)
 
 
 def _has_namespaces() -> bool:

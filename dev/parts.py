@@ -14,9 +14,9 @@ from etcdops.paths import ROOT
 
 # {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
-# So many parts take less than ``LONGEST_PART`` seconds each.
+# So many parts take less than ``MAX_PART_SECONDS`` seconds each.
 PARTS = 18
-LONGEST_PART = 12 * 60
+MAX_PART_SECONDS = 12 * 60
 # Three workers, each with its own hosts: with real hosts, a test waits half of the
 # time. Four workers make two cores so busy that etcd misses its elections.
 WORKERS = 3
@@ -60,8 +60,8 @@ def pack(seconds: Seconds, count: int) -> list[dict[str, int]]:
     The crash matrix comes first, so that every part has some of its kills.
     """
     parts: list[dict[str, int]] = [{} for _ in range(count)]
-    for bundle in sorted(_bundles(seconds), key=_turn):
-        min(parts, key=_length).update(bundle)
+    for bundle in sorted(_bundles(seconds), key=_packing_order):
+        min(parts, key=_total_seconds).update(bundle)
     return parts
 
 
@@ -69,7 +69,7 @@ def _bundles(seconds: Seconds) -> Iterator[Seconds]:
     for file, tests in groupby(sorted(seconds), key=file_of):
         bundle: dict[str, int] = {}
         for test in tests:
-            is_full = _length(bundle) + seconds[test] > BUNDLE_SECONDS
+            is_full = _total_seconds(bundle) + seconds[test] > BUNDLE_SECONDS
             if bundle and (is_full or file == CRASH_MATRIX):
                 yield bundle
                 bundle = {}
@@ -77,11 +77,11 @@ def _bundles(seconds: Seconds) -> Iterator[Seconds]:
         yield bundle
 
 
-def _turn(bundle: Seconds) -> tuple[bool, int]:
-    return file_of(next(iter(bundle))) != CRASH_MATRIX, -_length(bundle)
+def _packing_order(bundle: Seconds) -> tuple[bool, int]:
+    return file_of(next(iter(bundle))) != CRASH_MATRIX, -_total_seconds(bundle)
 
 
-def _length(seconds: Seconds) -> int:
+def _total_seconds(seconds: Seconds) -> int:
     return sum(seconds.values())
 
 

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     from etcdops.remote.runs.run import Run
 
-FOLDER = ROOT / "docs" / "images"
+IMAGES_DIR = ROOT / "docs" / "images"
 WIDTH = 100  # characters, in all pictures, so that the letters have the same size
-SECONDS = 300  # for one task
+TASK_TIMEOUT = 300  # for one task
 SCENE_SECONDS = 4  # in a film
 RECORD_SECONDS = 65
 WRITE_KEYS = r"""
@@ -86,16 +86,16 @@ def draw_all(run: Run) -> None:
 
     The hosts and the certificates are new, so the pictures show a first run.
     """
-    box = lab_tasks.open_lab(run)
-    box.down()
+    lab = lab_tasks.open_lab(run)
+    lab.down()
     lab_tasks.up(run, 3, "", plain=True)
     try:
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             # messages name the program as it was typed
-            Path(folder, "inv").symlink_to(ROOT / "inv")
-            _draw_in(run, Path(folder) / "config.yaml")
+            Path(directory, "inv").symlink_to(ROOT / "inv")
+            _draw_in(run, Path(directory) / "config.yaml")
     finally:
-        box.down()
+        lab.down()
 
 
 def _draw_in(run: Run, config: Path) -> None:
@@ -132,7 +132,9 @@ def _draw_undo(run: Run, config: Path) -> None:
 
     cluster = Run(config, run.ui)
     try:
-        cluster.fleet.on("etcd01", lambda host: host.run(WRITE_KEYS, timeout=SECONDS))
+        cluster.fleet.on(
+            "etcd01", lambda host: host.run(WRITE_KEYS, timeout=TASK_TIMEOUT)
+        )
     finally:
         cluster.close()
     # so that only what follows is in the history
@@ -140,37 +142,39 @@ def _draw_undo(run: Run, config: Path) -> None:
     # the hosts record each minute what snapshot.changes needs to name a client
     time.sleep(RECORD_SECONDS)
     scenes = ["del /school/ --prefix --yes", "snapshot.changes"]
-    shown = [(words, _output(config, words.split())) for words in scenes]
+    shown = [(command, _output(config, command.split())) for command in scenes]
     changes = shown[-1][1]
     match = re.search(r"(restore-keys [^\n\x1b]*)", changes)
     assert match, changes
-    back = f"{match[1].strip()} --yes"
-    shown.append((back, _output(config, shlex.split(back))))
-    film_ = film([(f"./inv {words}", _last_lines(output)) for words, output in shown])
-    (FOLDER / "undo.svg").write_text(film_, encoding="utf-8")
+    undo_command = f"{match[1].strip()} --yes"
+    shown.append((undo_command, _output(config, shlex.split(undo_command))))
+    svg = animation(
+        [(f"./inv {command}", _without_steps(output)) for command, output in shown]
+    )
+    (IMAGES_DIR / "undo.svg").write_text(svg, encoding="utf-8")
 
 
-def _last_lines(output: str) -> str:
+def _without_steps(output: str) -> str:
     """Without the steps that a task goes through."""
     lines = output.splitlines()
     return "\n".join(line for line in lines if not re.search("==> |^    prod", line))
 
 
-def _draw(run: Run, config: Path, name: str, words: Sequence[str]) -> None:
-    path = FOLDER / f"{name}.svg"
+def _draw(run: Run, config: Path, name: str, argv: Sequence[str]) -> None:
+    path = IMAGES_DIR / f"{name}.svg"
     run.ui.step(f"Draw {path.relative_to(ROOT)}")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(
-        picture(f"./inv {' '.join(words)}", _output(config, words)), encoding="utf-8"
+        picture(f"./inv {' '.join(argv)}", _output(config, argv)), encoding="utf-8"
     )
 
 
-def _output(config: Path, words: Sequence[str]) -> str:
+def _output(config: Path, argv: Sequence[str]) -> str:
     """What the task leaves on a terminal, with its colours."""
     reader, terminal = os.openpty()
     termios.tcsetwinsize(terminal, (24, WIDTH))
     process = subprocess.Popen(
-        ["timeout", str(SECONDS), "./inv", *words],
+        ["timeout", str(TASK_TIMEOUT), "./inv", *argv],
         env={**os.environ, "TERM": "xterm-256color", "NO_COLOR": ""},
         stdin=subprocess.DEVNULL,
         stdout=terminal,
@@ -188,7 +192,7 @@ def _output(config: Path, words: Sequence[str]) -> str:
     output = "\n".join(lines).replace(f"{config.parent}/", "")
     if process.wait() not in {0, 3}:
         raise OpsError(
-            f"'inv {' '.join(words)}' ended with {process.returncode}: {output.strip()}"
+            f"'inv {' '.join(argv)}' ended with {process.returncode}: {output.strip()}"
         )
     return output
 
@@ -199,7 +203,7 @@ def picture(command: str, output: str) -> str:
     return _terminal([_scene(command, output)])
 
 
-def film(scenes: Sequence[tuple[str, str]]) -> str:
+def animation(scenes: Sequence[tuple[str, str]]) -> str:
     """An SVG of a terminal in which one command after the other appears with its
     output, again and again."""
     shown = [_scene(command, output) for command, output in scenes]
@@ -243,9 +247,9 @@ def _terminal(scenes: Sequence[Sequence[Text]]) -> str:
     from rich.console import Console
     from rich.terminal_theme import TerminalTheme
 
-    with Path(os.devnull).open("w") as nowhere:
+    with Path(os.devnull).open("w") as devnull:
         console = Console(
-            record=True, width=WIDTH, file=nowhere, force_terminal=True, highlight=False
+            record=True, width=WIDTH, file=devnull, force_terminal=True, highlight=False
         )
         for line in itertools.chain(*scenes):
             console.print(line)

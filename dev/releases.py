@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError
 from etcdops.formats.etcd import messages, releases
-from etcdops.formats.etcd.releases import minor, parse_version, top_folder
+from etcdops.formats.etcd.releases import archive_root_dir, minor, parse_version
 from etcdops.remote.hosts import release_archives
 from etcdops.remote.hosts.release_archives import NotFound, fetch_text, open_url
 from etcdops.tasks.doctor.dev_packages import call, install
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
 SERVER = "go.etcd.io/etcd/server/v3"  # the module exists since 3.5
-START_SECONDS = 30.0
+START_TIMEOUT = 30.0
 TESTS = ("tests/unit/etcd", "tests/lab/test_messages.py", "tests/lab/test_upgrade.py")
 # What is compared, and where etcdops depends on it.
 USED_IN = {
@@ -44,14 +44,14 @@ USED_IN = {
 
 
 def review(run: Run, *, update: bool) -> None:
-    """Compare new releases with those in ``releases.NEWEST``, and complete the list of
+    """Compare new releases with those in ``releases.LATEST_PATCHES``, and complete the list of
     official SHA-256 sums.
 
-    With ``update``, write the new ones into ``NEWEST``, and run ``TESTS``, which take
+    With ``update``, write the new ones into ``LATEST_PATCHES``, and run ``TESTS``, which take
     their versions from there.
     """
     run.ui.step("Ask for the releases of etcd")
-    new = newer_than(releases.NEWEST, go_modules.versions(SERVER))
+    new = newer_than(releases.LATEST_PATCHES, go_modules.versions(SERVER))
     for version, known in new.items():
         run.ui.step(f"Compare etcd {version} with {known}")
         before, after = (
@@ -67,13 +67,13 @@ def review(run: Run, *, update: bool) -> None:
         run.ui.line(f"not possible from here: {error}")
     if not new:
         run.ui.result(
-            f"etcdops knows the newest releases: {', '.join(releases.NEWEST.values())}"
+            f"etcdops knows the newest releases: {', '.join(releases.LATEST_PATCHES.values())}"
         )
     elif update:
         table = Path(releases.__file__)
         table.write_text(with_newest(table.read_text(), new))
         for version in new:
-            if minor(version) not in releases.NEWEST:
+            if minor(version) not in releases.LATEST_PATCHES:
                 run.ui.result(
                     f"{version} is of a new minor: enter it and its flags in"
                     f" {table.name} by hand"
@@ -101,19 +101,19 @@ def newer_than(newest: dict[str, str], published: Iterable[str]) -> dict[str, st
         key=parse_version,
     ):
         last[minor(version)] = version
-    follows = {
+    predecessors = {
         version: newest.get(line, [*newest.values()][-1])
         for line, version in last.items()
     }
     return {
         version: known
-        for version, known in follows.items()
+        for version, known in predecessors.items()
         if parse_version(version) > parse_version(known)
     }
 
 
 def with_newest(table: str, new: dict[str, str]) -> str:
-    """The text of releases.py with the new releases in ``NEWEST``, but for those of a
+    """The text of releases.py with the new releases in ``LATEST_PATCHES``, but for those of a
     new minor."""
     for version, known in new.items():
         table = table.replace(
@@ -142,24 +142,26 @@ def _describe(archive: Path) -> dict[str, set[str]]:
         # Debian 12's Python 3.11.2 has no filters
         tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(scratch)  # noqa: S202
-        (folder,) = Path(scratch).iterdir()
-        said = run_program([folder / "etcd", "--help"])
+        (directory,) = Path(scratch).iterdir()
+        output = run_program([directory / "etcd", "--help"])
         return {
             "flag": {
                 line.strip()
-                for line in said.splitlines()
+                for line in output.splitlines()
                 if line.lstrip().startswith("--")
             },
-            "metric": set(re.findall(r"^# TYPE (\S+)", _metrics(folder), re.MULTILINE)),
-            "message": _contained(
+            "metric": set(
+                re.findall(r"^# TYPE (\S+)", _metrics(directory), re.MULTILINE)
+            ),
+            "message": _known_messages_in(
                 b"".join(
-                    path.read_bytes() for path in folder.iterdir() if path.is_file()
+                    path.read_bytes() for path in directory.iterdir() if path.is_file()
                 )
             ),
         }
 
 
-def _contained(code: bytes) -> set[str]:
+def _known_messages_in(code: bytes) -> set[str]:
     """The texts of ``messages`` that programs contain.
 
     Where they print a number, their code has ``%d``.
@@ -170,34 +172,34 @@ def _contained(code: bytes) -> set[str]:
         for name, text in vars(messages).items()
         if name.isupper() and isinstance(text, str)
     ]
-    every = "|".join([*texts, *itertools.chain(*messages.IN_SCRIPTS.values())]).split(
-        "|"
-    )
-    return {text for text in every if re.search(text.encode(), code)}
+    patterns = "|".join(
+        [*texts, *itertools.chain(*messages.IN_SCRIPTS.values())]
+    ).split("|")
+    return {text for text in patterns if re.search(text.encode(), code)}
 
 
-def _metrics(folder: Path) -> str:
+def _metrics(directory: Path) -> str:
     """What a new member answers on loopback."""
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{free.getsockname()[1]}"
-    words = [
-        f"--data-dir={folder}/data",
+    flags = [
+        f"--data-dir={directory}/data",
         "--listen-peer-urls=http://127.0.0.1:0",
         "--log-outputs=/dev/null",
     ]
-    words += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+    flags += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
     process = subprocess.Popen(
-        [folder / "etcd", *words], env=ENVIRONMENT, stderr=subprocess.DEVNULL
+        [directory / "etcd", *flags], env=ENVIRONMENT, stderr=subprocess.DEVNULL
     )
     try:
-        deadline = time.monotonic() + START_SECONDS
+        deadline = time.monotonic() + START_TIMEOUT
         while time.monotonic() < deadline:
             with contextlib.suppress(OpsError):
                 open_url(f"{url}/health").close()
                 return fetch_text(f"{url}/metrics")
             time.sleep(0.1)  # it does not listen yet
-        raise OpsError(f"etcd did not start within {START_SECONDS:g} s")
+        raise OpsError(f"etcd did not start within {START_TIMEOUT:g} s")
     finally:
         process.kill()
         process.wait()
@@ -208,14 +210,14 @@ def add_sums(release_url: str) -> int:
 
     Returns how many.
     """
-    known = release_archives.official_sums()
+    known = release_archives.official_checksums()
     sums: dict[str, str] = {}
     for line in releases.SUPPORTED_MINORS:
         prefix = f"etcd-v{line}."
         last = max(_version_in(name)[2] for name in known if name.startswith(prefix))
         for patch in itertools.count():
             names = {
-                f"{top_folder(f'{line}.{patch}', arch)}.tar.gz"
+                f"{archive_root_dir(f'{line}.{patch}', arch)}.tar.gz"
                 for arch in ("amd64", "arm64")
             }
             if names <= known.keys():

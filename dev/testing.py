@@ -21,8 +21,8 @@ from etcdops.paths import ROOT
 from etcdops.tasks.doctor.dev_packages import install
 
 from . import needs
-from .needs import LeftOut, Machine
-from .parts import LONGEST_PART, PARTS, WORKERS, Part
+from .needs import Machine, SkippedTests
+from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
@@ -37,11 +37,11 @@ SLOW_MARKS = ("slow", "fault", "third_party")
 IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
 WITH_SLOW_TESTS = ("stores", "chaos", "lab")
 # If more tests of a run fail, that is no bad luck, and none is run again.
-MOST_UNSTEADY = 4
+MAX_FLAKY = 4
 TESTS_FAILED = 1  # pytest's exit code
 
 # The tests of a file share hosts, so they stay on one worker, in our order.
-SIDE_BY_SIDE = (
+PARALLEL_OPTIONS = (
     f"--numprocesses={WORKERS}",
     "--dist=loadfile",
     "--no-loadscope-reorder",
@@ -68,16 +68,18 @@ class Selection:
             )
         return SLOW if tier == "chaos" else cls([tier])
 
-    def arguments(self, left_out: Sequence[LeftOut], words: Sequence[str]) -> list[str]:
-        """The arguments for pytest. Tests that ``words`` name replace the tiers."""
-        conditions = [f"not {tests.mark}" for tests in left_out]
-        if _name_tests(words):
-            return [*_marks([IS_SLOW] if self.is_slow else []), *words]
+    def arguments(
+        self, skipped_tests: Sequence[SkippedTests], extra_args: Sequence[str]
+    ) -> list[str]:
+        """The arguments for pytest. Tests that ``extra_args`` name replace the tiers."""
+        conditions = [f"not {tests.mark}" for tests in skipped_tests]
+        if _selects_tests(extra_args):
+            return [*_marks([IS_SLOW] if self.is_slow else []), *extra_args]
         conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
-        folders = [f"tests/{tier}" for tier in self.tiers]
+        directories = [f"tests/{tier}" for tier in self.tiers]
         is_long = len(self.tiers) > 1 or "lab" in self.tiers
-        workers = SIDE_BY_SIDE if is_long else ()
-        return [*folders, *_marks(conditions), *workers, *words]
+        workers = PARALLEL_OPTIONS if is_long else ()
+        return [*directories, *_marks(conditions), *workers, *extra_args]
 
     @property
     def needs_hosts(self) -> bool:
@@ -88,10 +90,10 @@ class Selection:
 SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
 
 
-def _name_tests(words: Sequence[str]) -> bool:
+def _selects_tests(extra_args: Sequence[str]) -> bool:
     return any(
         word.startswith("tests/") and before not in ("--deselect", "--ignore")
-        for before, word in pairwise(["", *words])
+        for before, word in pairwise(["", *extra_args])
     )
 
 
@@ -108,7 +110,7 @@ def test(run: Run, tier: str, part: str) -> int:
     if tier == "slow":
         return _test_scenarios(run)
     if tier == "lab":
-        return _pytest_with_second_try(run, _prepare(run, Selection.of_tier(tier)))
+        return _pytest_with_retry(run, _prepare(run, Selection.of_tier(tier)))
     if tier:
         return _pytest(run, _prepare(run, Selection.of_tier(tier)))
     if run.words:
@@ -128,7 +130,7 @@ def test(run: Run, tier: str, part: str) -> int:
 def _test_part(run: Run, text: str) -> int:
     """Run one part of the slow tests."""
     part = Part(_commit() % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
-    minutes = math.ceil(LONGEST_PART / 60 * PARTS / part.of)
+    minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / part.of)
     run.ui.step(f"Test part {part}: about {minutes} minutes on two processors")
     return _test_slow(run, f"--part={part}")
 
@@ -147,10 +149,10 @@ def _test_slow(run: Run, selection: str) -> int:
     seeds = dict.fromkeys(SEEDS, str(_commit() % 10**6 + 1))
     for name, value in (SAMPLES | seeds).items():
         os.environ.setdefault(name, value)
-    return _pytest_with_second_try(run, [selection, *_prepare(run, SLOW)])
+    return _pytest_with_retry(run, [selection, *_prepare(run, SLOW)])
 
 
-def _pytest_with_second_try(run: Run, arguments: Sequence[str]) -> int:
+def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
     """Run pytest, and then alone each test that has failed.
 
     With nine members on two processors, etcd now and then misses an election.
@@ -161,16 +163,16 @@ def _pytest_with_second_try(run: Run, arguments: Sequence[str]) -> int:
         if code != TESTS_FAILED or run.words:
             return code
         failed = list(json.loads(Path(cache, "v/cache/lastfailed").read_text()))
-    if not are_unsteady(failed, lambda test: _pytest(run, [test]) == 0):
+    if not are_flaky(failed, lambda test: _pytest(run, [test]) == 0):
         return code
     for test in failed:
         run.ui.result(f"unsteady: {test} failed, and then passed alone")
     return 0
 
 
-def are_unsteady(failed: Sequence[str], passes_alone: Callable[[str], bool]) -> bool:
+def are_flaky(failed: Sequence[str], passes_alone: Callable[[str], bool]) -> bool:
     """Whether these are only a few tests, and each passes at its second try."""
-    return 0 < len(failed) <= MOST_UNSTEADY and all(map(passes_alone, failed))
+    return 0 < len(failed) <= MAX_FLAKY and all(map(passes_alone, failed))
 
 
 def _commit() -> int:
@@ -186,19 +188,19 @@ def _commit() -> int:
 def _prepare(run: Run, selection: Selection) -> list[str]:
     """Install what the tests need, say which cannot run here, and return the arguments
     for pytest."""
-    needs.install_sshd(Machine.look(), run.ui.line)
-    left_out = needs.left_out(Machine.look())
-    for tests in left_out:
+    needs.install_sshd(Machine.detect(), run.ui.line)
+    skipped_tests = needs.skipped_tests(Machine.detect())
+    for tests in skipped_tests:
         if tests.mark == "hosts" and selection.needs_hosts:
             raise Refused(
                 f"{tests.tests} need {tests.need}",
                 hint="inv test runs those that can run",
                 kind="no-hosts-for-tests",
             )
-    for tests in left_out:
+    for tests in skipped_tests:
         run.ui.line(f"left out: {tests.tests}, because they need {tests.need}")
     install(run)
-    return selection.arguments(left_out, run.words)
+    return selection.arguments(skipped_tests, run.words)
 
 
 def _pytest(run: Run, arguments: Sequence[str]) -> int:

@@ -14,7 +14,13 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import DEV_LOCK, LOCKED, UV, call, install
+from etcdops.tasks.doctor.dev_packages import (
+    DEV_LOCK,
+    LOCKED_INSTALL_FLAGS,
+    UV,
+    call,
+    install,
+)
 
 from .bundle import python_lock
 
@@ -47,14 +53,23 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
         )
     if size < 0 or (size and what != "backup"):
         raise UsageError("--size is a number of MiB, and only for --what=backup")
-    words = [str(rounds), str(size)] if size else [str(rounds)]
-    call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *words], stdout=None)
+    arguments = [str(rounds), str(size)] if size else [str(rounds)]
+    call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *arguments], stdout=None)
 
 
 def mutants(run: Run, only: str, again: bool) -> None:
     """Run the quick tests against each mutant: see tests/mutants/plugin.py."""
     install(run)
-    call([*UV, "install", "--python", sys.executable, *LOCKED, str(MUTANTS_LOCK)])
+    call(
+        [
+            *UV,
+            "install",
+            "--python",
+            sys.executable,
+            *LOCKED_INSTALL_FLAGS,
+            str(MUTANTS_LOCK),
+        ]
+    )
     pytest = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin"]
     call([*pytest, f"--only={only}", *(["--again"] if again else [])], stdout=None)
 

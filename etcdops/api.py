@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdops.cli.config_path import config_path
-from etcdops.cli.task import boundary, complete_environment
+from etcdops.cli.task import complete_environment, error_boundary
 
 if TYPE_CHECKING:
     from fabric import Connection
@@ -32,7 +32,7 @@ def connections(context: Context) -> dict[str, Connection]:
 
     complete_environment()
     run = Run(config_path(context.config._runtime_path))
-    with boundary(run):
+    with error_boundary(run):
         config = run.config
         # One connector each: Fabric opens a jump host without a lock, so threads must
         # not share it.

@@ -15,19 +15,19 @@ from typing import IO, BinaryIO
 
 from etcdops.errors import DiskFull, OpsError, Refused
 
-NO_PERMISSIONS = (
+NO_PERMISSIONS_HINT = (
     "if it is yours, its file system has no permissions for files: move the project to"
     " one of this system, such as that of your home; or, for a drive of Windows in WSL,"
     ' set options = "metadata" under [automount] in /etc/wsl.conf and restart WSL'
 )
-NO_LOCKS = (
+NO_LOCKS_HINT = (
     "its file system has no locks, as some network shares: use a folder on a disk of"
     " the control machine"
 )
 
 IGNORE_ALL = b"*\n"  # for git
 LOCK_TIMEOUT = 10.0  # seconds
-CHUNK = 1 << 20  # bytes; a large file takes no more memory than a small one
+CHUNK_SIZE = 1 << 20  # bytes; a large file takes no more memory than a small one
 
 
 @dataclass(frozen=True)
@@ -62,11 +62,11 @@ def write(files: Sequence[NewFile]) -> None:
     written: list[Path] = []
     try:
         for file in files:
-            private_folder(file.path.parent)
+            create_private_dir(file.path.parent)
             written.append(temporary_path(file.path))
             with file_errors(file.path):
                 _write_temporary(file)
-        _sync_folders(files)
+        _sync_dirs(files)
     except BaseException:  # also after Ctrl-C: these files may hold private keys
         for path in written:
             path.unlink(missing_ok=True)
@@ -74,7 +74,7 @@ def write(files: Sequence[NewFile]) -> None:
     for file in files:
         with file_errors(file.path):
             temporary_path(file.path).replace(file.path)
-    _sync_folders(files)
+    _sync_dirs(files)
 
 
 def outdated(files: Iterable[NewFile]) -> list[NewFile]:
@@ -102,14 +102,14 @@ def remove(path: Path) -> None:
         sync(path.parent)
 
 
-def private_folder(path: Path) -> None:
+def create_private_dir(path: Path) -> None:
     """Create ``path`` and missing folders above it with mode 0700.
 
     Folders that exist keep their mode.
     """
     if path.is_dir():
         return
-    private_folder(path.parent)
+    create_private_dir(path.parent)
     with file_errors(path):
         path.mkdir(0o700, exist_ok=True)  # another run may have just made it
         try:
@@ -120,17 +120,17 @@ def private_folder(path: Path) -> None:
         sync(path.parent)
 
 
-def secret_folder(path: Path) -> None:
-    """Like ``private_folder``, and git ignores what is in it, unless the folder also
+def create_secret_dir(path: Path) -> None:
+    """Like ``create_private_dir``, and git ignores what is in it, unless the folder also
     has files of the project."""
-    private_folder(path)
+    create_private_dir(path)
     ignore = path / ".gitignore"
-    above = path.parent / ".gitignore"
+    parent_ignore = path.parent / ".gitignore"
     if any((path / name).exists() for name in (ignore.name, ".git", "config.yaml")):
         return
     # who cannot write here gets an error with the first secret
     with suppress(OSError, OpsError):
-        if not above.exists() or above.read_bytes() != IGNORE_ALL:
+        if not parent_ignore.exists() or parent_ignore.read_bytes() != IGNORE_ALL:
             write([NewFile(ignore, IGNORE_ALL, 0o644)])
 
 
@@ -141,53 +141,53 @@ def make_private(path: Path) -> None:
 
 
 @contextmanager
-def locked(folder: Path, seconds: float | None = None) -> Iterator[None]:
-    """Lock ``folder``. ``Refused`` if another run still has the lock after ``seconds``.
+def locked(directory: Path, seconds: float | None = None) -> Iterator[None]:
+    """Lock ``directory``. ``Refused`` if another run still has the lock after ``seconds``.
     A killed run loses its lock.
 
     Most runs write for a moment only, and a long run must not fail because of that. So
     the usual limit is not zero.
     """
-    busy = Refused(
-        f"{folder}: another run is writing here",
+    busy_error = Refused(
+        f"{directory}: another run is writing here",
         hint="wait until it has ended, then run the same command again",
         kind="folder-locked",
     )
-    with file_errors(folder):
-        handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    with file_errors(directory):
+        fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        _lock(handle, folder, LOCK_TIMEOUT if seconds is None else seconds, busy)
+        _lock(fd, directory, LOCK_TIMEOUT if seconds is None else seconds, busy_error)
         yield
     finally:
-        os.close(handle)
+        os.close(fd)
 
 
 @contextmanager
 def file_lock(path: Path, seconds: float, holder: str) -> Iterator[None]:
     """Lock the file ``path``; ``OpsError`` beginning with ``holder`` if another process
     has it for ``seconds``."""
-    busy = OpsError(
+    busy_error = OpsError(
         f"{holder} for {seconds:.0f} s",
         hint=f"end that run; 'fuser {path}' shows its process id",
     )
     with path.open("a") as file:
-        _lock(file.fileno(), path, seconds, busy)
+        _lock(file.fileno(), path, seconds, busy_error)
         yield
 
 
-def _lock(handle: int, path: Path, seconds: float, busy: OpsError) -> None:
-    """Lock ``path``, which is open as ``handle``; ``busy`` if another process still has
+def _lock(fd: int, path: Path, seconds: float, busy_error: OpsError) -> None:
+    """Lock ``path``, which is open as ``fd``; ``busy_error`` if another process still has
     the lock after ``seconds``."""
-    until = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     while True:
         try:
-            return fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            if time.monotonic() >= until:
-                raise busy from None
+            if time.monotonic() >= deadline:
+                raise busy_error from None
         except OSError as error:
             raise OpsError(
-                f"{path}: cannot be locked: {error.strerror}", hint=NO_LOCKS
+                f"{path}: cannot be locked: {error.strerror}", hint=NO_LOCKS_HINT
             ) from None
         time.sleep(0.1)  # waiting in flock itself would have no limit
 
@@ -198,38 +198,40 @@ def create_private(path: Path) -> BinaryIO:
     return os.fdopen(os.open(path, flags, 0o600), "wb")
 
 
-def read_chunks(path: Path, size: int = CHUNK) -> Iterator[bytes]:
+def read_chunks(path: Path, size: int = CHUNK_SIZE) -> Iterator[bytes]:
     with file_errors(path, "read"), path.open("rb") as stream:
         while chunk := stream.read(size):
             yield chunk
 
 
 @contextmanager
-def file_errors(path: Path, what: str = "written") -> Iterator[None]:
-    """Turn an ``OSError`` into an ``OpsError``: ``path`` could not be ``what``, which
+def file_errors(path: Path, participle: str = "written") -> Iterator[None]:
+    """Turn an ``OSError`` into an ``OpsError``: ``path`` could not be ``participle``, which
     is read, written or removed."""
     try:
         yield
     except OSError as error:
         hint = "correct that, then run the same command again"
         if error.errno == errno.EPERM:  # of chmod
-            hint = NO_PERMISSIONS
-        message = f"{path}: cannot be {what}: {error.strerror or error}"
-        kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else OpsError
-        raise kind(message, hint=hint) from None
+            hint = NO_PERMISSIONS_HINT
+        message = f"{path}: cannot be {participle}: {error.strerror or error}"
+        error_class = (
+            DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else OpsError
+        )
+        raise error_class(message, hint=hint) from None
 
 
-def sync(folder: Path) -> None:
-    """Wait until changes of the names in ``folder`` are on the disk."""
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def sync(directory: Path) -> None:
+    """Wait until changes of the names in ``directory`` are on the disk."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        _sync(handle)
+        _sync(fd)
     except OSError as error:
         # some shares can sync files only
         if error.errno not in {errno.EINVAL, errno.ENOTSUP}:
             raise
     finally:
-        os.close(handle)
+        os.close(fd)
 
 
 def sync_file(stream: IO[bytes]) -> None:
@@ -238,13 +240,13 @@ def sync_file(stream: IO[bytes]) -> None:
     _sync(stream.fileno())
 
 
-def _sync(handle: int) -> None:
+def _sync(fd: int) -> None:
     # on macOS, fsync leaves the data in the cache of the disk
     if hasattr(fcntl, "F_FULLFSYNC"):
         with suppress(OSError):  # some disks and all shares refuse this
-            fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
             return
-    os.fsync(handle)
+    os.fsync(fd)
 
 
 def _write_temporary(file: NewFile) -> None:
@@ -259,7 +261,7 @@ def _write_temporary(file: NewFile) -> None:
         sync_file(stream)
 
 
-def _set_owner(handle: int, user: int, group: int) -> None:
+def _set_owner(fd: int, user: int, group: int) -> None:
     """Set the owner of an open file. If only the group cannot be set, it stays as it
     is.
 
@@ -267,13 +269,13 @@ def _set_owner(handle: int, user: int, group: int) -> None:
     the group of their folder, so users have files of such groups.
     """
     try:
-        os.fchown(handle, user, group)
+        os.fchown(fd, user, group)
     except PermissionError:
-        if os.fstat(handle).st_uid != user:
+        if os.fstat(fd).st_uid != user:
             raise
 
 
-def _sync_folders(files: Sequence[NewFile]) -> None:
-    for folder, path in {file.path.parent: file.path for file in files}.items():
+def _sync_dirs(files: Sequence[NewFile]) -> None:
+    for directory, path in {file.path.parent: file.path for file in files}.items():
         with file_errors(path):
-            sync(folder)
+            sync(directory)

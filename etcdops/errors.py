@@ -215,7 +215,7 @@ def cause(error: OpsError) -> OpsError:
     return error.reasons[0] if isinstance(error, HostsFailed) else error
 
 
-def raise_local(errors: Iterable[OpsError]) -> None:
+def raise_local_error(errors: Iterable[OpsError]) -> None:
     """Raise the first error that the control machine has caused, such as a full disk
     here: no host is to blame for it."""
     for error in errors:
@@ -224,15 +224,15 @@ def raise_local(errors: Iterable[OpsError]) -> None:
             raise error
 
 
-def extended(error: OpsError, more: str, *, hint: str) -> OpsError:
-    """``cause`` with ``more`` behind its message, and another hint.
+def extend_error(error: OpsError, suffix: str, *, hint: str) -> OpsError:
+    """``cause`` with ``suffix`` behind its message, and another hint.
 
     The exit code stays that of ``error``.
     """
     failed = cause(error)
-    longer = OpsError(f"{failed.message}; {more}", host=failed.host, hint=hint)
-    longer.exit_code = error.exit_code
-    return longer
+    combined = OpsError(f"{failed.message}; {suffix}", host=failed.host, hint=hint)
+    combined.exit_code = error.exit_code
+    return combined
 
 
 class Unhealthy(OpsError):
@@ -241,7 +241,7 @@ class Unhealthy(OpsError):
     exit_code = 5
 
 
-class NeedsCare(Unhealthy):
+class NeedsAttention(Unhealthy):
     """The command is done, and has found only warnings."""
 
     label = "warning"

@@ -20,28 +20,28 @@ from etcdops import paths
 from etcdops.errors import UsageError
 
 # The extras of pyproject.toml, each with a module that only it brings
-MODULES = {"s3": "boto3", "age": "pyrage", "verify": "testinfra"}
+EXTRA_MODULES = {"s3": "boto3", "age": "pyrage", "verify": "testinfra"}
 
 
-def extra_missing(extra: str, message: str) -> UsageError:
+def missing_extra_error(extra: str, message: str) -> UsageError:
     """The error ``message``, with the command that installs ``extra`` as its hint."""
-    return UsageError(message, hint=f"run: `{shlex.join(_command(extra))}`")
+    return UsageError(message, hint=f"run: `{shlex.join(_install_command(extra))}`")
 
 
-def _command(extra: str) -> list[str]:
+def _install_command(extra: str) -> list[str]:
     if not paths.IS_INSTALLED:
         # pyrage has no wheel for musl, and must not keep the other extras from there
-        which = "extras" if extra == "age" else "without-age"
-        lock = str(paths.ROOT / f"requirements-{which}.lock")
+        lock_name = "extras" if extra == "age" else "without-age"
+        lock = str(paths.ROOT / f"requirements-{lock_name}.lock")
         return [*_pip_install(), "--no-deps", "--require-hashes", "-r", lock]
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").exists():
         return ["pipx", "inject", environment.name, *_requirements(extra)]
-    if (environment / "uv-receipt.toml").exists() and (source := _source()):
+    if (environment / "uv-receipt.toml").exists() and (source := _install_url()):
         # uv removes the extras that this command does not name
         extras = ",".join(
             name
-            for name, module in MODULES.items()
+            for name, module in EXTRA_MODULES.items()
             if name == extra or util.find_spec(module)
         )
         return ["uv", "tool", "install", f"etcdops[{extras}] @ {source}"]
@@ -62,7 +62,7 @@ def _requirements(extra: str) -> list[str]:
     return re.findall(rf"(.+); extra == .{extra}.", lines)
 
 
-def _source() -> str:
+def _install_url() -> str:
     """The URL from which etcdops was installed (PEP 610); '' if that is not known, or
     if it is a file that is gone."""
     record = metadata.distribution("etcdops").read_text("direct_url.json")

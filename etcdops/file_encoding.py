@@ -25,7 +25,7 @@ def decode(data: bytes) -> str:
     letter of an old code page. That does not matter in a comment, but a value that has
     one must be refused (``str.isprintable`` is false for it).
     """
-    return _clean(data.decode(*_encoding(data)))
+    return _normalize(data.decode(*_detect_encoding(data)))
 
 
 def encode(text: str, old: bytes) -> bytes:
@@ -33,42 +33,42 @@ def encode(text: str, old: bytes) -> bytes:
 
     Other lines keep every byte.
     """
-    encoding = _encoding(old)
+    encoding = _detect_encoding(old)
     content = old.decode(*encoding)
     # not a part of the first line, which may be edited
-    mark = "\ufeff" if content.startswith("\ufeff") else ""
-    line_end = _line_end(content)
-    saved = content.removeprefix(mark).splitlines(keepends=True)
-    before = [_clean(line) for line in saved]
+    bom = "\ufeff" if content.startswith("\ufeff") else ""
+    line_end = _detect_line_ending(content)
+    original_lines = content.removeprefix(bom).splitlines(keepends=True)
+    before = [_normalize(line) for line in original_lines]
     after = text.splitlines(keepends=True)
     changes = SequenceMatcher(a=before, b=after, autojunk=False).get_opcodes()
-    result = mark
+    result = bom
     for change, old_start, old_end, new_start, new_end in changes:
         if change == "equal":
-            result += "".join(saved[old_start:old_end])
+            result += "".join(original_lines[old_start:old_end])
         else:
             result += "".join(after[new_start:new_end]).replace("\n", line_end)
     return result.translate(_TO_BYTES).encode(*encoding)
 
 
-def _line_end(content: str) -> str:
+def _detect_line_ending(content: str) -> str:
     for ending in ("\r\n", "\n", "\r"):
         if ending in content:
             return ending
     return "\n"
 
 
-def _encoding(data: bytes) -> tuple[str, str]:
+def _detect_encoding(data: bytes) -> tuple[str, str]:
     """The encoding, and what Python does with bytes that it does not allow: they are
     kept."""
-    little = data.startswith(codecs.BOM_UTF16_LE) or data[1:2] == b"\0"
-    big = data.startswith((codecs.BOM_UTF16_BE, b"\0"))
-    if len(data) % 2 == 0 and (little or big):
-        return "utf-16-le" if little else "utf-16-be", "surrogatepass"
+    is_little_endian = data.startswith(codecs.BOM_UTF16_LE) or data[1:2] == b"\0"
+    is_big_endian = data.startswith((codecs.BOM_UTF16_BE, b"\0"))
+    if len(data) % 2 == 0 and (is_little_endian or is_big_endian):
+        return "utf-16-le" if is_little_endian else "utf-16-be", "surrogatepass"
     return "utf-8", "surrogateescape"
 
 
-def _clean(text: str) -> str:
+def _normalize(text: str) -> str:
     text = text.translate(_FROM_BYTES)
     text = re.sub(_INVISIBLE, "", text)
     text = re.sub(_SPACE, " ", text)

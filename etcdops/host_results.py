@@ -12,7 +12,7 @@ T = TypeVar("T")
 U = TypeVar("U")
 
 
-class Answers(dict[str, T]):
+class HostResults(dict[str, T]):
     """The answers by the name of the host.
 
     ``errors`` has the hosts that gave none, ``names`` has all of them.
@@ -33,15 +33,18 @@ class Answers(dict[str, T]):
         if self.errors:
             raise HostsFailed([*self.errors.values()], hint=hint)
 
-    def map(self, change: Callable[[T], U]) -> Answers[U]:
-        """The same errors, and what ``change`` makes of each answer."""
-        return Answers(
-            {name: self.errors.get(name) or change(self[name]) for name in self.names}
+    def map(self, transform: Callable[[T], U]) -> HostResults[U]:
+        """The same errors, and what ``transform`` makes of each answer."""
+        return HostResults(
+            {
+                name: self.errors.get(name) or transform(self[name])
+                for name in self.names
+            }
         )
 
-    def without(self, names: Collection[str]) -> Answers[T]:
+    def without(self, names: Collection[str]) -> HostResults[T]:
         """The answers and errors of the other hosts."""
-        return Answers(
+        return HostResults(
             {
                 name: self.errors.get(name) or self[name]
                 for name in self.names

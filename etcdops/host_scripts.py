@@ -44,7 +44,7 @@ def _read(script: str) -> str:
 
 
 @dataclass(frozen=True)
-class ShellProgram:
+class HostScript:
     """Scripts of files/, between the lines of shell ``head`` and ``tail``."""
 
     scripts: tuple[str, ...] = ()
@@ -65,48 +65,52 @@ class ShellProgram:
         commands = (line for line in lines if line and not line.startswith("#"))
         return ("+".join(names) or next(commands, ""))[:80]
 
-    def after(self, commands: str) -> ShellProgram:
+    def after(self, commands: str) -> HostScript:
         return replace(self, head=(commands, *self.head))
 
-    def then(self, commands: str) -> ShellProgram:
+    def then(self, commands: str) -> HostScript:
         return replace(self, tail=(*self.tail, commands))
 
-    def given(self, **variables: object) -> ShellProgram:
+    def with_variables(self, **variables: object) -> HostScript:
         """This program with shell variables set, whatever characters they have."""
-        words = [f"{name}={shlex.quote(str(text))}" for name, text in variables.items()]
-        return replace(self.after(" ".join(words)), variables=(*words, *self.variables))
+        assignments = [
+            f"{name}={shlex.quote(str(text))}" for name, text in variables.items()
+        ]
+        return replace(
+            self.after(" ".join(assignments)), variables=(*assignments, *self.variables)
+        )
 
-    def including(self, *scripts: str) -> ShellProgram:
+    def including(self, *scripts: str) -> HostScript:
         """This program with more ``scripts`` before client.sh, each once."""
-        place = self.scripts.index("client")
-        joined = (*self.scripts[:place], *scripts, *self.scripts[place:])
+        index = self.scripts.index("client")
+        joined = (*self.scripts[:index], *scripts, *self.scripts[index:])
         return replace(self, scripts=tuple(dict.fromkeys(joined)))
 
 
-def _program(*scripts: str) -> ShellProgram:
-    return ShellProgram(("common", *scripts))
+def _script(*scripts: str) -> HostScript:
+    return HostScript(("common", *scripts))
 
 
-def _for_member(*scripts: str) -> ShellProgram:
+def _member_script(*scripts: str) -> HostScript:
     """A program whose ``scripts`` ask member.sh, as client.sh does."""
-    return _program("static-pods", "member", *scripts)
+    return _script("static-pods", "member", *scripts)
 
 
 # Only functions, for commands that the caller adds with ``then``
-COMMON = _program()
-MEMBER = _for_member()
-CLIENT = _for_member("client")
-PACK = _for_member("pack")
-ETCDCTL = _for_member("client", "while-connected")
-JOURNAL = _program("pod-log", "while-connected")
-LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
+COMMON = _script()
+MEMBER = _member_script()
+CLIENT = _member_script("client")
+PACK = _member_script("pack")
+ETCDCTL = _member_script("client", "while-connected")
+JOURNAL = _script("pod-log", "while-connected")
+LEAVE_KUBEADM = _member_script("leave-kubeadm").after("set -eu")
 
 # The lock
-LOCK = _program("lock")
-CHECK_LOCK = _program("check-lock")
+LOCK = _script("lock")
+CHECK_LOCK = _script("check-lock")
 
 # Questions to a host
-FACTS = _for_member(
+FACTS = _member_script(
     "data-folder",
     "reach",
     "host-facts",
@@ -118,41 +122,41 @@ FACTS = _for_member(
 )
 CHECKUP = FACTS.including("firewall", "checkup")
 METRICS_STATE = FACTS.including("metrics-state")
-STATUS = _for_member("pod-log", "client", "etcd-status")
-SERVICE_STATUS = _for_member("pod-log", "etcd-status")
-DATA_REVISION = _for_member("client", "member-metric", "data-revision")
-FIND_ETCD = _program("find-etcd")
+STATUS = _member_script("pod-log", "client", "etcd-status")
+SERVICE_STATUS = _member_script("pod-log", "etcd-status")
+DATA_REVISION = _member_script("client", "member-metric", "data-revision")
+FIND_ETCD = _script("find-etcd")
 # without client.sh, which only knows an etcd that is deployed or adopted
-INSPECT_ETCD = _for_member("pod-log", "inspect-etcd", "etcd-status")
-PORTS = _program("reach", "firewall", "ports")
-TEST_CONFIG = _program("test-config")
-WHO_WRITES = _for_member("wal-files", "who-writes")
+INSPECT_ETCD = _member_script("pod-log", "inspect-etcd", "etcd-status")
+PORTS = _script("reach", "firewall", "ports")
+TEST_CONFIG = _script("test-config")
+WHO_WRITES = _member_script("wal-files", "who-writes")
 
 # For a ``Probe``, which adds them to FACTS or STATUS
-API_SERVER_LOGIN = _program("api-server", "api-server-login")
-CONNECTIONS = _for_member("connections")
-SCHEDULE_STATUS = _program("schedule-status")
-HIGHEST_REVISION = _program("highest-revision")
-MEMBER_WALS = _for_member("member-wals")
-NEXT_START = _for_member("next-start")  # FACTS has it anyway
-RECORDED_TIMES = _program("recorded-times")
-SLOW_REQUESTS = _for_member("pod-log", "member-log", "slow-requests")
-REJECTIONS = _for_member("pod-log", "member-log", "rejected")
-DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
+API_SERVER_LOGIN = _script("api-server", "api-server-login")
+CONNECTIONS = _member_script("connections")
+SCHEDULE_STATUS = _script("schedule-status")
+HIGHEST_REVISION = _script("highest-revision")
+MEMBER_WALS = _member_script("member-wals")
+NEXT_START = _member_script("next-start")  # FACTS has it anyway
+RECORDED_TIMES = _script("recorded-times")
+SLOW_REQUESTS = _member_script("pod-log", "member-log", "slow-requests")
+REJECTIONS = _member_script("pod-log", "member-log", "rejected")
+DISK_LATENCY = _script("disk-latency")  # needs the variables of FACTS
 
 # Copies of the data
-SNAPSHOT = _for_member("client", "report-member", "pack", "snapshot")
-SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "pack", "save-stopped-member")
-REPLAY = _program("temporary-etcd", "pack", "replay")
-REPLAY_SITE = _for_member("replay-site")
-SEND_WAL_FILE = _program("find-wal-file", "pack", "send-wal-file")
-FOLLOW_WAL = _for_member(
+SNAPSHOT = _member_script("client", "report-member", "pack", "snapshot")
+SAVE_STOPPED_MEMBER = _member_script("temporary-etcd", "pack", "save-stopped-member")
+REPLAY = _script("temporary-etcd", "pack", "replay")
+REPLAY_SITE = _member_script("replay-site")
+SEND_WAL_FILE = _script("find-wal-file", "pack", "send-wal-file")
+FOLLOW_WAL = _member_script(
     "client", "member-metric", "wal-files", "find-wal-file", "follow-wal"
 )
-WAL_SINCE = _for_member("wal-files", "pack", "wal-since")
+WAL_SINCE = _member_script("wal-files", "pack", "wal-since")
 
 # Changes
-APPLY = _for_member(
+APPLY = _member_script(
     "selinux",
     "leave-kubeadm",
     "takeover",
@@ -161,21 +165,21 @@ APPLY = _for_member(
     "written-files",
     "apply",
 )
-SERVICE = _for_member("old-wal", "service")
-RESTORE = _for_member("selinux", "wal-folder", "pack", "restore")
-KEEP_BINARIES = _for_member("keep-binaries")
-CANARY = _for_member("client", "canary")
-RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd
-RAFT_SNAPSHOT = _program("raft-snapshot")  # for the others
-RECORD_METRICS = _program("record-metrics")
-REMOVE_METRICS = _program("remove-metrics")
-REMOVE_SCHEDULE = _for_member("remove-schedule")
-CLEAN_HOST = _program("remove-metrics", "clean-host")
-HOST_REMAINS = _program("data-folder", "wal-folder", "host-remains")
+SERVICE = _member_script("old-wal", "service")
+RESTORE = _member_script("selinux", "wal-folder", "pack", "restore")
+KEEP_BINARIES = _member_script("keep-binaries")
+CANARY = _member_script("client", "canary")
+RAFT_LOG = _member_script("client", "raft-snapshot")  # for the steps that ask etcd
+RAFT_SNAPSHOT = _script("raft-snapshot")  # for the others
+RECORD_METRICS = _script("record-metrics")
+REMOVE_METRICS = _script("remove-metrics")
+REMOVE_SCHEDULE = _member_script("remove-schedule")
+CLEAN_HOST = _script("remove-metrics", "clean-host")
+HOST_REMAINS = _script("data-folder", "wal-folder", "host-remains")
 
 # Installed on the hosts, where systemd runs them. After a change of their text, the
 # hosts have an old copy until it is installed again.
-BACKUP = _for_member("client", "backup")
-METRICS = _for_member("api-server", "client", "metrics")
-RECORD_TIMES = _for_member("client", "old-wal", "record-times")
-NOTIFY = ShellProgram(("notify",))
+BACKUP = _member_script("client", "backup")
+METRICS = _member_script("api-server", "client", "metrics")
+RECORD_TIMES = _member_script("client", "old-wal", "record-times")
+NOTIFY = HostScript(("notify",))

@@ -28,8 +28,8 @@ PROJECT = (
 LAB = PROJECT / "lab"  # the lab's key, known hosts and config.yaml
 
 USER = "etcd"
-ACCOUNTS = "/etc/passwd"
-UNPACKING = "/opt"  # apply.sh unpacks there what it is sent
+ACCOUNTS_FILE = "/etc/passwd"
+UNPACK_DIR = "/opt"  # apply.sh unpacks there what it is sent
 CONF_DIR = "/etc/etcd"
 CONF = f"{CONF_DIR}/etcd.conf"
 # not on the data disk, with which it would be lost
@@ -105,7 +105,7 @@ RECOVERY = "recover"  # its content while `inv recover` saves the data of a memb
 RELEASES = "/opt/etcd"  # one folder per version
 CURRENT = f"{RELEASES}/current"  # a symlink, which an upgrade changes
 BIN_DIR = "/usr/local/bin"
-PROGRAMS = ("etcd", "etcdctl", "etcdutl")
+BINARIES = ("etcd", "etcdctl", "etcdutl")
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380
@@ -120,15 +120,23 @@ def script(name: str) -> Path:
 
 def program() -> Path:
     """Return the checkout's ./inv, the installed command or the single file."""
-    beside = Path(sysconfig.get_path("scripts"), program_name.INSTALLED)
+    installed_script = Path(sysconfig.get_path("scripts"), program_name.INSTALLED)
     if not IS_INSTALLED:
         # After `pip install -e .`, the extras are in that environment, not in .venv.
         is_own_venv = Path(sys.prefix).resolve() == (ROOT / ".venv").resolve()
-        return beside if not is_own_venv and beside.exists() else ROOT / "inv"
-    typed = Path(sys.argv[0]).absolute()
-    if ".." in typed.parts:  # the working directory may be moved later
-        typed = typed.parent.resolve() / typed.name
-    return typed if IS_BUNDLED or typed.name == program_name.INSTALLED else beside
+        return (
+            installed_script
+            if not is_own_venv and installed_script.exists()
+            else ROOT / "inv"
+        )
+    invoked = Path(sys.argv[0]).absolute()
+    if ".." in invoked.parts:  # the working directory may be moved later
+        invoked = invoked.parent.resolve() / invoked.name
+    return (
+        invoked
+        if IS_BUNDLED or invoked.name == program_name.INSTALLED
+        else installed_script
+    )
 
 
 def is_program_in_shared_directory() -> bool:

@@ -23,27 +23,27 @@ KERNEL_FLAGS = (
 
 def new_folder(work: Path) -> Path:
     """Create a machine directory that holds only the SSH key pair."""
-    folder = work / "machine"
-    folder.mkdir()
+    directory = work / "machine"
+    directory.mkdir()
     private, public = new_ssh_key("emulator")
-    (folder / "id").touch(0o600)
-    (folder / "id").write_text(private)
-    (folder / "id.pub").write_text(public)
-    return folder
+    (directory / "id").touch(0o600)
+    (directory / "id").write_text(private)
+    (directory / "id.pub").write_text(public)
+    return directory
 
 
 @contextmanager
 def booted(
-    qemu: Sequence[str], folder: Path, kernel_flags: str, console: Path
+    qemu: Sequence[str], directory: Path, kernel_flags: str, console: Path
 ) -> Iterator[None]:
     """Run the machine on the interface tap0, discarding all writes to its disk."""
     command = [
         *("setpriv", "--pdeathsig", "KILL", *qemu),
         *("-accel", "tcg", "-m", "1536", "-display", "none"),
         *("-serial", f"file:{console}"),
-        *("-kernel", f"{folder}/vmlinuz", "-initrd", f"{folder}/initrd.img"),
+        *("-kernel", f"{directory}/vmlinuz", "-initrd", f"{directory}/initrd.img"),
         *("-append", f"{KERNEL_FLAGS} {kernel_flags}"),
-        *("-drive", f"file={folder}/disk,format=raw,if=virtio,snapshot=on"),
+        *("-drive", f"file={directory}/disk,format=raw,if=virtio,snapshot=on"),
         *("-netdev", "tap,id=tap,ifname=tap0,script=no,downscript=no"),
         *("-device", "virtio-net-pci,netdev=tap,romfile="),
     ]

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from dev import go_modules
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import debian, image, network
 from etcdops.tasks.lab.cgroup import ControlGroup
@@ -39,7 +39,7 @@ from tests.phrases import phrase
 from tests.process import Done, Launcher, Process
 
 NAMES = ("etcd01", "etcd02", "etcd03")
-OLD, PATCH, NEW = (NEWEST[minor] for minor in ("3.5", "3.6", "3.7"))
+OLD, PATCH, NEW = (LATEST_PATCHES[minor] for minor in ("3.5", "3.6", "3.7"))
 # The samples in tests/compatibility use the same release, because building another one
 # takes a minute.
 VERSION = "3.6.16"
@@ -121,10 +121,10 @@ systemctl show etcd.service --property=ActiveState,MainPID,UnitFileState,NRestar
 class Hosts:
     """The test hosts and the shared cluster that is deployed on them, if any."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.lab = Lab(folder / "lab", lambda text: None, Nspawn(PLACE))
-        self.home = folder / "home"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.lab = Lab(directory / "lab", lambda text: None, Nspawn(PLACE))
+        self.home = directory / "home"
         self.home.mkdir()
         # The shared cluster; ``bare`` resets it to None.
         self.cluster: Project | None = None
@@ -164,7 +164,7 @@ class Hosts:
     def pid(self, name: str) -> int:
         """Return the PID of a host's init, or 0 if it is off. Each boot changes it."""
         # ``lab.status`` would spawn a process for this.
-        return ControlGroup(f"{PLACE.name}/{name}").init()
+        return ControlGroup(f"{PLACE.name}/{name}").init_pid()
 
     def sh(self, name: str, script: str, *, check: bool = True) -> str:
         """Run a script on a host as root, and return its stripped stdout.
@@ -328,14 +328,14 @@ class Project:
     def __init__(
         self,
         hosts: Hosts,
-        folder: Path,
+        directory: Path,
         *,
         version: str = VERSION,
         tls: bool = True,
         **sections: Any,
     ) -> None:
         self.hosts = hosts
-        self.folder = folder
+        self.directory = directory
         self._state: dict[str, str] = {}
         self.env: dict[str, str] = {}  # additions to ``environment``
         # If true, each run starts a new interpreter, which is slower than the launcher.
@@ -346,8 +346,8 @@ class Project:
             "members": members(),
             "ssh": {
                 "user": "root",
-                "key": str(hosts.folder / "lab/id_ed25519"),
-                "known_hosts": str(hosts.folder / "lab/known_hosts"),
+                "key": str(hosts.directory / "lab/id_ed25519"),
+                "known_hosts": str(hosts.directory / "lab/known_hosts"),
                 "host_keys": "strict",
                 "connect_timeout": 2,
                 "command_timeout": 30,
@@ -364,9 +364,9 @@ class Project:
 
     def write(self) -> None:
         """Atomically write ``config`` to config.yaml, as JSON, which is valid YAML."""
-        new = self.folder / "config.yaml.new"
+        new = self.directory / "config.yaml.new"
         new.write_text(json.dumps(self.config, indent=2))
-        new.replace(self.folder / "config.yaml")
+        new.replace(self.directory / "config.yaml")
 
     @contextlib.contextmanager
     def changed(self, section: str, **values: Any) -> Iterator[None]:
@@ -396,13 +396,13 @@ class Project:
             "PATH": os.environ["PATH"],
             "HOME": str(self.hosts.home),
             "LANG": "C.UTF-8",
-            "ETCDOPS_CONFIG": str(self.folder / "config.yaml"),
+            "ETCDOPS_CONFIG": str(self.directory / "config.yaml"),
             **self.env,
         }
 
     def start(self, *words: str, stdin: bytes = b"") -> Process:
         """Start ./inv in the background."""
-        notes = self.hosts.folder / f"refusals-{time.monotonic_ns()}.json"
+        notes = self.hosts.directory / f"refusals-{time.monotonic_ns()}.json"
         if self.own_python:
             process = Process([self.program, *words], self.environment, stdin)
         else:
@@ -468,7 +468,7 @@ class Project:
 
     def has_done(self, planned: list[str]) -> None:
         """Assert that the last run recorded this plan and changed only hosts in it."""
-        record = max((self.folder / ".etcdops/runs").glob("*.jsonl"))
+        record = max((self.directory / ".etcdops/runs").glob("*.jsonl"))
         events = [json.loads(line) for line in record.read_text().splitlines()]
         decided = [event for event in events if event["event"] == "decided"]
         plans = [event["lines"] or [phrase("nothing to do")] for event in decided]
@@ -506,7 +506,9 @@ class Project:
         launcher.
         """
         pid, notes = self._last_run
-        for record in sorted(self.folder.glob(".etcdops/runs/*.jsonl"), reverse=True):
+        for record in sorted(
+            self.directory.glob(".etcdops/runs/*.jsonl"), reverse=True
+        ):
             events = history.events(record)
             if events and events[0]["pid"] == pid:
                 return dict(events[-1].get("refused", {}))
@@ -515,7 +517,7 @@ class Project:
     def files(self) -> list[Path]:
         """Return the paths in the project directory, excluding .etcdops/."""
         return sorted(
-            path for path in self.folder.rglob("*") if ".etcdops" not in path.parts
+            path for path in self.directory.rglob("*") if ".etcdops" not in path.parts
         )
 
     def deployed(self) -> Project:
@@ -614,7 +616,7 @@ def _bracketed(address: str) -> str:
 def prepare() -> None:
     """Install the packages and build the image that the lab needs."""
     with mirrors():
-        debian.install_missing(print, {**debian.NEEDED, "nft": "nftables"})
+        debian.install_missing(print, {**debian.REQUIRED_PACKAGES, "nft": "nftables"})
         image.ensure(print, debian.default_release())
 
 
@@ -638,11 +640,11 @@ def mirrors() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def real(folder: Path) -> Iterator[Hosts]:
+def real(directory: Path) -> Iterator[Hosts]:
     """Provide this session's hosts, waiting for any other session that uses them."""
     with Path(f"{PLACE}.lock").open("a") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
-        entered = Hosts(folder)
+        entered = Hosts(directory)
         entered.enter()
         try:
             yield entered

@@ -75,7 +75,7 @@ esac
 class Machine:
     """A machine with a controlled PATH and a clone of a minimal project."""
 
-    folder: Path
+    directory: Path
     started: list[subprocess.Popen[str]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -95,19 +95,19 @@ class Machine:
 
     @property
     def root(self) -> Path:
-        return self.folder / "a project"
+        return self.directory / "a project"
 
     @property
     def bin(self) -> Path:
-        return self.folder / "bin"
+        return self.directory / "bin"
 
     @property
     def state(self) -> Path:
-        return self.folder / "state"
+        return self.directory / "state"
 
     @property
     def log(self) -> Path:
-        return self.folder / "log"
+        return self.directory / "log"
 
     @property
     def lock(self) -> Path:
@@ -132,14 +132,14 @@ class Machine:
     ) -> subprocess.Popen[str]:
         env = {
             "PATH": f"{path}:{self.bin}" if path else str(self.bin),
-            "HOME": str(self.folder),
+            "HOME": str(self.directory),
             "LOG": str(self.log),
             "STATE": str(self.state),
             **environment,
         }
         process = subprocess.Popen(
             [str(program or self.root / "inv"), *words],
-            cwd=self.folder,
+            cwd=self.directory,
             env={name: value for name, value in env.items() if value is not None},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

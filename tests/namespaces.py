@@ -80,13 +80,13 @@ def _handles() -> dict[str, int]:
 
 
 def _switch(handles: dict[str, int]) -> None:
-    folder = Path.cwd()
+    directory = Path.cwd()
     # A thread cannot switch mount namespaces while it shares its working directory with
     # other threads.
     _check(_libc.unshare(CLONE_FS))
     for kind, handle in handles.items():
         _check(_libc.setns(handle, KINDS[kind]))
-    os.chdir(folder)
+    os.chdir(directory)
 
 
 def _check(result: int) -> None:

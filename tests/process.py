@@ -71,7 +71,7 @@ class Process:
         env: Mapping[str, str],
         stdin: bytes,
         launcher: Launcher | None = None,
-        folder: str = "",
+        directory: str = "",
     ) -> None:
         """Start the process. With a ``launcher``, ``argv`` omits ./inv itself."""
         self._began = time.monotonic()
@@ -83,12 +83,12 @@ class Process:
             given.seek(0)
             files = (given.fileno(), self._stdout.fileno(), self._stderr.fileno())
             self._started: Started = (
-                launcher.start(self._words, env, files, folder)
+                launcher.start(self._words, env, files, directory)
                 if launcher
                 else subprocess.Popen(
                     argv,
                     env=env,
-                    cwd=folder or None,
+                    cwd=directory or None,
                     stdin=files[0],
                     stdout=files[1],
                     stderr=files[2],
@@ -177,14 +177,14 @@ class Launcher:
         words: Sequence[str],
         env: Mapping[str, str],
         files: Sequence[int],
-        folder: str = "",
+        directory: str = "",
     ) -> Forked:
         """Start ./inv with ``files`` as its standard streams.
 
-        It runs in ``folder``, by default the current directory.
+        It runs in ``directory``, by default the current directory.
         """
         reading, writing = os.pipe()
-        request = {"words": words, "env": dict(env), "folder": folder or os.getcwd()}
+        request = {"words": words, "env": dict(env), "folder": directory or os.getcwd()}
         socket.send_fds(
             self._requests, [json.dumps(request).encode()], [*files, writing]
         )

@@ -16,7 +16,9 @@ def invoke(*words: str, env: Mapping[str, str], cwd: Path = ROOT) -> Done:
     """Run Invoke in ``cwd``, by default the root of this clone."""
     argv = [sys.executable, "-m", "invoke", *words]
     # PYTHONPATH stands in for `pip install -e .`, which tests/lab/test_package.py runs.
-    done = Process(argv, {**env, "PYTHONPATH": str(ROOT)}, b"", folder=str(cwd)).end()
+    done = Process(
+        argv, {**env, "PYTHONPATH": str(ROOT)}, b"", directory=str(cwd)
+    ).end()
     assert "Traceback" not in done.stderr, done
     return done
 

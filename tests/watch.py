@@ -66,9 +66,11 @@ class Watch:
             mount namespace.
     """
 
-    def __init__(self, hosts: Iterable[int] = (), folders: Iterable[Path] = ()) -> None:
+    def __init__(
+        self, hosts: Iterable[int] = (), directories: Iterable[Path] = ()
+    ) -> None:
         self._marks = [mark for pid in hosts for mark in _marks(pid)]
-        self._marks += [f"{MOUNT}:{folder}" for folder in folders]
+        self._marks += [f"{MOUNT}:{directory}" for directory in directories]
         self.files: set[Seen] = set()
         self.commands: set[bytes] = set()
         self.environments: set[bytes] = set()

@@ -15,7 +15,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import LOCKED, UV, call, install
+from etcdops.tasks.doctor.dev_packages import LOCKED_INSTALL_FLAGS, UV, call, install
 
 from ..tools import EXTRAS_LOCK
 from . import archive, interpreter, licenses, python_lock
@@ -103,7 +103,7 @@ def _install_packages(machine: str, tree: Path, work: Path) -> None:
             f"--python-platform={machine}-{manylinux}",
             "--only-binary=:all:",
             "--link-mode=copy",
-            *LOCKED,
+            *LOCKED_INSTALL_FLAGS,
             str(EXTRAS_LOCK),
         ]
     )

@@ -10,13 +10,13 @@ from typing import Any
 
 
 @contextmanager
-def _quick_import() -> Iterator[None]:
+def _fast_import() -> Iterator[None]:
     """Import Invoke in this block, without what takes time and is of no use here: it is
     half of what a start loads."""
     gc.disable()  # it would search the modules again and again while they are loaded
     # Invoke needs unittest.mock only for MockContext, and that loads asyncio.
     module = ModuleType("unittest.mock")
-    module.Mock = _mock  # type: ignore[attr-defined]
+    module.Mock = _lazy_mock  # type: ignore[attr-defined]
     is_new = sys.modules.setdefault(module.__name__, module) is module
     try:
         yield
@@ -27,13 +27,13 @@ def _quick_import() -> Iterator[None]:
         gc.enable()
 
 
-def _mock(**options: Any) -> Any:
+def _lazy_mock(**options: Any) -> Any:
     from unittest.mock import Mock
 
     return Mock(**options)
 
 
-with _quick_import():
+with _fast_import():
     # the .venv/bin/inv of every release looks for it here
     from etcdops.cli.program import main
 

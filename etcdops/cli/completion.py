@@ -46,7 +46,7 @@ complete -c etcdops -c inv --no-files --arguments '(__complete_etcdops)'""",
 }
 
 
-def offers(
+def candidates(
     typed: Sequence[str],
     core: ParserContext,
     tasks: Sequence[str],
@@ -58,12 +58,14 @@ def offers(
     ``core`` has the flags of the program. With no offer, the shell offers files.
     """
     *before, word = _split_at_equals(typed) or [""]
-    name = next((one for one in before if one in tasks), "")
+    name = next((token for token in before if token in tasks), "")
     if not name and word in tasks:
         # The scripts of earlier releases leave out the empty word after a space.
         longer = [task for task in tasks if task.startswith(word)]
-        own = offers([*typed, ""], core, tasks, context_of, config)
-        return longer + [offer for offer in own if offer not in tasks]
+        task_candidates = candidates([*typed, ""], core, tasks, context_of, config)
+        return longer + [
+            candidate for candidate in task_candidates if candidate not in tasks
+        ]
     context = context_of(name) if name else core
     if word.startswith("-"):
         flags = [*context.flags, *context.inverse_flags]
@@ -76,18 +78,18 @@ def offers(
         return [] if before and before[-1] in CONFIG_FLAGS else sorted(tasks)
     words = before[before.index(name) + 1 :]
     if name == "ssh":  # it reads its words by itself
-        return [] if words else ["all", *_values("MEMBER", config)]
+        return [] if words else ["all", *_values_for_metavar("MEMBER", config)]
     argument = _argument_after(words, context)
     if not argument:
         return sorted(tasks)
     # zsh and fish take --snapshot=la for one word
     flag, equals, _ = typed[-1].rpartition("=")
     start = flag + equals if flag else ""
-    kind = help_text.value_of(context, argument)
-    return [start + value for value in _values(kind, config)]
+    metavar = help_text.metavar_for(context, argument)
+    return [start + value for value in _values_for_metavar(metavar, config)]
 
 
-def named_config(typed: Sequence[str]) -> str | None:
+def config_argument(typed: Sequence[str]) -> str | None:
     """The file that ``-f`` names among the ``typed`` words."""
     words = _split_at_equals(typed)
     for flag, value in pairwise(words[:-1]):
@@ -107,24 +109,28 @@ def _split_at_equals(typed: Sequence[str]) -> list[str]:
 
 def _argument_after(words: Sequence[str], context: TaskContext) -> Argument | None:
     """The argument whose value follows these ``words`` of a task."""
-    bare = [one for one in context.positional_args if one.name != context.optional]
+    positionals = [
+        argument
+        for argument in context.positional_args
+        if argument.name != context.optional
+    ]
     if context.optional:
-        bare.append(context.args[context.optional])
-    waiting = None
+        positionals.append(context.args[context.optional])
+    pending_flag = None
     for word in words:
-        if waiting:
-            waiting = None
+        if pending_flag:
+            pending_flag = None
         elif word in context.flags:
             flag = context.flags[word]
-            waiting = flag if flag.takes_value else None
-        elif len(bare) > 1 or not context.takes_several:
-            bare = bare[1:]
-    return waiting or next(iter(bare), None)
+            pending_flag = flag if flag.takes_value else None
+        elif len(positionals) > 1 or not context.variadic:
+            positionals = positionals[1:]
+    return pending_flag or next(iter(positionals), None)
 
 
-def _values(kind: str, path: Path) -> list[str]:
-    """The values of a ``kind``; none if the config.yaml at ``path`` has a mistake."""
-    if kind not in {"APPLICATION", "BACKUP", "MEMBER", "SETTING"}:
+def _values_for_metavar(metavar: str, path: Path) -> list[str]:
+    """The values of a ``metavar``; none if the config.yaml at ``path`` has a mistake."""
+    if metavar not in {"APPLICATION", "BACKUP", "MEMBER", "SETTING"}:
         return []
     # these take a third of a second
     from etcdops.config.keys import all_keys
@@ -132,13 +138,13 @@ def _values(kind: str, path: Path) -> list[str]:
 
     with suppress(OpsError, OSError):
         config = load_config(path)
-        if kind == "MEMBER":
+        if metavar == "MEMBER":
             return list(config.names)
-        if kind == "SETTING":
+        if metavar == "SETTING":
             return all_keys(config.cluster.version)
-        if kind == "APPLICATION":
-            folders = config.resolve(config.pki.dir).glob("clients/[!.]*")
-            return sorted(folder.name for folder in folders)
+        if metavar == "APPLICATION":
+            directories = config.resolve(config.pki.dir).glob("clients/[!.]*")
+            return sorted(directory.name for directory in directories)
         manifests = config.resolve(config.backup.dir).glob("[!.]*-r*.json")
         return ["latest", *sorted(manifest.stem for manifest in manifests)]
     return []

@@ -10,34 +10,34 @@ from pathlib import Path
 from etcdops import file_encoding, paths, program_name
 
 
-def config_path(given: str | None, *, makes_config: bool = False) -> Path:
-    """The configuration file: the one ``given`` with -f, else ETCDOPS_CONFIG, else the
+def config_path(explicit: str | None, *, creates_config: bool = False) -> Path:
+    """The configuration file: the one ``explicit`` with -f, else ETCDOPS_CONFIG, else the
     config.yaml beside the ./inv of a cluster's folder, else that of the current folder
     or the nearest above it, else that of the checkout.
 
-    A task that ``makes_config`` writes a new one into the current folder.
+    A task that ``creates_config`` writes a new one into the current folder.
     """
-    if given is not None:
-        return Path(given).absolute()
-    if given := os.environ.get("ETCDOPS_CONFIG"):
-        return Path(given).absolute()
-    if makes_config:
+    if explicit is not None:
+        return Path(explicit).absolute()
+    if explicit := os.environ.get("ETCDOPS_CONFIG"):
+        return Path(explicit).absolute()
+    if creates_config:
         return Path.cwd() / "config.yaml"
-    if script := program_name.FOLDER_SCRIPT:
+    if script := program_name.WRAPPER_SCRIPT:
         return Path(script).parent.resolve() / "config.yaml"
     return _nearest_config() or paths.PROJECT / "config.yaml"
 
 
 def _nearest_config() -> Path | None:
     with suppress(OSError):  # the current folder may have been deleted
-        for folder in (Path.cwd(), *Path.cwd().parents):
-            path = folder / "config.yaml"
-            if os.path.lexists(path) and _may_be_ours(path):
+        for directory in (Path.cwd(), *Path.cwd().parents):
+            path = directory / "config.yaml"
+            if os.path.lexists(path) and _may_be_cluster_config(path):
                 return path
     return None
 
 
-def _may_be_ours(path: Path) -> bool:
+def _may_be_cluster_config(path: Path) -> bool:
     """Whether a config.yaml may be about a cluster: other programs have a file of this
     name, too.
 

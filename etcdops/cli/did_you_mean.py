@@ -24,7 +24,7 @@ OWN_CA = (
 )
 # What does a job, and the words that people know for it. Words may be joined by any of
 # `.`, `-` and `_`, in any order, with or without an `s` at the end.
-OTHER_WORDS = {
+TASK_SYNONYMS = {
     (
         "to see what was changed from here: `inv history`; for etcd's own log:"
         " `inv logs`"
@@ -280,7 +280,7 @@ OTHER_WORDS = {
     ),
 }
 # What the same words mean before the name of a key, as in ``unlock /locks/a``.
-BEFORE_A_KEY = {
+KEY_COMMAND_HINTS = {
     "`inv get KEY --prefix --json`": "export dump save download",
     "to find the holder's key: `inv etcdctl get KEY --prefix --sort-by=CREATE"
     " --limit=1 --keys-only`; only if the holder is dead, because it would still"
@@ -293,10 +293,15 @@ BEFORE_A_KEY = {
     "`inv snapshot.changes KEY`": "undo rollback revert log audit blame diff",
 }
 # One thing has several names.
-EQUAL = {"node": "member", "host": "member", "server": "member", "machine": "member"}
+WORD_SYNONYMS = {
+    "node": "member",
+    "host": "member",
+    "server": "member",
+    "machine": "member",
+}
 # Keys of config.yaml, and their values, by the task and the flags with which people
 # expect to set them.
-IN_CONFIG: Mapping[str, Mapping[str, str]] = {
+SETTINGS_BY_FLAG: Mapping[str, Mapping[str, str]] = {
     "snapshot.schedule": {
         "backup.schedule.every VALUE": "interval cron schedule",
         "backup.schedule.keep VALUE": "last",
@@ -336,12 +341,12 @@ NO_AGE_LIMIT = (
     " newest one of each day: `inv config backup.keep.daily N`; then"
     " `inv snapshot.prune --dry-run`"
 )
-ONE_MEMBER = {
+MEMBER_FLAG_HINTS = {
     "write the member without a flag: `inv TASK VALUE`": "limit only member node",
     "omit it to select all members: `inv TASK`": "all",
 }
 # What to do instead of a flag that people know from etcdctl or expect.
-INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
+FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     "get": {
         "`inv get KEY --at='VALUE'`": "when since before",
         "`inv get KEY --prefix`": "R all",
@@ -444,11 +449,11 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     },
     "snapshot.list": {"it lists all backups; --set-aside lists old data": "all"},
     "snapshot.verify": {"one at a time: `inv snapshot.verify NAME`": "all"},
-    "defrag": ONE_MEMBER,
-    "reboot": ONE_MEMBER,
-    "restart": ONE_MEMBER,
-    "start": ONE_MEMBER,
-    "stop": ONE_MEMBER,
+    "defrag": MEMBER_FLAG_HINTS,
+    "reboot": MEMBER_FLAG_HINTS,
+    "restart": MEMBER_FLAG_HINTS,
+    "start": MEMBER_FLAG_HINTS,
+    "stop": MEMBER_FLAG_HINTS,
     "status": {
         (
             "one cluster at a time, in its folder; or:"
@@ -480,7 +485,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     },
 }
 # What to do instead of naming one member, or another thing, after these tasks.
-INSTEAD_OF_WORD = {
+ARGUMENT_HINTS = {
     "rotate-certs": (
         "to replace the certificates of all members without a restart:"
         " `inv rotate-certs`"
@@ -502,7 +507,7 @@ INSTEAD_OF_WORD = {
     ),
 }
 # What etcdctl only shows. Its other commands would avoid the checks of our tasks.
-ETCDCTL = {
+READ_ONLY_ETCDCTL_COMMANDS = {
     "alarm list",
     "endpoint hashkv",
     "endpoint health",
@@ -516,126 +521,131 @@ ETCDCTL = {
 INTERVALS = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 
 
-def instead_of_flag(task: str, flag: str, value: str) -> str:
+def hint_for_flag(task: str, flag: str, value: str) -> str:
     """What to do instead of a flag that does not exist, '' if nobody knows."""
-    wanted = flag.strip("-").replace("_", "-")
-    if value.startswith("s3://") and (setting := setting_for(task, wanted, value)):
-        return _set(task, setting)
-    if wanted == "user" and ":" in value:  # etcdctl's, with the password
+    flag_name = flag.strip("-").replace("_", "-")
+    if value.startswith("s3://") and (setting := setting_for(task, flag_name, value)):
+        return _config_hint(task, setting)
+    if flag_name == "user" and ":" in value:  # etcdctl's, with the password
         name = shlex.quote(value.partition(":")[0])
         return f"`inv config auth.user {name}`; then you are asked for the password"
-    if answer := _look_up(wanted, INSTEAD_OF_FLAG.get(task, {}), INSTEAD_OF_FLAG[""]):
-        return _with_value(answer.replace("TASK", task), value)
-    setting = setting_for(task, wanted, value)
-    if not setting and flags.is_setting(wanted):
-        setting = f"cluster.settings.{wanted} {shlex.quote(value or '...')}"
-    return _set(task, setting) if setting else ""
+    if hint := _look_up(flag_name, FLAG_HINTS.get(task, {}), FLAG_HINTS[""]):
+        return _with_value(hint.replace("TASK", task), value)
+    setting = setting_for(task, flag_name, value)
+    if not setting and flags.is_setting(flag_name):
+        setting = f"cluster.settings.{flag_name} {shlex.quote(value or '...')}"
+    return _config_hint(task, setting) if setting else ""
 
 
-def _with_value(answer: str, value: str) -> str:
+def _with_value(hint: str, value: str) -> str:
     """Put ``value``, quoted for the shell, in the place of VALUE."""
     if not value:
-        return answer
+        return hint
     in_quotes = value.replace("'", "'\\''")
     quoted = {"'VALUE'": f"'{in_quotes}'", "VALUE": shlex.quote(value)}
-    return re.sub("'VALUE'|VALUE", lambda match: quoted[match[0]], answer)
+    return re.sub("'VALUE'|VALUE", lambda match: quoted[match[0]], hint)
 
 
 def _look_up(word: str, *tables: Mapping[str, str]) -> str:
     """The first answer that has ``word`` among its words, '' if there is none."""
     for table in tables:
-        for answer, words in table.items():
+        for hint, words in table.items():
             if word in words.split():
-                return answer
+                return hint
     return ""
 
 
-def _set(task: str, setting: str) -> str:
+def _config_hint(task: str, setting: str) -> str:
     """What sets a key of config.yaml, and then uses it."""
-    following = "deploy" if setting.startswith("cluster.") else task
+    next_task = "deploy" if setting.startswith("cluster.") else task
     if setting.startswith("backup.keep."):  # the task itself would delete at once
-        following = "snapshot.prune --dry-run"
+        next_task = "snapshot.prune --dry-run"
     key, typed = shlex.split(setting)
     if "..." in typed:  # no value was given
-        return f"`inv config {setting}`; then `inv {following}`"
-    from etcdops.tasks.config.suggestions import without_file  # takes long to load
+        return f"`inv config {setting}`; then `inv {next_task}`"
+    from etcdops.tasks.config.suggestions import (
+        command_without_config,  # takes long to load
+    )
 
-    return f"`{without_file(key, typed)}`; then `inv {following}`"
+    return f"`{command_without_config(key, typed)}`; then `inv {next_task}`"
 
 
-def instead_of_word(task: str, word: str) -> str:
+def hint_for_argument(task: str, word: str) -> str:
     """What to do instead of a word that ``task`` does not take, '' if nobody knows."""
     word = INTERVALS.get(word, word)
     flag = "every" if re.fullmatch(r"\d+[mhd]", word) else ""
     if setting := setting_for(task, flag, word):
-        return _set(task, setting)
-    return task_for(f"{task} {word}") or INSTEAD_OF_WORD.get(task, "")
+        return _config_hint(task, setting)
+    return hint_for_task(f"{task} {word}") or ARGUMENT_HINTS.get(task, "")
 
 
-def task_for(typed: str, *more: str) -> str:
+def hint_for_task(typed: str, *arguments: str) -> str:
     """What to do instead of a task that does not exist, '' if nobody knows.
 
-    ``more``: the words after it, as in ``alarm disarm``.
+    ``arguments``: the words after it, as in ``alarm disarm``.
     """
-    answer = _look_up(typed, BEFORE_A_KEY)
-    if answer and more and more[0].startswith("/"):
-        return answer.replace("KEY", shlex.quote(more[0]))
-    words = " ".join([typed, *more[:1]])
-    answer = _answer(words) or _answer(typed)
-    if words in ETCDCTL:
-        own = shlex.join([typed, *more])
-        return f"{answer}; etcdctl's own: `inv etcdctl {own}`"
-    return answer
+    hint = _look_up(typed, KEY_COMMAND_HINTS)
+    if hint and arguments and arguments[0].startswith("/"):
+        return hint.replace("KEY", shlex.quote(arguments[0]))
+    words = " ".join([typed, *arguments[:1]])
+    hint = _synonym_hint(words) or _synonym_hint(typed)
+    if words in READ_ONLY_ETCDCTL_COMMANDS:
+        etcdctl_command = shlex.join([typed, *arguments])
+        return f"{hint}; etcdctl's own: `inv etcdctl {etcdctl_command}`"
+    return hint
 
 
-def _answer(typed: str) -> str:
-    wanted = _in_any_order(typed)
-    for answer, words in OTHER_WORDS.items():
-        if wanted in map(_in_any_order, words.split(", ")):
-            return answer
+def _synonym_hint(typed: str) -> str:
+    wanted = _word_set(typed)
+    for hint, words in TASK_SYNONYMS.items():
+        if wanted in map(_word_set, words.split(", ")):
+            return hint
     return ""
 
 
-def same_words(typed: str, names: Iterable[str]) -> list[str]:
+def tasks_with_same_words(typed: str, names: Iterable[str]) -> list[str]:
     """The tasks whose names have these words in any order: ``remove-member`` for
     ``member remove``."""
-    return [name for name in names if _in_any_order(name) == _in_any_order(typed)]
+    return [name for name in names if _word_set(name) == _word_set(typed)]
 
 
 def similar(typed: str, names: Collection[str], harmful: Collection[str]) -> list[str]:
     """The tasks that ``typed`` is the beginning of, has in another order, or resembles:
     at most two. One that is ``harmful`` only if a single letter is wrong."""
-    if reordered := same_words(typed, names):
+    if reordered := tasks_with_same_words(typed, names):
         return reordered
     safe = [name for name in names if name not in harmful]
-    slips = [name for name in names if is_slip(typed, name)]
-    begun = [name for name in safe if name.startswith(typed)]
-    return slips or begun or difflib.get_close_matches(typed, safe, 2, 0.7)
+    typos = [name for name in names if is_typo(typed, name)]
+    prefix_matches = [name for name in safe if name.startswith(typed)]
+    return typos or prefix_matches or difflib.get_close_matches(typed, safe, 2, 0.7)
 
 
-def that_mention(word: str, texts: Mapping[str, str]) -> list[str]:
+def tasks_mentioning(word: str, texts: Mapping[str, str]) -> list[str]:
     """The tasks whose explanation has this word, if they are at most two."""
     stem = word.lower().removesuffix("s")
     names = [name for name, text in texts.items() if stem in text.lower()]
     return names if len(word) > 3 and len(names) <= 2 else []
 
 
-def similar_flag(typed: str, flags: Iterable[str]) -> list[str]:
+def similar_flags(typed: str, flags: Iterable[str]) -> list[str]:
     """The flags that ``typed`` is the beginning of, or else two similar ones."""
     # dashes alone make no two flags alike
     known = {flag.lstrip("-"): flag for flag in sorted(flags)}
     part = typed.lstrip("-")
-    begun = [flag for flag in known if part and flag.startswith(part)]
-    return [known[flag] for flag in begun or difflib.get_close_matches(part, known, 2)]
+    prefix_matches = [flag for flag in known if part and flag.startswith(part)]
+    return [
+        known[flag]
+        for flag in prefix_matches or difflib.get_close_matches(part, known, 2)
+    ]
 
 
 def setting_for(task: str, flag: str, value: str) -> str:
     """The key of config.yaml and the value that somebody wanted to set with a flag:
     'backup.schedule.every 1h'; '' if there is none."""
-    wanted = flag.strip("-").replace("_", "-")
+    flag_name = flag.strip("-").replace("_", "-")
     if value.startswith("s3://"):
-        wanted = "s3"
-    setting = _look_up(wanted, IN_CONFIG.get(task, {}), IN_CONFIG[""])
+        flag_name = "s3"
+    setting = _look_up(flag_name, SETTINGS_BY_FLAG.get(task, {}), SETTINGS_BY_FLAG[""])
     if not setting:
         return ""
     key, _, pattern = setting.partition(" ")
@@ -643,7 +653,7 @@ def setting_for(task: str, flag: str, value: str) -> str:
     return f"{key} {shlex.quote(value)}"
 
 
-def is_slip(typed: str, name: str) -> bool:
+def is_typo(typed: str, name: str) -> bool:
     """Whether at most one letter is missing, and one too much.
 
     So it is if one is wrong, or in the wrong place.
@@ -653,6 +663,6 @@ def is_slip(typed: str, name: str) -> bool:
     return 0 < len(typed) + len(name) - 2 * same <= 2
 
 
-def _in_any_order(words: str) -> frozenset[str]:
+def _word_set(words: str) -> frozenset[str]:
     parts = (part.removesuffix("s") for part in re.split(r"[ ._-]+", words.lower()))
-    return frozenset(EQUAL.get(part, part) for part in parts)
+    return frozenset(WORD_SYNONYMS.get(part, part) for part in parts)

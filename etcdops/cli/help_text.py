@@ -13,9 +13,9 @@ from etcdops.cli.task import FLAGS
 COMMON_FLAGS = (
     "--dry-run changes nothing, --json is for scripts, -f FILE names a config.yaml."
 )
-WIDTH = 22  # of the column with the names of tasks
+NAME_COLUMN_WIDTH = 22  # of the column with the names of tasks
 # What stands for the value of an argument, if that is not its name in capitals.
-VALUES = {
+METAVARS = {
     "address": "IP",
     "after": "KEY",
     "at": "TIME",
@@ -67,13 +67,15 @@ def usage(context: TaskContext) -> str:
         for argument in context.positional_args
         if argument.name != context.optional
     ]
-    words = [value_of(context, argument) for argument in required]
-    if context.works_alone:
+    words = [metavar_for(context, argument) for argument in required]
+    if context.positionals_optional:
         words = [f"[{word}]" for word in words]
     shown = {*FLAGS, *(argument.name for argument in required)}
     if context.optional:
-        more = "..." if context.takes_several else ""
-        words.append(f"[{value_of(context, context.args[context.optional])}{more}]")
+        ellipsis = "..." if context.variadic else ""
+        words.append(
+            f"[{metavar_for(context, context.args[context.optional])}{ellipsis}]"
+        )
         shown.add(context.optional)
     for flag, argument in context.flags.items():
         if argument.name not in shown:
@@ -86,28 +88,28 @@ def usage(context: TaskContext) -> str:
 def flags(context: TaskContext) -> list[tuple[str, str]]:
     """Each flag of a task under its own name, with its text:
     ``("--at=TIME", "As the cluster was at this time")``."""
-    off = {flag: inverse for inverse, flag in context.inverse_flags.items()}
+    inverse_of = {flag: inverse for inverse, flag in context.inverse_flags.items()}
     rows = []
     for flag, argument in context.flags.items():
         text = argument.help or ""
-        if flag in off:
-            rows.append((off[flag], f"Leave this out: {text}"))
+        if flag in inverse_of:
+            rows.append((inverse_of[flag], f"Leave this out: {text}"))
         else:
             rows.append((_with_value(flag, context, argument), text))
     return rows
 
 
 def _with_value(flag: str, context: TaskContext, argument: Argument) -> str:
-    return f"{flag}={value_of(context, argument)}" if argument.takes_value else flag
+    return f"{flag}={metavar_for(context, argument)}" if argument.takes_value else flag
 
 
-def value_of(context: TaskContext, argument: Argument) -> str:
+def metavar_for(context: TaskContext, argument: Argument) -> str:
     """The kind of value that an argument takes, such as TIME."""
     name = str(argument.names[0])
-    return VALUES.get(f"{context.name} {name}") or VALUES.get(name) or name.upper()
+    return METAVARS.get(f"{context.name} {name}") or METAVARS.get(name) or name.upper()
 
 
-def grouped(
+def format_task_list(
     groups: Mapping[str, str], descriptions: Mapping[str, str], program: str, width: int
 ) -> str:
     """The tasks of each group, with one line for each."""
@@ -115,23 +117,23 @@ def grouped(
     for title, names in groups.items():
         lines += ["", title]
         for name in names.split():
-            line = f"  {name:{WIDTH}}{descriptions[name]}"
-            lines.append(_wrapped(line, width, indent=2 + WIDTH))
-    more = f"{program} TASK --help explains a task and its flags."
-    lines += ["", _wrapped(COMMON_FLAGS, width), _wrapped(more, width)]
+            line = f"  {name:{NAME_COLUMN_WIDTH}}{descriptions[name]}"
+            lines.append(_wrap(line, width, indent=2 + NAME_COLUMN_WIDTH))
+    footer = f"{program} TASK --help explains a task and its flags."
+    lines += ["", _wrap(COMMON_FLAGS, width), _wrap(footer, width)]
     return "\n".join(lines)
 
 
-def of_task(call: str, description: str, width: int) -> str:
+def format_task_help(synopsis: str, description: str, width: int) -> str:
     """How to call a task, and what it does. Examples are indented, and stay whole."""
-    paragraphs = [_wrapped(f"Usage: {call}", width, indent=len("Usage: "))]
+    paragraphs = [_wrap(f"Usage: {synopsis}", width, indent=len("Usage: "))]
     for text in description.split("\n\n"):
         has_example = text.startswith(" ") or "\n " in text
-        paragraphs.append(text if has_example else _wrapped(text, width))
+        paragraphs.append(text if has_example else _wrap(text, width))
     return "\n\n".join(paragraphs)
 
 
-def _wrapped(text: str, width: int, indent: int = 0) -> str:
+def _wrap(text: str, width: int, indent: int = 0) -> str:
     """``text`` for a terminal of that ``width``; as it is for 0, which is a pipe."""
     if not width or all(len(line) <= width for line in text.split("\n")):
         return text

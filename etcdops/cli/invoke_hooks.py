@@ -44,13 +44,13 @@ def install() -> None:
     atexit.register(_wait_for_threads)
 
 
-def _is_ours(program: Program) -> bool:
+def _has_top_level_tasks(program: Program) -> bool:
     """Return whether our tasks are at the top level of the program's collection."""
     return any(isinstance(task, OpsTask) for task in program.collection.tasks.values())
 
 
 def _make_parser(program: Program) -> Parser:
-    typed = " ".join(program.argv)
+    command_line = " ".join(program.argv)
     contexts: list[ParserContext] = []
     for name, aliases in program.collection.task_names.items():
         task = program.collection[name]
@@ -59,13 +59,13 @@ def _make_parser(program: Program) -> Parser:
             contexts.append(ParserContext(name, aliases, arguments))
         # Invoke deep-copies every context, which takes 17 ms for all of our tasks.
         # This searches for substrings because of forms such as --help=deploy.
-        elif any(spelling in typed for spelling in (name, *aliases)):
+        elif any(spelling in command_line for spelling in (name, *aliases)):
             contexts.append(parser.TaskContext(name, task, aliases))
     return Parser(initial=program.initial_context, contexts=contexts)
 
 
 def _parse_tasks(program: Program) -> None:
-    if not _is_ours(program):
+    if not _has_top_level_tasks(program):
         _invoke_parse_tasks(program)
         return
     program.core.unparsed = preprocess_argv.prepare(program.core.unparsed, sys.argv)
@@ -111,7 +111,7 @@ def _update_config(program: Program, merge: bool = True) -> None:
 
     It would crash on a syntax error that we can report with its line number.
     """
-    if not _is_ours(program):
+    if not _has_top_level_tasks(program):
         _invoke_update_config(program, merge)
         return
     flag = program.args.config

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from etcdops.errors import UsageError
-from etcdops.program_name import MANUAL
+from etcdops.program_name import MANUAL_DIR
 
 # The pages link to each other without docs/. A link may be copied with the punctuation
 # after it.
@@ -27,12 +27,12 @@ def read(link: str) -> str:
     match = re.fullmatch(LINK, link)
     assert match
     name, anchor = match.groups()
-    pages = sorted(page.name for page in MANUAL.glob("*.md"))
+    pages = sorted(page.name for page in MANUAL_DIR.glob("*.md"))
     if name not in pages:
         raise UsageError(
             f"the manual has no page {name}", hint=f"it has {', '.join(pages)}"
         )
-    page = (MANUAL / name).read_text(encoding="utf-8")
+    page = (MANUAL_DIR / name).read_text(encoding="utf-8")
     text = section(page, anchor) if anchor else page
     if not text:
         raise UsageError(

@@ -16,13 +16,13 @@ from invoke.parser import Argument, ParserContext
 from invoke.parser.parser import ParseMachine
 from invoke.tasks import Task
 
-from etcdops.cli.preprocess_argv import AS_TEXT, TAKE_KEYS
+from etcdops.cli.preprocess_argv import KEY_TASKS, LITERAL_MARKER
 from etcdops.cli.task import NOT_GIVEN, OpsTask
 
 # arguments that may be the name of a task
-ANY_WORD = {"name", "snapshot", "value", "which"}
+FREE_TEXT_ARGUMENTS = {"name", "snapshot", "value", "which"}
 # What people type as well, by argument: other tools have these flags.
-OTHER_FLAGS = {
+FLAG_ALIASES = {
     "at": "--time --date",
     "count": "--count-only -c",
     "dir": "--output --out",
@@ -38,7 +38,7 @@ OTHER_FLAGS = {
 # Global flags that must precede the tasks. After a task, Invoke would ignore them, so
 # `deploy -c other.yaml` would deploy the default cluster. For `backup --list`, it would
 # list the tasks.
-BEFORE_TASKS = {
+LEADING_ONLY_FLAGS = {
     "--collection",
     "-c",
     "--list",
@@ -57,12 +57,12 @@ UNSUPPORTED_FLAGS = {
     "warn-only": "omit it: continuing after a failed step could harm the cluster",
 }
 DRY_FLAGS = {"--dry", "-R"}
-TEXT = ("prefix", str)
+STRING_PREFIX_ARGUMENT = ("prefix", str)
 # Tasks that do something else without a value: an empty one is typed by scripts whose
 # variable is not set.
-TAKE_NOTHING_EMPTY = {"upgrade"}
+TASKS_REJECTING_EMPTY = {"upgrade"}
 # With these flags, restore-keys needs no prefix, and get no key.
-INSTEAD_OF_PREFIX = {"--namespace", "--object"}
+OBJECT_SELECTOR_FLAGS = {"--namespace", "--object"}
 _invoke_handle = ParseMachine.handle
 
 
@@ -71,33 +71,38 @@ class TaskContext(ParserContext):
 
     def __init__(self, name: str, task: Task[Any], aliases: Iterable[str] = ()) -> None:
         super().__init__(name, aliases, task.get_arguments())
-        ours = task if isinstance(task, OpsTask) else OpsTask
-        self.full_name = ours.full_name
+        ops_task = task if isinstance(task, OpsTask) else OpsTask
+        self.full_name = ops_task.full_name
         # Another project has added the task under a prefix, such as etcd.deploy.
         self.is_nested = name != self.full_name
-        self.optional = ours.optional_positional
+        self.optional = ops_task.optional_positional
         if self.optional and self.args[self.optional].default is None:
             self.args[self.optional].default = NOT_GIVEN
-        self.works_alone = ours.works_alone
-        if self.works_alone:
+        self.positionals_optional = ops_task.positionals_optional
+        if self.positionals_optional:
             for positional in self.positional_args:
                 positional.default = NOT_GIVEN
-        self.takes_several = ours.takes_several
-        for argument, flags in OTHER_FLAGS.items():
+        self.variadic = ops_task.variadic
+        for argument, flags in FLAG_ALIASES.items():
             # a prefix is a text for some tasks
-            if argument in self.args and (argument, self.args[argument].kind) != TEXT:
+            if (
+                argument in self.args
+                and (argument, self.args[argument].kind) != STRING_PREFIX_ARGUMENT
+            ):
                 for flag in set(flags.split()) - self.flags.keys():
                     self.flags.alias(flag, to=f"--{argument}")  # type: ignore
 
     def names_for(self, flag: str) -> list[str]:
-        """Keep the aliases in ``OTHER_FLAGS`` out of Invoke's help."""
+        """Keep the aliases in ``FLAG_ALIASES`` out of Invoke's help."""
         return [flag]
 
     def rejects(self, word: str, core: ParserContext) -> bool:
         """Return whether ``word`` is a global flag that must not follow this task."""
         if self.is_nested or word in self.flags or word not in core.flags:
             return False
-        return word in BEFORE_TASKS or core.flags[word].names[0] in UNSUPPORTED_FLAGS
+        return (
+            word in LEADING_ONLY_FLAGS or core.flags[word].names[0] in UNSUPPORTED_FLAGS
+        )
 
     def argument_for(self, word: str, tasks: Container[str]) -> Argument | None:
         """The argument that a word without a flag is for, if no required one is
@@ -109,12 +114,18 @@ class TaskContext(ParserContext):
         argument = self.args[self.optional] if self.optional else None
         if not argument or _is_flag(word) or self.missing_positional_args:
             return None
-        if self.works_alone:  # it takes any word, as a required argument does
-            free = (one for one in self.positional_args if one.raw_value is None)
-            return next(free, None)
-        if word in tasks and (self.is_nested or argument.name not in ANY_WORD):
+        if self.positionals_optional:  # it takes any word, as a required argument does
+            unset = (
+                positional
+                for positional in self.positional_args
+                if positional.raw_value is None
+            )
+            return next(unset, None)
+        if word in tasks and (
+            self.is_nested or argument.name not in FREE_TEXT_ARGUMENTS
+        ):
             return None
-        is_free = argument.raw_value is None or self.takes_several
+        is_free = argument.raw_value is None or self.variadic
         return argument if is_free else None
 
 
@@ -124,8 +135,8 @@ def _is_flag(word: str) -> bool:
 
 def handle(machine: Any, word: str) -> None:
     """Parse one word; this replaces Invoke's ``ParseMachine.handle``."""
-    if word.startswith(AS_TEXT):
-        _handle_text(machine, word.removeprefix(AS_TEXT))
+    if word.startswith(LITERAL_MARKER):
+        _handle_literal(machine, word.removeprefix(LITERAL_MARKER))
         return
     if isinstance(machine.context, TaskContext) and _consume(machine, word):
         return
@@ -141,7 +152,7 @@ def _consume(machine: Any, word: str) -> bool:
     is_own_flag = word in context.flags
     if word in ("--key", "--value") and is_own_flag and context.flags[word].got_value:
         machine.error(f"the {word.removeprefix('--')} is given twice")
-    if not word and context.full_name in TAKE_NOTHING_EMPTY:
+    if not word and context.full_name in TASKS_REJECTING_EMPTY:
         machine.error("the version is empty")
     if machine.waiting_for_flag_value:
         # With an unset variable, `--prefix $P --dry` would otherwise be a real run.
@@ -154,7 +165,7 @@ def _consume(machine: Any, word: str) -> bool:
     if context.rejects(word, machine.initial):
         machine.error(f"No idea what {word!r} is!")
     if context.missing_positional_args and _is_flag(word):
-        if word in {"-h", "--help"} or (word in INSTEAD_OF_PREFIX and is_own_flag):
+        if word in {"-h", "--help"} or (word in OBJECT_SELECTOR_FLAGS and is_own_flag):
             context.positional_args.clear()
         elif word in machine.initial.flags:
             machine.switch_to_flag(word)
@@ -168,7 +179,7 @@ def _consume(machine: Any, word: str) -> bool:
     return False
 
 
-def _handle_text(machine: Any, text: str) -> None:
+def _handle_literal(machine: Any, text: str) -> None:
     """Parse a key or a value that may look like a flag."""
     context = machine.context
     if machine.waiting_for_flag_value:
@@ -176,7 +187,7 @@ def _handle_text(machine: Any, text: str) -> None:
             machine.see_value(text)
         except ValueError:
             machine.error(f"{machine.flag} takes a number, not {text!r}")
-    elif context.name not in TAKE_KEYS:
+    elif context.name not in KEY_TASKS:
         machine.error(f"{context.name} accepts nothing after --")
     elif context.missing_positional_args:
         machine.see_positional_arg(text)

@@ -7,14 +7,14 @@ import re
 from collections.abc import Sequence
 
 # Stands before a word that is no flag, whatever it looks like. Nobody can type it.
-AS_TEXT = "\0"
-TAKE_KEYS = {"keys", "get", "put", "del", "watch", "who", "restore-keys", "config"}
+LITERAL_MARKER = "\0"
+KEY_TASKS = {"keys", "get", "put", "del", "watch", "who", "restore-keys", "config"}
 DASH_HINT = "a key or a value that begins with a dash stands after --, flags before it"
 # -5, -dash/a, -----BEGIN, '- item'; but -f/etc/a.yaml is a flag with its value
-NO_FLAG = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")
+DASHED_LITERAL = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")
 TIME_FLAGS = ("--at", "--since", "--time", "--date")
 # What belongs to the time before it, also if they do not make one together
-REST_OF_A_TIME = re.compile(
+TIME_CONTINUATION = re.compile(
     r"\d\d?[:.h]\d\d(?!\.\d+\.)[\d:.,+-]*"
     r"|[ap]m|ago|morning|(after)?noon|evening|(mid)?night",
     re.IGNORECASE,
@@ -27,21 +27,21 @@ def prepare(words: Sequence[str], argv: list[str]) -> list[str]:
     A task that takes keys also gets those after ``--``. That is removed from ``argv``
     then, because other tasks refuse it.
     """
-    if _passes_words_on(words, argv):
+    if _forwards_arguments(words, argv):
         end = argv.index("--") if "--" in argv else len(argv)
         argv.insert(end - len(words) + 1, "--")
         return [words[0]]
     joined = _join_times(words)
-    if not words or words[0] not in TAKE_KEYS:
+    if not words or words[0] not in KEY_TASKS:
         return joined
-    prepared = [part for word in joined for part in _mark_text(word)]
+    prepared = [part for word in joined for part in _mark_literal(word)]
     if "--" in argv:
-        prepared += [AS_TEXT + word for word in argv[argv.index("--") + 1 :]]
+        prepared += [LITERAL_MARKER + word for word in argv[argv.index("--") + 1 :]]
         argv[:] = [word for word in argv if word != "--"]
     return prepared
 
 
-def _passes_words_on(words: Sequence[str], argv: Sequence[str]) -> bool:
+def _forwards_arguments(words: Sequence[str], argv: Sequence[str]) -> bool:
     """Return whether all words after the task belong to etcdctl or ssh.
 
     For these tasks the two dashes are optional: `inv etcdctl member list`.
@@ -53,12 +53,12 @@ def _passes_words_on(words: Sequence[str], argv: Sequence[str]) -> bool:
     return not has_own_flag and words[1] not in ("-h", "--help")
 
 
-def _mark_text(word: str) -> list[str]:
-    if NO_FLAG.match(word):
-        return [AS_TEXT + word]
+def _mark_literal(word: str) -> list[str]:
+    if DASHED_LITERAL.match(word):
+        return [LITERAL_MARKER + word]
     # Invoke takes the --hex in --value=--hex for the next flag
     if with_value := re.fullmatch(r"(--[a-z]+)=(-.*)", word, re.DOTALL):
-        return [with_value[1], AS_TEXT + with_value[2]]
+        return [with_value[1], LITERAL_MARKER + with_value[2]]
     return [word]
 
 
@@ -70,28 +70,28 @@ def _join_times(words: Sequence[str]) -> list[str]:
         word = rest.pop(0)
         flag, _, value = word.partition("=")
         time = value if flag in TIME_FLAGS else ""
-        is_of_restore = "restore" in joined and not word.startswith("-")
-        if is_of_restore or (joined and joined[-1] in TIME_FLAGS):
+        is_restore_argument = "restore" in joined and not word.startswith("-")
+        if is_restore_argument or (joined and joined[-1] in TIME_FLAGS):
             time = word
-        more = _words_of_time(time, rest) if time else 0
-        joined.append(" ".join([word, *rest[:more]]))
-        del rest[:more]
+        extra_count = _count_time_words(time, rest) if time else 0
+        joined.append(" ".join([word, *rest[:extra_count]]))
+        del rest[:extra_count]
     return joined
 
 
-def _words_of_time(begin: str, following: Sequence[str]) -> int:
+def _count_time_words(first_word: str, following: Sequence[str]) -> int:
     """How many of the ``following`` words belong to the time that starts with
-    ``begin``."""
+    ``first_word``."""
     # --list and completion must not wait for this module
-    from etcdops.remote.runs.time_formats import is_spelling, is_time
+    from etcdops.remote.runs.time_formats import is_time, matches_time_format
 
     count = 0
-    text = begin
+    text = first_word
     for number, word in enumerate(following, 1):
         if word.startswith("--"):  # to compile all spellings takes 50 ms
             break
-        is_rest = REST_OF_A_TIME.fullmatch(word) and number == count + 1
-        if is_spelling(f"{text} {word}") or (is_rest and is_time(text)):
+        is_continuation = TIME_CONTINUATION.fullmatch(word) and number == count + 1
+        if matches_time_format(f"{text} {word}") or (is_continuation and is_time(text)):
             count = number
         text += f" {word}"
     return count

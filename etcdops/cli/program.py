@@ -25,7 +25,7 @@ from etcdops.cli import completion, help_text, invoke_hooks, parser, usage
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask
 from etcdops.output import discard, printable
-from etcdops.output.terminal import Screen
+from etcdops.output.terminal import TerminalInfo
 
 
 class Inv(Program):
@@ -69,14 +69,14 @@ class Inv(Program):
     def _complete(self) -> None:
         """Answer ``--complete -- inv WORDS``, which a shell runs for the Tab key."""
         typed = self.argv[self.argv.index("--") + 2 :] if "--" in self.argv else []
-        offers = completion.offers(
+        candidates = completion.candidates(
             typed,
             self.initial_context,
             list(self.collection.task_names),
             lambda name: parser.TaskContext(name, self.collection[name]),
-            config_path(completion.named_config(typed)),
+            config_path(completion.config_argument(typed)),
         )
-        print("\n".join(offers))  # noqa: T201
+        print("\n".join(candidates))  # noqa: T201
         raise Exit
 
     def task_args(self) -> list[Argument]:
@@ -116,8 +116,8 @@ class Inv(Program):
         custom = [name for name, task in tasks.items() if not isinstance(task, OpsTask)]
         groups = GROUPS | ({"Your own tasks": " ".join(custom)} if custom else {})
         descriptions = {name: helpline(task) or "" for name, task in tasks.items()}
-        width = Screen.of(sys.stdout).width
-        print(help_text.grouped(groups, descriptions, self.name, width))  # noqa: T201
+        width = TerminalInfo.of(sys.stdout).width
+        print(help_text.format_task_list(groups, descriptions, self.name, width))  # noqa: T201
 
     def list_flat(self) -> None:
         """``--list``: the tasks of an operator in groups, or all of one collection."""
@@ -132,10 +132,10 @@ class Inv(Program):
         if not isinstance(context, parser.TaskContext):
             super().print_task_help(name)
             return
-        call = f"{self.name} {name} {help_text.usage(context)}"
+        synopsis = f"{self.name} {name} {help_text.usage(context)}"
         description = inspect.getdoc(self.collection[name]) or ""
-        width = Screen.of(sys.stdout).width
-        print(f"{help_text.of_task(call, description, width)}\n")  # noqa: T201
+        width = TerminalInfo.of(sys.stdout).width
+        print(f"{help_text.format_task_help(synopsis, description, width)}\n")  # noqa: T201
         flags = [
             (flag, program_name.with_typed_name(text))
             for flag, text in help_text.flags(context)
@@ -152,12 +152,12 @@ def main() -> None:
     code: object = 1  # as after an exception that nobody has caught
     # Exit handlers run in reverse order: _end() spares us the hooks' wait for threads.
     invoke_hooks.install()
-    atexit.register(lambda: _end(code))
+    atexit.register(lambda: _at_exit(code))
     try:
         _run_program()
         code = 0
-    except SystemExit as ended:
-        code = ended.code or 0
+    except SystemExit as system_exit:
+        code = system_exit.code or 0
         raise
 
 
@@ -173,7 +173,7 @@ def _run_program() -> None:
         discard(sys.stdout)
 
 
-def _end(code: object) -> None:
+def _at_exit(code: object) -> None:
     """Ignore Ctrl-C from now on: the task has ended, and a success must not look like
     an interrupted run."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

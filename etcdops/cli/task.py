@@ -28,7 +28,7 @@ from etcdops.recovery.project_dir.policy import Sync
 if TYPE_CHECKING:
     from etcdops.remote.runs.client_impact import Effect
     from etcdops.remote.runs.run import Run as Run
-    from etcdops.tasks.applications.hooks import Watch
+    from etcdops.tasks.applications.hooks import ApplicationHooks
 else:
     # for the annotations of tasks: --list and completion must not wait for the real one
     Run = Any
@@ -54,9 +54,9 @@ FLAGS = {  # that several tasks have, with their help
 MAX_GAP = 5.0  # seconds
 # new objects after which the garbage collector runs: the task still loads the modules
 # that it needs
-GARBAGE = 50_000
+GC_THRESHOLD = 50_000
 # a task with one of these changes something: it needs the cluster to itself
-CHANGING = {"dry_run", "yes"}
+MUTATING_FLAGS = {"dry_run", "yes"}
 DEVELOPER_PACKAGE = "etcdops_dev"  # the name under which dev/ is imported
 
 
@@ -70,11 +70,11 @@ class OpsTask(Task[Any]):
     full_name = ""  # such as snapshot.list, whatever another project calls the task
     sync: Sync | None = None
     optional_positional = ""
-    works_alone = False  # its required arguments may be left out, too
-    takes_several = False  # this argument gets all further words
+    positionals_optional = False  # its required arguments may be left out, too
+    variadic = False  # this argument gets all further words
 
     @property
-    def row(self) -> str:
+    def runtime_support_key(self) -> str:
         """The task's name in hosts/runtime_support.py."""
         return "lab.*" if self.full_name.startswith("lab.") else self.full_name
 
@@ -91,11 +91,11 @@ class OpsTask(Task[Any]):
 def task(
     *flags: str,
     positional: str = "",
-    works_alone: bool = False,
-    takes_several: bool = False,
+    positionals_optional: bool = False,
+    variadic: bool = False,
     canary: bool | None = None,
     words: bool = False,
-    makes_config: bool = False,
+    creates_config: bool = False,
     read_only: bool = False,
     unless: Collection[str] = (),
     sync: Sync | None = None,
@@ -111,13 +111,13 @@ def task(
 
     ``flags``: keys of ``FLAGS``; their values reach the function through ``run``.
     ``positional``: an argument that an earlier release required.
-    ``works_alone``: arguments without a default may be omitted, and are then None.
-    ``takes_several``: the first argument with a default gets all further words, with
+    ``positionals_optional``: arguments without a default may be omitted, and are then None.
+    ``variadic``: the first argument with a default gets all further words, with
         commas between them.
     ``canary``: the task changes a cluster while clients write. It has the flags
         ``--canary``, with this default, and ``--max-gap``.
     ``words``: it takes the words after ``--``.
-    ``makes_config``: it can begin without a config.yaml, and writes one.
+    ``creates_config``: it can begin without a config.yaml, and writes one.
     ``read_only``: it changes nothing, so it may run under Invoke's ``--dry``.
     ``unless``: arguments with which a read-only task does change something.
     ``sync``: how it syncs the project directory with the store. Without it, a task
@@ -126,7 +126,7 @@ def task(
     defaults: dict[str, object] = dict.fromkeys(flags, False)
     if "without" in flags:
         defaults["without"] = ""
-    changes = not CHANGING.isdisjoint(flags)
+    changes = not MUTATING_FLAGS.isdisjoint(flags)
     if changes:
         defaults["break_lock"] = False
         sync = sync or Sync.DEFAULT
@@ -145,35 +145,39 @@ def task(
             from etcdops.remote.ssh import echo
 
             gc.freeze()
-            gc.set_threshold(GARBAGE)
+            gc.set_threshold(GC_THRESHOLD)
             gc.enable()
-            given = _bind(body, context, args, kwargs)
+            arguments = _bind(body, context, args, kwargs)
             is_dry = context.config.run.dry
             is_echoed = context.config.run.echo
-            if is_dry and "dry_run" in given:
-                given["dry_run"] = True
-            elif is_dry and (not read_only or any(given[name] for name in unless)):
+            if is_dry and "dry_run" in arguments:
+                arguments["dry_run"] = True
+            elif is_dry and (not read_only or any(arguments[name] for name in unless)):
                 _refuse_dry(task_.full_name)
-            applications = _Applications()
+            applications = _ApplicationListener()
             run = Run(
-                config_path(context.config._runtime_path, makes_config=makes_config),
-                words=_words(),
+                config_path(
+                    context.config._runtime_path, creates_config=creates_config
+                ),
+                words=_arguments_after_dashes(),
                 command=program_name.typed_command(),
-                task=task_.row,
+                task=task_.runtime_support_key,
                 listener=applications,
-                **{flag: given.pop(flag) for flag in flags},
+                **{flag: arguments.pop(flag) for flag in flags},
             )
             run.dry_run |= bool(is_dry)  # also for a read-only task
-            break_lock = given.pop("break_lock", False)
+            break_lock = arguments.pop("break_lock", False)
             # one that only looks changes nothing, and waits for nobody
-            changing = changes and not (run.dry_run or given.get("plan"))
+            locked_operation = changes and not (run.dry_run or arguments.get("plan"))
             name = task_.full_name
             with (
-                ignore_write_errors() if changing else nullcontext(),
-                boundary(run),
+                ignore_write_errors() if locked_operation else nullcontext(),
+                error_boundary(run),
                 echo.printing(run.ui.echo) if is_echoed else nullcontext(),
                 # TERM and HUP must not leave a plain database in a workspace
-                run.interrupts if is_product and not changing else nullcontext(),
+                run.interrupts
+                if is_product and not locked_operation
+                else nullcontext(),
                 spinner.during(name) if is_product else nullcontext(),
             ):
                 if run.words and not words:
@@ -182,30 +186,34 @@ def task(
                         hint="write all flags before it",
                     )
                 with (
-                    run.changing(name, break_lock=break_lock)
-                    if changing
+                    run.locked_operation(name, break_lock=break_lock)
+                    if locked_operation
                     else closing(run)
                 ):
                     if canary is not None:
-                        run.set_canary(given.pop("canary"), given.pop("max_gap"))
+                        run.set_canary(
+                            arguments.pop("canary"), arguments.pop("max_gap")
+                        )
                     try:
-                        with synced(run, sync, is_dry=changes and not changing):
-                            function(run, **given)
+                        with synced(run, sync, is_dry=changes and not locked_operation):
+                            function(run, **arguments)
                             if applications.watch:
                                 applications.watch.report(run)
                     finally:
                         run.show_left_to_do()
 
         signature = inspect.signature(function)
-        _, *own = signature.parameters.values()
+        _, *own_parameters = signature.parameters.values()
         added = [
             inspect.Parameter(flag, inspect.Parameter.KEYWORD_ONLY, default=default)
             for flag, default in defaults.items()
         ]
         parameters = [
             # for Invoke, an argument whose default is None is required
-            item.replace(default=NOT_GIVEN) if item.default is None else item
-            for item in (*signature.parameters.values(), *added)
+            parameter.replace(default=NOT_GIVEN)
+            if parameter.default is None
+            else parameter
+            for parameter in (*signature.parameters.values(), *added)
         ]
         body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
         texts = {**help, **{flag: FLAGS[flag] for flag in defaults}}
@@ -214,20 +222,27 @@ def task(
             body,
             name=function.__name__.strip("_").replace("_", "-"),
             positional=[
-                item.name
-                for item in own
-                if item.default is item.empty or item.name == positional
+                parameter.name
+                for parameter in own_parameters
+                if parameter.default is parameter.empty or parameter.name == positional
             ],
             auto_shortflags=False,
             help={key.replace("_", "-"): text for key, text in texts.items()},
         )
-        first = next((item for item in own if item.default is not item.empty), None)
+        first = next(
+            (
+                parameter
+                for parameter in own_parameters
+                if parameter.default is not parameter.empty
+            ),
+            None,
+        )
         if first and isinstance(first.default, str | None):
             task_.optional_positional = first.name
         task_.full_name = task_.name
         task_.sync = sync
-        task_.works_alone = works_alone
-        task_.takes_several = takes_several
+        task_.positionals_optional = positionals_optional
+        task_.variadic = variadic
         return task_
 
     return decorate
@@ -273,7 +288,7 @@ def synced(
     return syncing(run, policy, is_dry=is_dry)
 
 
-def may_harm(task: Task[Any]) -> bool:
+def is_destructive(task: Task[Any]) -> bool:
     """Whether a task can delete or replace something for good.
 
     These ask before they do it, except for a few whose whole purpose it is.
@@ -284,24 +299,24 @@ def may_harm(task: Task[Any]) -> bool:
     return "yes" in names or task.name in {"prune", "compact", "down"}
 
 
-class _Applications:
+class _ApplicationListener:
     """Loads applications/ when a plan first affects clients: most runs have none."""
 
-    watch: Watch | None = None
+    watch: ApplicationHooks | None = None
 
     def announce(self, run: Run, effects: set[Effect]) -> None:
         from etcdops.tasks.applications.key_patterns import may_concern_application
 
         if not any(map(may_concern_application, effects)):
             return
-        from etcdops.tasks.applications.hooks import Watch
+        from etcdops.tasks.applications.hooks import ApplicationHooks
 
-        self.watch = self.watch or Watch()
+        self.watch = self.watch or ApplicationHooks()
         self.watch.announce(run, effects)
 
 
 @contextmanager
-def boundary(run: Run) -> Iterator[None]:
+def error_boundary(run: Run) -> Iterator[None]:
     """Expected errors become lines on stderr and an exit code; Ctrl-C becomes 130."""
     try:
         yield
@@ -324,13 +339,13 @@ def boundary(run: Run) -> Iterator[None]:
         raise Exit(code=0) from None
 
 
-def end(code: int) -> None:
+def exit_on_failure(code: int) -> None:
     """End with ``code``, the exit code of another program that the task has run."""
     if code:
         raise Exit(code=code)
 
 
-def _words() -> tuple[str, ...]:
+def _arguments_after_dashes() -> tuple[str, ...]:
     """The words after ``--`` as they were typed.
 
     Invoke joins them with spaces, which loses their quotes.
@@ -358,7 +373,7 @@ def complete_environment() -> None:
     except RuntimeError:
         home = Path("/")  # as Docker does it; only root can put a .ssh/config there
         os.environ["HOME"] = str(home)
-    if not any(os.access(folder, os.W_OK) for folder in (home, home / ".cache")):
+    if not any(os.access(directory, os.W_OK) for directory in (home, home / ".cache")):
         os.environ.setdefault(
             "XDG_CACHE_HOME", str(paths.PROJECT / ".etcdops" / "cache")
         )

@@ -13,12 +13,12 @@ from invoke.parser import ParserContext
 from invoke.program import Program
 
 from etcdops.cli import did_you_mean, preprocess_argv
-from etcdops.cli.task import OpsTask, may_harm
+from etcdops.cli.task import OpsTask, is_destructive
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
 
 # Patterns of Invoke's messages, and their replacements
-REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
+MESSAGE_REWRITES: dict[str, str | Callable[[re.Match[str]], str]] = {
     r"<Argument: (\S+).*?>": lambda match: f"--{match[1].replace('_', '-')}",
     r"^Flag (\S+) needed value and was not given one": r"\1 needs a value",
     r"^'.*' did not receive required positional arguments: ": "missing: ",
@@ -26,7 +26,7 @@ REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
 }
 
 # Hints for a missing argument, by task
-EXAMPLES = {
+MISSING_ARGUMENT_HINTS = {
     "put": (
         "to read the value from a file: `inv put KEY - < FILE`; a value that begins"
         " with a dash stands after --"
@@ -68,8 +68,8 @@ class _Explainer:
 
         ``context`` has no name if the error is outside the arguments of a task.
         """
-        for pattern, plain in REWORDED.items():
-            message = re.sub(pattern, plain, message)
+        for pattern, replacement in MESSAGE_REWRITES.items():
+            message = re.sub(pattern, replacement, message)
         task_name = context.name or ""
         hint = (
             f"`inv {task_name} --help`"
@@ -77,7 +77,7 @@ class _Explainer:
             else "to list the tasks: `inv --list`"
         )
         if message.startswith("missing: "):
-            hint = EXAMPLES.get(task_name, hint)
+            hint = MISSING_ARGUMENT_HINTS.get(task_name, hint)
         if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
             message, hint = self._explain_unknown(unknown[1], context, hint)
         return UsageError(message.rstrip(".!"), hint=hint)
@@ -91,32 +91,38 @@ class _Explainer:
             # Invoke has cut a value such as -foo into letters
             if task_name == "put" and not word.startswith("--"):
                 return f"unknown flag '{word}'", preprocess_argv.DASH_HINT
-            if task_name in preprocess_argv.TAKE_KEYS:
+            if task_name in preprocess_argv.KEY_TASKS:
                 hint = preprocess_argv.DASH_HINT
             # of the program's flags, only these mean something after a task
             flags = [*context.flags, "--config", "--help"]
             known = flags if task_name else self._program.initial_context.flags
-            if meant := did_you_mean.similar_flag(word, known):
-                hint = f"did you mean {', '.join(meant)}? {hint}"
-            instead = did_you_mean.instead_of_flag(
+            if matches := did_you_mean.similar_flags(word, known):
+                hint = f"did you mean {', '.join(matches)}? {hint}"
+            suggestion = did_you_mean.hint_for_flag(
                 task_name, word, self._value_of(word)
             )
-            instead = instead or self._task_with(task_name, word.lstrip("-"))
-            return f"unknown flag '{word}'", instead or hint
+            suggestion = suggestion or self._suggest_for_phrase(
+                task_name, word.lstrip("-")
+            )
+            return f"unknown flag '{word}'", suggestion or hint
         if task_name:
-            instead = self._task_with(task_name, word)
-            instead = instead or did_you_mean.instead_of_word(task_name, word)
-            return f"unknown word '{word}'", instead or hint
-        return f"unknown task '{word}'", self._task_for(word) or hint
+            suggestion = self._suggest_for_phrase(task_name, word)
+            suggestion = suggestion or did_you_mean.hint_for_argument(task_name, word)
+            return f"unknown word '{word}'", suggestion or hint
+        return f"unknown task '{word}'", self._suggest_task(word) or hint
 
-    def _task_with(self, task_name: str, word: str) -> str:
+    def _suggest_for_phrase(self, task_name: str, word: str) -> str:
         """Suggest the task meant by a phrase such as ``backup --list``."""
         if not task_name:
             return ""
         phrase = f"{task_name} {word}"
-        meant = did_you_mean.same_words(phrase, self._collection.task_names)
-        answer = f"`inv {meant[0]}`" if meant else did_you_mean.task_for(phrase)
-        return "" if answer == f"`inv {task_name}`" else answer
+        matches = did_you_mean.tasks_with_same_words(
+            phrase, self._collection.task_names
+        )
+        suggestion = (
+            f"`inv {matches[0]}`" if matches else did_you_mean.hint_for_task(phrase)
+        )
+        return "" if suggestion == f"`inv {task_name}`" else suggestion
 
     def _value_of(self, flag: str) -> str:
         """Return the value typed for an unknown flag: '1h' in ``--every 1h``."""
@@ -127,28 +133,32 @@ class _Explainer:
                 return word.partition("=")[2]
         return ""
 
-    def _task_for(self, word: str) -> str:
+    def _suggest_task(self, word: str) -> str:
         """Suggest a task for the unknown task name ``word``."""
         after = self._argv[self._argv.index(word) + 1 :] if word in self._argv else []
         names = list(self._collection.task_names)
-        meant = did_you_mean.same_words(f"{word} {after[0]}", names) if after else []
-        if not meant and (answer := did_you_mean.task_for(word, *after)):
-            is_phrase = after and did_you_mean.task_for(f"{word} {after[0]}")
-            return self._with_words(answer, after[1:] if is_phrase else after)
-        harmful = [name for name in names if may_harm(self._collection[name])]
-        meant = meant or did_you_mean.similar(word, names, harmful)
-        if not meant:
+        matches = (
+            did_you_mean.tasks_with_same_words(f"{word} {after[0]}", names)
+            if after
+            else []
+        )
+        if not matches and (suggestion := did_you_mean.hint_for_task(word, *after)):
+            is_phrase = after and did_you_mean.hint_for_task(f"{word} {after[0]}")
+            return self._with_argument(suggestion, after[1:] if is_phrase else after)
+        harmful = [name for name in names if is_destructive(self._collection[name])]
+        matches = matches or did_you_mean.similar(word, names, harmful)
+        if not matches:
             texts = {name: self._collection[name].__doc__ or "" for name in names}
-            meant = did_you_mean.that_mention(word, texts)
-        if not meant:
+            matches = did_you_mean.tasks_mentioning(word, texts)
+        if not matches:
             return ""
-        return f"did you mean {', '.join(meant)}? to list the tasks: `inv --list`"
+        return f"did you mean {', '.join(matches)}? to list the tasks: `inv --list`"
 
-    def _with_words(self, answer: str, words: list[str]) -> str:
+    def _with_argument(self, suggestion: str, words: list[str]) -> str:
         """Carry the typed argument over to a suggestion, if its task takes one."""
-        name = answer.strip("`").removeprefix("inv ")
+        name = suggestion.strip("`").removeprefix("inv ")
         task = self._collection[name] if name in self._collection.task_names else None
-        takes_one = isinstance(task, OpsTask) and task.optional_positional
-        if takes_one and words and not words[0].startswith("-"):
+        takes_argument = isinstance(task, OpsTask) and task.optional_positional
+        if takes_argument and words and not words[0].startswith("-"):
             return f"`inv {name} {shlex.quote(words[0])}`"
-        return answer
+        return suggestion

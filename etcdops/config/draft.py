@@ -20,8 +20,8 @@ from etcdops.config.load import (
     ConfigError,
     Problem,
     check_values,
+    parse_values,
     read_file,
-    values_in,
 )
 from etcdops.config.settings import Config
 from etcdops.config.values import Values, is_within
@@ -44,7 +44,7 @@ class Draft:
     def read(cls, path: Path) -> Draft:
         """``ConfigError`` only if the file is no valid YAML."""
         content = read_file(path)
-        return cls(path, values_in(file_encoding.decode(content), path), content)
+        return cls(path, parse_values(file_encoding.decode(content), path), content)
 
     @cached_property
     def config(self) -> Config | None:
@@ -54,10 +54,10 @@ class Draft:
     @property
     def valid_part(self) -> Config | None:
         """Without the settings that have mistakes; None if these are needed."""
-        left = self.values
+        remaining = self.values
         for problem in self._problems:
-            left = values.without(left, problem.key)
-        return replace(self, values=left).config
+            remaining = values.without(remaining, problem.key)
+        return replace(self, values=remaining).config
 
     @cached_property
     def _problems(self) -> list[Problem]:
@@ -68,14 +68,14 @@ class Draft:
         return []
 
     @property
-    def mistakes(self) -> list[str]:
+    def errors(self) -> list[str]:
         return [problem.text for problem in self._problems]
 
     def with_typed(self, key: str, typed: str) -> Draft:
         """Take ``typed`` as a number, a list and so on if it looks like one, and if the
         setting takes that; otherwise as text. ``UsageError`` if it is not valid."""
         try:
-            return self.with_value(key, value_of(typed))
+            return self.with_value(key, parse_value(typed))
         except UsageError:
             with suppress(UsageError):
                 return self.with_value(key, typed)
@@ -95,36 +95,38 @@ class Draft:
 
     def _checked(self, new: Values, key: str) -> Draft:
         draft = replace(self, values=new)
-        mistakes = [
+        errors = [
             problem.text
             for problem in draft._problems
             if problem not in self._problems or is_within(problem.key, key)
         ]
-        if mistakes:
-            raise UsageError("; ".join(mistakes))
+        if errors:
+            raise UsageError("; ".join(errors))
         return draft
 
-    def write(self, what: str, *, only_check: bool = False) -> None:
-        """Change the lines of the file that differ, unless ``only_check``.
+    def write(self, action: str, *, check_only: bool = False) -> None:
+        """Change the lines of the file that differ, unless ``check_only``.
 
-        ``what`` is for the error: what was to be done.
+        ``action`` is for the error: what was to be done.
         """
         target = self.path.resolve()
         edit_config.require_writable(target)
         text = file_encoding.decode(self.content)
         try:
-            text = yaml_edit.rewrite(text, values_in(text, self.path), self.values)
-            is_right = values_in(text, self.path) == self.values
+            text = yaml_edit.rewrite(text, parse_values(text, self.path), self.values)
+            is_faithful = parse_values(text, self.path) == self.values
         except (ConfigError, LookupError, ValueError, YAMLError):
-            raise edit_config.cannot(self.path, what, edit_config.UNUSUAL) from None
-        if not is_right:
-            raise edit_config.cannot(self.path, what, edit_config.SIDE_EFFECT)
-        if not only_check:
+            raise edit_config.edit_error(
+                self.path, action, edit_config.UNSUPPORTED_SYNTAX
+            ) from None
+        if not is_faithful:
+            raise edit_config.edit_error(self.path, action, edit_config.SIDE_EFFECT)
+        if not check_only:
             new = file_encoding.encode(text, self.content)
             edit_config.replace_file(target, self.content, new)
 
 
-def value_of(typed: str) -> object:
+def parse_value(typed: str) -> object:
     """The number, truth, list or mapping that ``typed`` looks like, else the text."""
     if re.fullmatch(r"-?(0|[1-9]\d*)|true|false|\[.*\]|\{.*\}", typed):
         # It may be a command for the shell: [ -e a ] && b [c]

@@ -20,8 +20,8 @@ from etcdops.config.load import (
     ConfigError,
     check_values,
     parse_config,
+    parse_values,
     read_file,
-    values_in,
 )
 from etcdops.config.settings import Config, Member
 from etcdops.config.values import with_value
@@ -29,7 +29,7 @@ from etcdops.errors import Refused, UsageError
 
 # why an edit is not possible
 SIDE_EFFECT = "another setting would change as well"
-UNUSUAL = "it is written in a way that etcdops cannot edit"
+UNSUPPORTED_SYNTAX = "it is written in a way that etcdops cannot edit"
 
 
 @dataclass(frozen=True)
@@ -52,16 +52,16 @@ def replace_file(path: Path, old: bytes, new: bytes) -> None:
     """
     with atomic_file.locked(path.parent):
         if not path.exists() or path.read_bytes() != old:
-            raise _changed(path)
-        known = path.stat()
-        mode = stat.S_IMODE(known.st_mode)
-        owner = (known.st_uid, known.st_gid)
+            raise _concurrent_change_error(path)
+        file_stat = path.stat()
+        mode = stat.S_IMODE(file_stat.st_mode)
+        owner = (file_stat.st_uid, file_stat.st_gid)
         atomic_file.write([atomic_file.NewFile(path, new, mode, owner)])
 
 
 def add_member(config: Config, member: Member) -> Edit:
     """Add ``member`` after the others."""
-    _require_free(member, config.members)
+    _require_unique(member, config.members)
     return _edit(
         config,
         config.with_members([*config.members, member]),
@@ -93,7 +93,7 @@ def replace_member(config: Config, name: str, member: Member) -> Edit:
     index = config.names.index(name)
     before = config.members[:index]
     after = config.members[index + 1 :]
-    _require_free(member, before + after)
+    _require_unique(member, before + after)
     address = member.address
     if member == config.members[index].model_copy(update={"address": address}):
         return _edit(
@@ -129,19 +129,21 @@ def change_release(
 def change_settings(config: Config, changes: Mapping[str, object]) -> Edit:
     """Set the values of these keys, such as ``backup.dir``. ``UsageError`` if one is
     not valid."""
-    old = new = values_in(file_encoding.decode(read_file(config.path)), config.path)
+    old = new = parse_values(file_encoding.decode(read_file(config.path)), config.path)
     for key, value in changes.items():
         new = with_value(new, key, value)
     try:
-        wanted = check_values(new, config.path)
+        expected = check_values(new, config.path)
     except ConfigError as error:
-        mistakes = [problem.text for problem in error.problems]
-        raise UsageError("; ".join(mistakes)) from None
-    what = f"set {', '.join(changes)}"
-    return _edit(config, wanted, what, lambda text: yaml_edit.rewrite(text, old, new))
+        errors = [problem.text for problem in error.problems]
+        raise UsageError("; ".join(errors)) from None
+    action = f"set {', '.join(changes)}"
+    return _edit(
+        config, expected, action, lambda text: yaml_edit.rewrite(text, old, new)
+    )
 
 
-def _require_free(new: Member, members: Sequence[Member]) -> None:
+def _require_unique(new: Member, members: Sequence[Member]) -> None:
     """``UsageError`` if one of ``members`` has the name or the address of ``new``."""
     for member in members:
         if member.name == new.name:
@@ -154,32 +156,32 @@ def _require_free(new: Member, members: Sequence[Member]) -> None:
 
 def _edit(
     config: Config,
-    wanted: Config,
-    what: str,
+    expected: Config,
+    action: str,
     change: Callable[[str], str],
 ) -> Edit:
     """Let ``change`` edit the text. ``UsageError`` if the file is not writable, or the
-    result does not mean ``wanted``.
+    result does not mean ``expected``.
 
-    ``what`` is for that error: what was to be done.
+    ``action`` is for that error: what was to be done.
     """
     path = config.path.resolve()
     old = _read(config, path)
     try:
         text = change(file_encoding.decode(old))
-        if parse_config(text, config.path) == wanted:
-            return Edit(path, old, file_encoding.encode(text, old), wanted)
-        why = SIDE_EFFECT
+        if parse_config(text, config.path) == expected:
+            return Edit(path, old, file_encoding.encode(text, old), expected)
+        reason = SIDE_EFFECT
     except (ConfigError, LookupError, ValueError, YAMLError) as error:
-        why = UNUSUAL
+        reason = UNSUPPORTED_SYNTAX
         if isinstance(error, ConfigError) and error.problems[0].key:
-            why = error.problems[0].message
-    raise cannot(config.path, what, why)
+            reason = error.problems[0].message
+    raise edit_error(config.path, action, reason)
 
 
-def cannot(path: Path, what: str, why: str) -> UsageError:
+def edit_error(path: Path, action: str, reason: str) -> UsageError:
     return UsageError(
-        f"{path}: cannot {what}: {why}",
+        f"{path}: cannot {action}: {reason}",
         hint="edit the file yourself, then run the same command again",
     )
 
@@ -191,11 +193,11 @@ def _read(config: Config, path: Path) -> bytes:
     """
     try:
         data = path.read_bytes()
-        same = parse_config(file_encoding.decode(data), config.path) == config
+        is_unchanged = parse_config(file_encoding.decode(data), config.path) == config
     except (OSError, ConfigError):
-        same = False
-    if not same:
-        raise _changed(path)
+        is_unchanged = False
+    if not is_unchanged:
+        raise _concurrent_change_error(path)
     require_writable(path)
     return data
 
@@ -213,7 +215,7 @@ def require_writable(path: Path) -> None:
         )
 
 
-def _changed(path: Path) -> Refused:
+def _concurrent_change_error(path: Path) -> Refused:
     return Refused(
         f"{path}: was changed while this ran, so it was not written",
         hint="run the same command again",

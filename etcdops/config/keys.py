@@ -32,8 +32,8 @@ def section_in(field: FieldInfo) -> type[Section] | None:
 def _fields(section: type[Section], prefix: str) -> Iterator[tuple[str, FieldInfo]]:
     for name, field in section.model_fields.items():
         if inner := section_in(field):
-            mark = "[]" if get_origin(field.annotation) is list else ""
-            yield from _fields(inner, f"{prefix}{name}{mark}.")
+            suffix = "[]" if get_origin(field.annotation) is list else ""
+            yield from _fields(inner, f"{prefix}{name}{suffix}.")
         else:
             yield prefix + name, field
 
@@ -48,7 +48,7 @@ def all_keys(version: str) -> list[str]:
     return [*own, *(f"{ETCD_SETTINGS}.{name}" for name in sorted(flags.known(version)))]
 
 
-def whole_key(key: str) -> str:
+def full_key(key: str) -> str:
     """A setting of etcd needs no section: snapshot-count is
     cluster.settings.snapshot-count."""
     return f"{ETCD_SETTINGS}.{key}" if flags.is_setting(key) else key
@@ -57,8 +57,8 @@ def whole_key(key: str) -> str:
 def field_name(key: str) -> str:
     """The name in ``FIELDS`` that ``key`` belongs to, or '': cluster.unit for
     cluster.unit.Service.Nice, and members[].ssh for members[0].ssh."""
-    general = re.sub(r"^members\[\d+\]", "members[]", key)
-    return next((name for name in FIELDS if is_within(general, name)), "")
+    generic_key = re.sub(r"^members\[\d+\]", "members[]", key)
+    return next((name for name in FIELDS if is_within(generic_key, name)), "")
 
 
 def is_known(key: str) -> bool:
@@ -69,10 +69,12 @@ def is_known(key: str) -> bool:
     if name == ETCD_SETTINGS:
         return flags.is_setting(key.removeprefix(f"{name}."))
     # the keys in a mapping, such as cluster.unit, are in no list of ours
-    return bool(name) and any(isinstance(one, dict) for one in _examples_of(name))
+    return bool(name) and any(
+        isinstance(example, dict) for example in _examples_of(name)
+    )
 
 
-def required_in(section: str) -> Values:
+def required_examples(section: str) -> Values:
     """An example for each value without which ``section`` is not valid."""
     return {
         name.rpartition(".")[2]: _examples_of(name)[0]
@@ -89,14 +91,14 @@ def _examples_of(name: str) -> list[Any]:
     return [plain(field.default)] if field.default and not field.is_required() else []
 
 
-def without_secrets(key: str, value: Any) -> Any:
+def redact_secrets(key: str, value: Any) -> Any:
     """``value`` with ``HIDDEN`` for each part that may have a password or a token."""
     if isinstance(value, dict):
         return {
-            name: without_secrets(f"{key}.{name}", one) for name, one in value.items()
+            name: redact_secrets(f"{key}.{name}", item) for name, item in value.items()
         }
     if isinstance(value, list):
-        return [without_secrets(f"{key}[{n}]", one) for n, one in enumerate(value)]
+        return [redact_secrets(f"{key}[{n}]", item) for n, item in enumerate(value)]
     return HIDDEN if _may_be_secret(key, value) else value
 
 
@@ -106,11 +108,11 @@ def _may_be_secret(key: str, value: object) -> bool:
     name = field_name(key)
     if not name:  # a mistake in the file, such as backup.s3.secret_key
         return True
-    marks = (mark for mark in FIELDS[name].metadata if isinstance(mark, Secret))
-    is_marked = any(not re.fullmatch(mark.unless, value) for mark in marks)
+    markers = (marker for marker in FIELDS[name].metadata if isinstance(marker, Secret))
+    is_marked = any(not re.fullmatch(marker.unless, value) for marker in markers)
     return is_marked or bool(PASSWORD.search(value))
 
 
-def shown(key: str, value: Any) -> str:
+def format_value(key: str, value: Any) -> str:
     """``value`` as text, without its secrets."""
-    return "not set" if value in (None, "") else as_text(without_secrets(key, value))
+    return "not set" if value in (None, "") else as_text(redact_secrets(key, value))

@@ -38,9 +38,9 @@ from etcdops.formats.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"
-NO_MAPPING = "must be a mapping"
-MOST_SHOWN = 20  # mistakes; with more, it is probably another kind of file
-FOLDERS = {  # settings that users expect to work, and why they do not
+NOT_A_MAPPING = "must be a mapping"
+MAX_PROBLEMS_SHOWN = 20  # mistakes; with more, it is probably another kind of file
+DIR_SETTING_HINTS = {  # settings that users expect to work, and why they do not
     "data-dir": "write cluster.data_dir instead",
     "wal-dir": "write cluster.wal_dir instead",
 }
@@ -71,9 +71,9 @@ class ConfigError(UsageError):
 
     def __init__(self, path: Path, problems: list[Problem]) -> None:
         self.problems = sorted(problems, key=attrgetter("line", "key"))
-        lines = [f"{path}:{problem}" for problem in self.problems[:MOST_SHOWN]]
-        if more := self.problems[MOST_SHOWN:]:
-            lines[-1] += f" (and {len(more):,} more from line {more[0].line} on)"
+        lines = [f"{path}:{problem}" for problem in self.problems[:MAX_PROBLEMS_SHOWN]]
+        if omitted := self.problems[MAX_PROBLEMS_SHOWN:]:
+            lines[-1] += f" (and {len(omitted):,} more from line {omitted[0].line} on)"
         super().__init__("\n".join(lines))
 
 
@@ -91,16 +91,16 @@ def read_file(path: Path) -> bytes:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
     except OSError as error:
-        way = "to write one: `inv init`"
+        remedy = "to write one: `inv init`"
         if isinstance(error, IsADirectoryError):
-            way = "name the file in it"
+            remedy = "name the file in it"
         elif isinstance(error, PermissionError):
-            way = "make it readable for this user"
-        hint = f"{way}; or name another file with -f or ETCDOPS_CONFIG"
-        what = error.strerror
+            remedy = "make it readable for this user"
+        hint = f"{remedy}; or name another file with -f or ETCDOPS_CONFIG"
+        reason = error.strerror
         if isinstance(error, FileNotFoundError) and path.is_symlink():
-            what = f"is a link to {path.readlink()}, which does not exist"
-        raise UsageError(f"{path}: {what}", hint=hint) from None
+            reason = f"is a link to {path.readlink()}, which does not exist"
+        raise UsageError(f"{path}: {reason}", hint=hint) from None
     if len(data) > MAX_SIZE:
         raise UsageError(
             f"{path}: {TOO_LARGE}, the limit for a config.yaml",
@@ -123,28 +123,28 @@ def parse_config(text: str, path: Path) -> Config:
             return config
     except ConfigError as error:
         problems += error.problems
-    raise ConfigError(path, _explained(text, problems))
+    raise ConfigError(path, _with_syntax_hints(text, problems))
 
 
-def values_in(text: str, path: Path) -> Values:
+def parse_values(text: str, path: Path) -> Values:
     """The values in ``text``, unchecked. ``ConfigError`` if it is no valid YAML."""
     data, problems = _parse(text, path)
     if problems:
-        raise ConfigError(path, _explained(text, problems))
+        raise ConfigError(path, _with_syntax_hints(text, problems))
     values: Values = plain(data)
     return values
 
 
 def check_values(data: Values, path: Path) -> Config:
     """What ``data`` means in the file ``path``, or ``ConfigError``."""
-    problems = [_problem(data, *mistake) for mistake in _contradictions(data)]
+    problems = [_problem(data, *conflict) for conflict in _cross_field_errors(data)]
     try:
         config = Config.model_validate(data, context=path.absolute())
         if not problems:
             return config
     except ValidationError as error:
         for item in error.errors():
-            problems.append(_problem(data, item["loc"], _explain(item)))
+            problems.append(_problem(data, item["loc"], _describe_error(item)))
     raise ConfigError(path, problems)
 
 
@@ -158,13 +158,15 @@ def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
         problem = Problem(_line_of(error, text), "", str(error.problem))
         raise ConfigError(path, [problem]) from None
     except YAMLError as error:
-        line, what = syntax_hints.find(text, _line_of(error, text))
-        raise ConfigError(path, [Problem(line, "", what)]) from None
+        line, reason = syntax_hints.find(text, _line_of(error, text))
+        raise ConfigError(path, [Problem(line, "", reason)]) from None
     if not isinstance(data, dict):
         problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
         # An explanation quotes the text, and another kind of file may be a password.
         is_config = re.search(r"\b(cluster|members)\b", text)
-        raise ConfigError(path, _explained(text, [problem]) if is_config else [problem])
+        raise ConfigError(
+            path, _with_syntax_hints(text, [problem]) if is_config else [problem]
+        )
     return data, yaml.constructor.problems
 
 
@@ -194,8 +196,10 @@ def member_from_options(
         member = Member(name=name, address=address, ssh=ssh, port=port)
         return member.with_defaults(cluster)
     except ValidationError as error:
-        mistakes = [f"--{item['loc'][0]}: {_explain(item)}" for item in error.errors()]
-        raise UsageError("; ".join(mistakes)) from None
+        errors = [
+            f"--{item['loc'][0]}: {_describe_error(item)}" for item in error.errors()
+        ]
+        raise UsageError("; ".join(errors)) from None
 
 
 class _Constructor(RoundTripConstructor):
@@ -210,16 +214,16 @@ class _Constructor(RoundTripConstructor):
         self, node: Any, key_node: Any, mapping: Any, key: Any, value: Any
     ) -> bool:
         if not isinstance(key, str):
-            trouble = "a key must be text; put it in quotes"
+            message = "a key must be text; put it in quotes"
         elif key in mapping:
             first, _ = mapping.lc.key(key)
-            trouble = f"is here twice; the first one is in line {first + 1}"
+            message = f"is here twice; the first one is in line {first + 1}"
         else:
             return True
         written = key_node.value if isinstance(key_node.value, str) else ""
         name = _key(written).removeprefix(".")
         line = key_node.start_mark.line + 1
-        self.problems.append(Problem(line, name, trouble))
+        self.problems.append(Problem(line, name, message))
         return False
 
     def construct_object(self, node: Any, deep: bool = False) -> Any:
@@ -242,20 +246,20 @@ _Constructor.add_constructor(
 )
 
 
-def _explained(text: str, problems: list[Problem]) -> list[Problem]:
+def _with_syntax_hints(text: str, problems: list[Problem]) -> list[Problem]:
     """``problems``, with one message for each line that has a typing mistake, instead
     of all that follow from it."""
     lines = text.split("\n")
-    mistakes = {
+    hints_by_line = {
         problem.line: syntax_hints.explain(lines[problem.line - 1])
         for problem in problems
     }
-    causes = [Problem(line, "", what) for line, what in mistakes.items() if what]
+    causes = [Problem(line, "", hint) for line, hint in hints_by_line.items() if hint]
     effects = (MISSING, "is empty") if causes else ()
     others = [
         problem
         for problem in problems
-        if not mistakes[problem.line] and not problem.message.startswith(effects)
+        if not hints_by_line[problem.line] and not problem.message.startswith(effects)
     ]
     return [*causes, *others]
 
@@ -275,7 +279,7 @@ def _problem(data: Any, location: Location, message: str) -> Problem:
         with suppress(AttributeError, KeyError):
             if isinstance(part, int):
                 line = node.lc.item(part)[0] + 1
-            elif isinstance(value, str) and message.startswith(NO_MAPPING):
+            elif isinstance(value, str) and message.startswith(NOT_A_MAPPING):
                 line = node.lc.value(part)[0] + 1  # such as `user:ops` below `ssh:`
             else:
                 line = node.lc.key(part)[0] + 1
@@ -292,7 +296,7 @@ def _key(part: int | str) -> str:
     return f".{part if part.isprintable() else repr(part)}"
 
 
-def _explain(item: Any) -> str:
+def _describe_error(item: Any) -> str:
     """What is wrong, from an error of pydantic."""
     kind = item["type"]
     value = item["input"]
@@ -301,8 +305,8 @@ def _explain(item: Any) -> str:
         return "is a setting of etcd: write it below cluster, settings"
     if kind == "extra_forbidden":
         known = _section(location[:-1]).model_fields
-        otherwise = f"known: {', '.join(known)}"
-        return f"unknown key; {_suggest(location[-1], known, otherwise)}"
+        fallback = f"known: {', '.join(known)}"
+        return f"unknown key; {_suggest(location[-1], known, fallback)}"
     if kind == "value_error":
         return str(item["ctx"]["error"])
     if kind == "missing":
@@ -311,9 +315,11 @@ def _explain(item: Any) -> str:
         return f"at least one {str(location[-1]).removesuffix('s')} is needed"
     if value is None:
         is_section = kind in ("model_type", "dict_type")
-        way = "indent the lines below it" if is_section else "give it a value"
-        return f"is empty: {way}"
-    wanted = _KINDS.get(kind) or str(item["msg"]).removeprefix("Input should be ")
+        remedy = "indent the lines below it" if is_section else "give it a value"
+        return f"is empty: {remedy}"
+    wanted = _TYPE_DESCRIPTIONS.get(kind) or str(item["msg"]).removeprefix(
+        "Input should be "
+    )
     if not isinstance(value, str | int | float):
         return f"must be {wanted}"
     shown = str(value).lower() if isinstance(value, bool) else repr(value)
@@ -321,12 +327,12 @@ def _explain(item: Any) -> str:
     return f"must be {wanted}, not {shown}{advice}"
 
 
-def _suggest(key: object, known: Iterable[str], otherwise: str) -> str:
+def _suggest(key: object, known: Iterable[str], fallback: str) -> str:
     close = difflib.get_close_matches(str(key), known, 1)
-    return f"did you mean '{close[0]}'?" if close else otherwise
+    return f"did you mean '{close[0]}'?" if close else fallback
 
 
-_KINDS = {
+_TYPE_DESCRIPTIONS = {
     "model_type": "a mapping, as in 'key: value'",
     "dict_type": "a mapping, as in 'key: value'",
     "list_type": "a list, with a '-' before each item",
@@ -349,7 +355,7 @@ def _section(location: Location) -> type[Section]:
     return section
 
 
-def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
+def _cross_field_errors(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
     """Mistakes in the combination of values in ``data``, which may be of wrong types,
     too."""
     cluster = _mapping(data, "cluster")
@@ -358,10 +364,10 @@ def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
         members = []
     # one that is no mapping is a mistake of its own
     members = [member if isinstance(member, dict) else {} for member in members]
-    yield from _clashes(members)
+    yield from _duplicate_members(members)
     for key, value in _mapping(cluster, "settings").items():
-        if wrong := _wrong_setting(cluster, key, value):
-            yield ("cluster", "settings", key), wrong
+        if error := _setting_error(cluster, key, value):
+            yield ("cluster", "settings", key), error
     service = _mapping(_mapping(cluster, "unit"), "Service")
     for key in ("Environment", "PassEnvironment"):
         # Such variables can override etcd.conf, and then nobody knows whether a restart
@@ -369,19 +375,19 @@ def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
         if re.search(r"\bETCD_", str(service.get(key))):
             advice = "write settings of etcd under cluster.settings instead"
             yield ("cluster", "unit", "Service", key), advice
-    yield from _equal_ports(cluster, ("cluster",), cluster)
+    yield from _port_conflicts(cluster, ("cluster",), cluster)
     for index, member in enumerate(members):
-        yield from _equal_ports(cluster, ("members", index), member)
+        yield from _port_conflicts(cluster, ("members", index), member)
     for key in ("backup", "copy_of"):
         if {"s3", "sftp"} <= _mapping(data, key).keys():
             yield (key, "sftp"), f"only one store is possible: remove this or {key}.s3"
     backup = _mapping(data, "backup")
     if backup.get("include_folder") is True and "age" not in backup:
-        why = "needs backup.age, because the folder has the keys of the CAs"
-        yield ("backup", "include_folder"), why
+        message = "needs backup.age, because the folder has the keys of the CAs"
+        yield ("backup", "include_folder"), message
 
 
-def _clashes(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:
+def _duplicate_members(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:
     """Names and addresses that two members have."""
     for field in ("name", "address"):
         first: dict[str, int] = {}
@@ -392,35 +398,33 @@ def _clashes(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:
             if field == "address":  # two spellings of an address are the same
                 with suppress(ValueError):
                     value = certificate_name(value.strip())
-            same = first.setdefault(value, index)
-            if same != index:
-                message = (
-                    f"{member[field]!r} is already used in members[{same}].{field}"
-                )
+            first_index = first.setdefault(value, index)
+            if first_index != index:
+                message = f"{member[field]!r} is already used in members[{first_index}].{field}"
                 yield ("members", index, field), message
 
 
-def _equal_ports(
+def _port_conflicts(
     cluster: dict[str, Any], where: Location, section: dict[str, Any]
 ) -> Iterator[tuple[Location, str]]:
     """Ports in ``section`` that clients, members and metrics cannot share on one
     host."""
-    usual = {"client_port": paths.CLIENT_PORT, "peer_port": paths.PEER_PORT}
-    own = [key for key in usual if key in section]
-    values = {**usual, **cluster, **section}
-    ports = [values[key] for key in usual]
+    defaults = {"client_port": paths.CLIENT_PORT, "peer_port": paths.PEER_PORT}
+    own = [key for key in defaults if key in section]
+    values = {**defaults, **cluster, **section}
+    ports = [values[key] for key in defaults]
     if "listen-metrics-urls" not in _mapping(cluster, "settings"):
         ports.append(paths.METRICS_PORT)
     if own and any(ports.count(port) > 1 for port in ports):
         yield (*where, own[0]), "clients, members and metrics need a port each"
 
 
-def _wrong_setting(cluster: dict[str, Any], key: str, value: Any) -> str:
+def _setting_error(cluster: dict[str, Any], key: str, value: Any) -> str:
     """What is wrong with a line of cluster.settings, or ''."""
     if not re.fullmatch(r"[a-z][a-z0-9-]*", key):
         return "write the name of an etcd flag, such as heartbeat-interval"
-    if key in FOLDERS:
-        return FOLDERS[key]
+    if key in DIR_SETTING_HINTS:
+        return DIR_SETTING_HINTS[key]
     if MANAGED_SETTINGS.fullmatch(key):
         return "is not allowed here, because etcdops controls it; remove it"
     version = str(cluster.get("version")).strip().removeprefix("v")
@@ -432,10 +436,10 @@ def _wrong_setting(cluster: dict[str, Any], key: str, value: Any) -> str:
                 for flag in known
                 if not security.can_weaken(flag) or security.is_named(flag, key)
             ]
-            meant = _suggest(key, safe, "etcd --help lists all settings")
-            return f"etcd {version} has no such setting; {meant}"
+            suggestion = _suggest(key, safe, "etcd --help lists all settings")
+            return f"etcd {version} has no such setting; {suggestion}"
     return (
-        flag_values.wrong_value(key, value)
+        flag_values.invalid_value_hint(key, value)
         if isinstance(value, str | int | float)
         else ""
     )

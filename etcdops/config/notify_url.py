@@ -20,29 +20,29 @@ HINT = "docs/upkeep.md#notifications"
 def why_unreadable(config: Config) -> str:
     """Why this machine does not have the URL, or ''."""
     try:
-        with_real_url(config)
+        resolve_notify_url(config)
     except UsageError as error:
         return error.message
     return ""
 
 
-def with_real_url(config: Config) -> NotifySection:
+def resolve_notify_url(config: Config) -> NotifySection:
     """The section ``notify``, with the URL itself for env:NAME and file:PATH."""
     scheme, _, name = config.notify.url.partition(":")
     if scheme == "env":
-        where = f"notify.url: the variable {name}"
+        source = f"notify.url: the variable {name}"
         url = os.environ.get(name, "").strip()
     elif scheme == "file":
-        where = f"notify.url: the file {name}"
+        source = f"notify.url: the file {name}"
         try:
             url = file_encoding.decode(config.resolve(name).read_bytes()).strip()
         except (OSError, RuntimeError) as error:  # the second for an unknown ~user
-            why = getattr(error, "strerror", error)
-            raise UsageError(f"{where} cannot be read: {why}", hint=HINT) from None
+            reason = getattr(error, "strerror", error)
+            raise UsageError(f"{source} cannot be read: {reason}", hint=HINT) from None
     else:
         return config.notify
     if not url:
-        raise UsageError(f"{where} has no value", hint=HINT)
+        raise UsageError(f"{source} has no value", hint=HINT)
     if not re.fullmatch(NOTIFICATION_URL, url):
-        raise UsageError(f"{where} has no valid URL", hint=NOTIFICATION_URL_RULE)
+        raise UsageError(f"{source} has no valid URL", hint=NOTIFICATION_URL_RULE)
     return config.notify.model_copy(update={"url": url})

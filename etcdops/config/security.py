@@ -20,7 +20,7 @@ ETCD_FLAGS = re.compile(
     "skip|-allowed-|-crl-|pprof|enable-v2|v2-deprecation|cors|whitelist|bcrypt"
     "|cipher-suites|tls-m..-version|auth-token|^listen-"
 )
-SIMILAR = 0.8  # from this ratio on, a word counts as misspelled
+TYPO_CUTOFF = 0.8  # from this ratio on, a word counts as misspelled
 
 
 def can_weaken(key: str) -> bool:
@@ -37,7 +37,9 @@ def is_named(key: str, typed: str) -> bool:
     """
     wanted = _words(key.rpartition(".")[2].removeprefix("experimental-"))
     given = _words(typed)[-len(wanted) :]
-    return all(difflib.get_close_matches(word, given, 1, SIMILAR) for word in wanted)
+    return all(
+        difflib.get_close_matches(word, given, 1, TYPO_CUTOFF) for word in wanted
+    )
 
 
 def _words(text: str) -> list[str]:

@@ -18,9 +18,9 @@ from etcdops import paths
 from etcdops.config import types
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.default_settings import default_settings
-from etcdops.formats.etcd.flag_values import with_unit
-from etcdops.formats.etcd.flags import shown
-from etcdops.formats.etcd.releases import NEWEST, minor
+from etcdops.formats.etcd.flag_values import convert_units
+from etcdops.formats.etcd.flags import format_flag_value
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 
 LOOPBACK = "127.0.0.1"
 EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
@@ -43,8 +43,8 @@ LISTEN_SETTINGS = ("listen-metrics-urls", "listen-client-http-urls")
 
 def listeners(urls: str) -> list[types.HostPort]:
     """The TCP ports in the value of a setting such as listen-metrics-urls."""
-    places = re.findall(r"https?://\[?([\w.:-]+?)\]?:(\d+)(?:,|$)", urls)
-    return [types.HostPort(host, int(port)) for host, port in places]
+    matches = re.findall(r"https?://\[?([\w.:-]+?)\]?:(\d+)(?:,|$)", urls)
+    return [types.HostPort(host, int(port)) for host, port in matches]
 
 
 class Section(BaseModel):
@@ -65,13 +65,13 @@ class MemberDefaults(Section):
     client_port: types.Port = paths.CLIENT_PORT
     peer_port: types.Port = paths.PEER_PORT
     listen: list[types.ListenAddress] = Field(
-        default_factory=list, examples=[[types.ANY]]
+        default_factory=list, examples=[[types.ANY_ADDRESS]]
     )
     data_dir: types.DataDir = paths.STATE_DIR
     wal_dir: types.WalDir = Field(default="", examples=["/fast/etcd-wal"])
 
     @property
-    def further_urls(self) -> str:
+    def extra_listen_urls(self) -> str:
         """Where the members listen, beside their client and peer ports."""
         return f"http://{LOOPBACK}:{paths.METRICS_PORT}"
 
@@ -96,7 +96,7 @@ class Member(Section):
     data_dir: types.DataDir | None = None
     wal_dir: types.WalDir | None = None
     _defaults: MemberDefaults = PrivateAttr(default_factory=MemberDefaults)
-    _further_urls: str = PrivateAttr(default=MemberDefaults().further_urls)
+    _extra_listen_urls: str = PrivateAttr(default=MemberDefaults().extra_listen_urls)
 
     def with_defaults(self, cluster: MemberDefaults) -> Member:
         """The member itself, which takes from ``cluster`` every value that it does not
@@ -104,30 +104,33 @@ class Member(Section):
         # only these, so that members stay equal when another key of the cluster changes
         values = {key: getattr(cluster, key) for key in MemberDefaults.model_fields}
         self._defaults = MemberDefaults(**values)
-        self._further_urls = cluster.further_urls
+        self._extra_listen_urls = cluster.extra_listen_urls
         return self
 
     @property
     def placeholders(self) -> dict[str, str]:
         """What a value of cluster.settings may have in place of this member's own."""
-        addresses = {"{address}": self.address, "{peer_address}": self.for_peers.host}
+        addresses = {
+            "{address}": self.address,
+            "{peer_address}": self.peer_endpoint.host,
+        }
         in_urls = {
-            word: f"[{address}]" if ":" in address else address
-            for word, address in addresses.items()
+            placeholder: f"[{address}]" if ":" in address else address
+            for placeholder, address in addresses.items()
         }
         return {**in_urls, "{name}": self.name}
 
-    def fill_in(self, value: str) -> str:
+    def expand_placeholders(self, value: str) -> str:
         """A value of cluster.settings, such as http://{address}:2381, for this
         member."""
-        for word, own in self.placeholders.items():
-            value = value.replace(word, own)
+        for placeholder, replacement in self.placeholders.items():
+            value = value.replace(placeholder, replacement)
         return value
 
     @property
-    def further_listeners(self) -> list[types.HostPort]:
+    def extra_listeners(self) -> list[types.HostPort]:
         """Where it listens because of ``LISTEN_SETTINGS``."""
-        return listeners(self.fill_in(self._further_urls))
+        return listeners(self.expand_placeholders(self._extra_listen_urls))
 
     def own_or_default(self, key: str) -> Any:
         """Its value for a key of ``MemberDefaults``: its own, or else that of the
@@ -136,7 +139,7 @@ class Member(Section):
         return getattr(self._defaults, key) if own is None else own
 
     @property
-    def data_folder(self) -> str:
+    def data_path(self) -> str:
         """The folder on its host that has the data.
 
         If it is not /var/lib/etcd, it is mounted there.
@@ -144,17 +147,17 @@ class Member(Section):
         return str(self.own_or_default("data_dir"))
 
     @property
-    def log_folder(self) -> str:
+    def wal_path(self) -> str:
         """The folder on its host that has the write-ahead log, '' if that is beside the
         data."""
         return str(self.own_or_default("wal_dir"))
 
     @property
-    def for_clients(self) -> types.HostPort:
+    def client_endpoint(self) -> types.HostPort:
         return types.HostPort(self.address, self.own_or_default("client_port"))
 
     @property
-    def for_peers(self) -> types.HostPort:
+    def peer_endpoint(self) -> types.HostPort:
         return types.HostPort(
             self.peer_address or self.address, self.own_or_default("peer_port")
         )
@@ -168,23 +171,31 @@ class Member(Section):
         )
 
     @property
-    def on_its_host(self) -> types.HostPort:
+    def loopback_endpoint(self) -> types.HostPort:
         """Where clients on its own host reach it."""
-        return self.for_clients._replace(host=LOOPBACK)
+        return self.client_endpoint._replace(host=LOOPBACK)
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
         """The addresses that its host must have."""
-        addresses = (self.address, self.for_peers.host, *self.own_or_default("listen"))
-        different = dict.fromkeys(addresses)
-        return tuple(address for address in different if address not in types.SHARED)
+        addresses = (
+            self.address,
+            self.peer_endpoint.host,
+            *self.own_or_default("listen"),
+        )
+        unique = dict.fromkeys(addresses)
+        return tuple(
+            address
+            for address in unique
+            if address not in types.GENERIC_LISTEN_ADDRESSES
+        )
 
     def client_listeners(self, schemes: Iterable[str]) -> list[str]:
         hosts = [self.address, *self.own_or_default("listen"), LOOPBACK]
-        if types.ANY in hosts or not types.is_ip_address(self.address):
-            hosts = [types.ANY]
+        if types.ANY_ADDRESS in hosts or not types.is_ip_address(self.address):
+            hosts = [types.ANY_ADDRESS]
         return [
-            self.for_clients._replace(host=host).url(scheme)
+            self.client_endpoint._replace(host=host).url(scheme)
             for host in dict.fromkeys(hosts)
             for scheme in schemes
         ]
@@ -195,17 +206,17 @@ class Member(Section):
         etcd can only listen on IP addresses, and the address behind a DNS name may
         change. So a member with a DNS name listens on all addresses.
         """
-        at = self.for_peers
-        if not types.is_ip_address(at.host):
-            at = at._replace(host=types.ANY)
-        return at.url(scheme)
+        endpoint = self.peer_endpoint
+        if not types.is_ip_address(endpoint.host):
+            endpoint = endpoint._replace(host=types.ANY_ADDRESS)
+        return endpoint.url(scheme)
 
 
 class ClusterSection(MemberDefaults):
     """Name and version of the cluster, TLS, and settings for etcd and systemd."""
 
     name: types.Name = Field(examples=["prod"])
-    version: types.Version = Field(examples=[NEWEST["3.6"]])
+    version: types.Version = Field(examples=[LATEST_PATCHES["3.6"]])
     tls: bool = True
     # None: ssh.command_timeout
     start_timeout: types.Seconds | None = Field(
@@ -225,11 +236,13 @@ class ClusterSection(MemberDefaults):
     @property
     def all_settings(self) -> dict[str, Any]:
         """The flags for etcd: our defaults, and what the file says instead."""
-        own = {name: with_unit(name, value) for name, value in self.settings.items()}
+        own = {
+            name: convert_units(name, value) for name, value in self.settings.items()
+        }
         return {**default_settings(self.version), **own}
 
     @property
-    def further_urls(self) -> str:
+    def extra_listen_urls(self) -> str:
         settings = self.all_settings
         names = filter(settings.get, LISTEN_SETTINGS)
         return ",".join(str(settings[name]) for name in names)
@@ -237,7 +250,7 @@ class ClusterSection(MemberDefaults):
     def settings_of(self, member: Member) -> dict[str, str]:
         """``all_settings`` as they stand in the etcd.conf of a member."""
         return {
-            name: member.fill_in(shown(value))
+            name: member.expand_placeholders(format_flag_value(value))
             for name, value in self.all_settings.items()
         }
 
@@ -252,7 +265,7 @@ class SshSection(Section):
     key: types.PathName = Field(default="", examples=["~/.ssh/id_ed25519"])
     port: int = Field(default=22, ge=1, le=65535)
     gateway: types.HostName = Field(default="", examples=["ops@bastion.example.net"])
-    known_hosts: types.FilledPath = "~/.ssh/known_hosts"
+    known_hosts: types.NonEmptyPath = "~/.ssh/known_hosts"
     host_keys: Literal["strict", "accept-new"] = "accept-new"
     connect_timeout: types.Seconds = Field(default=10, gt=0, le=600)
     command_timeout: types.Seconds = Field(default=120, gt=0, le=86400)
@@ -296,7 +309,7 @@ class PkiSection(Section):
     ``names``: for the certificates of all members, such as that of a load balancer.
     """
 
-    dir: types.FilledPath = "pki"
+    dir: types.NonEmptyPath = "pki"
     key: Literal["ecdsa-p256", "rsa-2048"] = "ecdsa-p256"
     ca_lifetime: types.Lifetime = timedelta(hours=87600)
     leaf_lifetime: types.Lifetime = timedelta(hours=8760)
@@ -328,7 +341,7 @@ class KeepSection(Section):
     weekly: int = Field(default=0, ge=0, le=10000, examples=[8])
 
     @property
-    def deletes(self) -> bool:
+    def deletes_backups(self) -> bool:
         """Whether any backup is ever deleted."""
         return bool(self.last or self.daily or self.weekly)
 
@@ -350,10 +363,10 @@ class SftpSection(Section):
     Other settings come from ~/.ssh/config, and the user then from ssh.user.
     """
 
-    host: types.FilledHost = Field(examples=["backup.example.net"])
+    host: types.NonEmptyHost = Field(examples=["backup.example.net"])
     port: int = Field(default=0, ge=0, le=65535, examples=[22])
     user: types.HostName = Field(default="", examples=["etcd-backup"])
-    path: types.RemoteFolder = Field(examples=["prod"])
+    path: types.RemoteDir = Field(examples=["prod"])
 
 
 class AgeSection(Section):
@@ -373,11 +386,11 @@ class ScheduleSection(Section):
     (UTC), how many are kept, and the folder on each host."""
 
     every: types.Interval = timedelta(hours=6)
-    at: Annotated[types.TimeOfDay | None, types.Given] = Field(
+    at: Annotated[types.TimeOfDay | None, types.NotNull] = Field(
         default=None, examples=["02:30"]
     )
     keep: int = Field(default=28, ge=1, le=10000)
-    dir: types.HostFolder = "/var/backups/etcd"
+    dir: types.HostDir = "/var/backups/etcd"
 
 
 class ContinuousSection(Section):
@@ -396,17 +409,17 @@ class BackupSection(Section):
     ``include_folder``: None as long as nobody has decided it.
     """
 
-    dir: types.FilledPath = "backups"
+    dir: types.NonEmptyPath = "backups"
     keep: KeepSection = KeepSection()
-    s3: Annotated[S3Section | None, types.Given] = None
-    sftp: Annotated[SftpSection | None, types.Given] = None
+    s3: Annotated[S3Section | None, types.NotNull] = None
+    sftp: Annotated[SftpSection | None, types.NotNull] = None
     compress: bool = Field(default=False, examples=[True])
-    age: Annotated[AgeSection | None, types.Given] = None
-    include_folder: Annotated[bool | None, types.Given] = Field(
+    age: Annotated[AgeSection | None, types.NotNull] = None
+    include_folder: Annotated[bool | None, types.NotNull] = Field(
         default=None, examples=[True, False]
     )
     schedule: ScheduleSection = ScheduleSection()
-    continuous: Annotated[ContinuousSection | None, types.Given] = None
+    continuous: Annotated[ContinuousSection | None, types.NotNull] = None
     old_wal_percent: int = Field(default=25, ge=0, le=90)
 
 
@@ -415,9 +428,9 @@ class CopyOfSection(Section):
     read."""
 
     cluster: types.Name = Field(examples=["prod"])
-    dir: types.FilledPath = "backups"
-    s3: Annotated[S3Section | None, types.Given] = None
-    sftp: Annotated[SftpSection | None, types.Given] = None
+    dir: types.NonEmptyPath = "backups"
+    s3: Annotated[S3Section | None, types.NotNull] = None
+    sftp: Annotated[SftpSection | None, types.NotNull] = None
 
 
 class MonitoringSection(Section):
@@ -427,7 +440,7 @@ class MonitoringSection(Section):
     docs/monitoring.md on a web server, to which the alerts link.
     """
 
-    textfiles: types.MetricsFolder = Field(
+    textfiles: types.MetricsDir = Field(
         default="", examples=["/var/lib/prometheus/node-exporter"]
     )
     runbook_url: types.Endpoint = Field(
@@ -442,7 +455,7 @@ class UpkeepSection(Section):
     every: types.Interval = timedelta(hours=6)
     backup: types.Lifetime = timedelta(hours=24)
     drill: types.Lifetime = timedelta(days=30)
-    delete_old_data: Annotated[types.Lifetime | None, types.Given] = Field(
+    delete_old_data: Annotated[types.Lifetime | None, types.NotNull] = Field(
         default=None, examples=["30d"]
     )
 
@@ -464,11 +477,11 @@ class NotifySection(Section):
     def urls(self, job: Literal["upkeep", "backup", "log"]) -> dict[str, str]:
         """The URL for each event: ``URL/start``, ``URL`` and ``URL/fail``, all with the
         query of ``url``."""
-        path, mark, query = self.url.replace("{job}", job).partition("?")
-        ends = {"start": "/start", "success": "", "fail": "/fail"}
+        path, separator, query = self.url.replace("{job}", job).partition("?")
+        suffixes = {"start": "/start", "success": "", "fail": "/fail"}
         return {
-            event: f"{path.rstrip('/')}{end}{mark}{query}" if path else ""
-            for event, end in ends.items()
+            event: f"{path.rstrip('/')}{suffix}{separator}{query}" if path else ""
+            for event, suffix in suffixes.items()
         }
 
 
@@ -476,12 +489,12 @@ class Config(Section):
     cluster: ClusterSection
     members: list[Member] = Field(min_length=1)
     ssh: SshSection = SshSection()
-    firewall: Annotated[FirewallSection | None, types.Given] = None
+    firewall: Annotated[FirewallSection | None, types.NotNull] = None
     release: ReleaseSection = ReleaseSection()
     pki: PkiSection = PkiSection()
     auth: AuthSection = AuthSection()
     backup: BackupSection = BackupSection()
-    copy_of: Annotated[CopyOfSection | None, types.Given] = None
+    copy_of: Annotated[CopyOfSection | None, types.NotNull] = None
     monitoring: MonitoringSection = MonitoringSection()
     upkeep: UpkeepSection = UpkeepSection()
     notify: NotifySection = NotifySection()
@@ -506,7 +519,7 @@ class Config(Section):
         """
         return (self.path.parent / Path(name).expanduser()).absolute()
 
-    def shown(self, name: str) -> str:
+    def display_path(self, name: str) -> str:
         """A path in the file, as it is reached from the current folder."""
         if self.path.parent.absolute() == Path.cwd():
             return name
@@ -522,7 +535,7 @@ class Config(Section):
     @property
     def peer_hosts(self) -> set[str]:
         """The addresses at which the members reach each other."""
-        return {member.for_peers.host for member in self.members}
+        return {member.peer_endpoint.host for member in self.members}
 
     def name_of(self, address: str) -> str:
         """The member with this address, or the same text if none has it: users name a
@@ -541,7 +554,7 @@ class Config(Section):
                 hint="one member at a time: NAME ADDRESS",
             )
 
-    def chosen(self, members: str) -> list[str]:
+    def selected_names(self, members: str) -> list[str]:
         """The names of ``members``, which have commas between them, each by its name or
         address.
 
@@ -556,7 +569,7 @@ class Config(Section):
     def client_urls(self) -> list[str]:
         """The endpoints of the whole cluster, for etcdctl and other clients."""
         scheme = "https" if self.cluster.tls else "http"
-        return [member.for_clients.url(scheme) for member in self.members]
+        return [member.client_endpoint.url(scheme) for member in self.members]
 
     @property
     def gateway_urls(self) -> list[str]:
@@ -567,9 +580,9 @@ class Config(Section):
             return self.client_urls
         url = setting.partition(",")[0]
         scheme = url.partition("://")[0]
-        port = types.HostPort.of(self.members[0].fill_in(url)).port
+        port = types.HostPort.of(self.members[0].expand_placeholders(url)).port
         return [
-            member.for_clients._replace(port=port).url(scheme)
+            member.client_endpoint._replace(port=port).url(scheme)
             for member in self.members
         ]
 

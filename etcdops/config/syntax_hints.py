@@ -12,14 +12,14 @@ import re
 from collections.abc import Iterable
 
 # A pattern, and the message for a line that has it; \1 is what its first group matches.
-Mistake = tuple[str, str]
+TypoRule = tuple[str, str]
 
 # Complete texts in quotes, and comments
 QUOTED = re.compile(
     r"""(?<![^\s\[{,:(])("(?!\w:\\)(?:\\.|[^"\\])*"|'(?:''|[^'])*')|(?<!\S)#.*"""
 )
 KEY = r"(?:^\s*(?:- *)?|[{,]\s*)([a-z][\w-]+)"
-WITHOUT_QUOTES = "|".join(
+BAD_QUOTING = "|".join(
     [
         r"Q\s*[^\s,\]}:]",  # 'Ada's keys'
         r"''\S",  # ''keys''
@@ -27,7 +27,7 @@ WITHOUT_QUOTES = "|".join(
         r": +[\[{][^\[\]{}]*[\]}][^\s,\]}]",  # {version}.tar.gz
     ]
 )
-WRONG_MEMBER = "|".join(
+MALFORMED_MEMBER = "|".join(
     [
         r"\{.*\}\s*,",  # {name: etcd01, address: 10.0.0.11},
         r"\{.*\d,\d",  # {name: etcd01, address: 10,0,0,11}
@@ -37,7 +37,7 @@ WRONG_MEMBER = "|".join(
 )
 
 # These are looked for in a line whose complete texts in quotes are replaced by Q.
-MISTAKES: tuple[Mistake, ...] = (
+TYPO_RULES: tuple[TypoRule, ...] = (
     (
         "[\0-\x08\x0b-\x1f\x7f\U0010ff80-\U0010ffff]",
         "has a character that is not saved as UTF-8: save the file as UTF-8",
@@ -59,59 +59,59 @@ MISTAKES: tuple[Mistake, ...] = (
         r"write '\1: ', with a colon and a space",
     ),
     (r"^\s*(?:- +(?=\S+ ))?([a-z][\w-]*)(?: +[^\s:,]+)?$", r"write ':' after '\1'"),
-    (WITHOUT_QUOTES, "put one pair of single quotes (') around the whole text"),
-    (rf"^\s*- *(?:{WRONG_MEMBER})", "write '- {name: NAME, address: ADDRESS}'"),
+    (BAD_QUOTING, "put one pair of single quotes (') around the whole text"),
+    (rf"^\s*- *(?:{MALFORMED_MEMBER})", "write '- {name: NAME, address: ADDRESS}'"),
     (r"([\[{])[^\[\]{}]*[^\s\[\]{},]$", r"close the bracket '\1' at the end"),
 )
 # Good lines can have these, too. So they count only in a line that is wrong for sure.
-IN_WRONG_LINES: tuple[Mistake, ...] = (
+INVALID_LINE_RULES: tuple[TypoRule, ...] = (
     (r"^ *-?\t", "write spaces instead of the tab"),
     (
         r"(\$[A-Za-z{(][\w})]*)",
         r"variables are not replaced here: write what \1 stands for",
     ),
 )
-LONGEST_LINE = 1000  # nobody types more, and the patterns would take too long
-NO_VALUE = "'#' begins a comment: put quotes around text that begins with it"
+MAX_LINE_LENGTH = 1000  # nobody types more, and the patterns would take too long
+VALUE_IS_COMMENT = "'#' begins a comment: put quotes around text that begins with it"
 UNKNOWN = (
     "this line, or the one before it, is not valid YAML: compare the spaces at their"
     " beginning with the lines around them, and the rest with docs/config.md"
 )
 
 
-def find(text: str, stop: int) -> tuple[int, str]:
+def find(text: str, error_line: int) -> tuple[int, str]:
     """The line, counted from 1, and the message of the mistake that has stopped the
-    parser at line ``stop``."""
+    parser at line ``error_line``."""
     lines = text.rstrip().split("\n")
-    stop = min(stop, len(lines))
-    if message := explain(lines[stop - 1]):
-        return stop, message
+    error_line = min(error_line, len(lines))
+    if message := explain(lines[error_line - 1]):
+        return error_line, message
     # The nearest to the stop, because good text can look like a mistake, too
-    numbers = range(1, min(stop + 1, len(lines)) + 1)
-    for number in sorted(numbers, key=lambda number: abs(number - stop)):
-        if message := _match(lines[number - 1], MISTAKES):
+    numbers = range(1, min(error_line + 1, len(lines)) + 1)
+    for number in sorted(numbers, key=lambda number: abs(number - error_line)):
+        if message := _match(lines[number - 1], TYPO_RULES):
             return number, message
-    return stop, UNKNOWN
+    return error_line, UNKNOWN
 
 
 def explain(line: str) -> str:
     """What is mistyped in a line that has a wrong key or value; '' if nobody knows."""
     if re.search(r": +#\S", line):
-        return NO_VALUE
-    return _match(line, (*MISTAKES, *IN_WRONG_LINES))
+        return VALUE_IS_COMMENT
+    return _match(line, (*TYPO_RULES, *INVALID_LINE_RULES))
 
 
-def _match(line: str, mistakes: Iterable[Mistake]) -> str:
-    if len(line) > LONGEST_LINE:
+def _match(line: str, rules: Iterable[TypoRule]) -> str:
+    if len(line) > MAX_LINE_LENGTH:
         return ""
-    code = QUOTED.sub(_without_content, line)
-    for pattern, message in mistakes:
+    code = QUOTED.sub(_mask_quoted, line)
+    for pattern, message in rules:
         if match := re.search(pattern, code):
             return match.expand(message)
     return ""
 
 
-def _without_content(quoted: re.Match[str]) -> str:
+def _mask_quoted(quoted: re.Match[str]) -> str:
     """Q instead of a complete text in quotes, and nothing instead of a comment.
 
     A text with a character that cannot be read stays, because that is a mistake.

@@ -14,17 +14,20 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo
 
 from etcdops import paths
-from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS
+from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS
 
-ANY = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
+ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
 LOOPBACK6 = "::1"  # where the API servers of kubeadm with IPv6 look for etcd
-SHARED = (ANY, LOOPBACK6)  # places to listen at that are no address of one host
-ON_EVERY_HOST = (*SHARED, "127.0.0.1", "localhost")
+GENERIC_LISTEN_ADDRESSES = (
+    ANY_ADDRESS,
+    LOOPBACK6,
+)  # places to listen at that are no address of one host
+LOCAL_ADDRESSES = (*GENERIC_LISTEN_ADDRESSES, "127.0.0.1", "localhost")
 UNIT_SECTIONS = ("Unit", "Service", "Install")
 # as scripts and units on the hosts use it
 UNQUOTED_PATH = re.compile(r"(/[A-Za-z0-9_][A-Za-z0-9._-]*)+")
 # Folders in which data does not last, and those of etcdops
-OF_OTHERS = re.compile(
+RESERVED_DIRS = re.compile(
     f"/(dev|proc|run|sys|tmp|var/tmp)/|({paths.STATE_DIR}|{paths.CONF_DIR}|{paths.RELEASES})/"
 )
 VARIABLE = r"\$[A-Za-z{(]"  # of a shell, where it would not be replaced
@@ -100,11 +103,11 @@ def _address(value: str) -> str:
             " etcd1.example.net"
         )
     if name == "localhost" or name.endswith(".localhost"):
-        raise _unreachable(value)
+        raise _unreachable_error(value)
     return name
 
 
-def _unreachable(value: str) -> ValueError:
+def _unreachable_error(value: str) -> ValueError:
     return ValueError(
         f"{value!r} cannot be reached from the other members or from clients; use the"
         " host's own network address; to see it there: `hostname -I`"
@@ -122,7 +125,7 @@ def _ip_address(value: str) -> str:
         or address.is_multicast
         or address.is_link_local
     ):
-        raise _unreachable(value)
+        raise _unreachable_error(value)
     if isinstance(address, ipaddress.IPv6Address):
         if address.scope_id:
             raise ValueError(
@@ -136,8 +139,8 @@ def _ip_address(value: str) -> str:
 
 def _listen_address(value: str) -> str:
     if value == "::":
-        return ANY
-    return value if value in SHARED else _ip_address(value)
+        return ANY_ADDRESS
+    return value if value in GENERIC_LISTEN_ADDRESSES else _ip_address(value)
 
 
 def _network(value: str) -> str:
@@ -184,7 +187,7 @@ def _version(value: object) -> object:
     version = str(value).strip().removeprefix("v")
     match = re.fullmatch(rf"({number}\.{number})\.{number}", version)
     if match is None:
-        newest = NEWEST.get(version.removesuffix(".x"), NEWEST["3.6"])
+        newest = LATEST_PATCHES.get(version.removesuffix(".x"), LATEST_PATCHES["3.6"])
         raise ValueError(f"write all three parts of an etcd release, such as {newest}")
     if match[1] not in SUPPORTED_MINORS:
         raise ValueError(f"only {', '.join(SUPPORTED_MINORS)} are supported")
@@ -203,7 +206,7 @@ def _seconds(value: object) -> object:
     return time.total_seconds() if time else value
 
 
-def _hours(value: object) -> object:
+def _lifetime(value: object) -> object:
     time = duration(value)
     if time is None or time < timedelta(hours=1):
         raise ValueError("write hours or days, such as 8760h or 365d")
@@ -303,7 +306,7 @@ def _recipient(value: str) -> str:
     return value
 
 
-def _given(value: object) -> object:
+def _require_value(value: object) -> object:
     if value is None:
         raise ValueError("is empty: give it a value, or leave it out")
     return value
@@ -351,7 +354,7 @@ def _exists(file: Path | None, value: str) -> bool:
     return False
 
 
-def _no_dash(value: str) -> str:
+def _host_name(value: str) -> str:
     if re.search(rf"^-|[\s,;\"'`«»]|{VARIABLE}", value):
         raise ValueError(
             "a host name cannot have spaces, commas, quotes or variables, or begin"
@@ -361,7 +364,7 @@ def _no_dash(value: str) -> str:
 
 
 def _scalar(value: object) -> object:
-    _given(value)
+    _require_value(value)
     if isinstance(value, str):
         return _text(value)
     if isinstance(value, bool | int | float):
@@ -382,7 +385,7 @@ def _unit_value(value: object) -> object:
     return value
 
 
-def _require_plain(value: str, example: str) -> None:
+def _require_plain_path(value: str, example: str) -> None:
     if not UNQUOTED_PATH.fullmatch(value):
         raise ValueError(
             "write an absolute path of letters, digits, '.', '_' and '-', such as"
@@ -390,9 +393,9 @@ def _require_plain(value: str, example: str) -> None:
         )
 
 
-def _host_folder(value: str) -> str:
+def _host_dir(value: str) -> str:
     """In etcd's folders, backups would be lost with the data."""
-    _require_plain(value, "/var/backups/etcd")
+    _require_plain_path(value, "/var/backups/etcd")
     if f"{value}/".startswith(
         (f"{paths.DATA_DIR}/", f"{paths.CONF_DIR}/", f"{paths.RELEASES}/")
     ):
@@ -400,9 +403,9 @@ def _host_folder(value: str) -> str:
     return value
 
 
-def _data_folder(value: str) -> str:
-    _require_plain(value, "/srv/etcd")
-    if value != paths.STATE_DIR and OF_OTHERS.match(f"{value}/"):
+def _data_dir(value: str) -> str:
+    _require_plain_path(value, "/srv/etcd")
+    if value != paths.STATE_DIR and RESERVED_DIRS.match(f"{value}/"):
         raise ValueError(
             "the system empties this folder, or etcdops has its own files there;"
             " choose another one"
@@ -410,14 +413,14 @@ def _data_folder(value: str) -> str:
     return value
 
 
-def _log_folder(value: str) -> str:
+def _wal_dir(value: str) -> str:
     """etcd's unit hides the home folders, and the data may be mounted at
     /var/lib/etcd."""
     if re.match(f"/(home|root)/|{paths.STATE_DIR}/$", f"{value}/"):
         raise ValueError(
             "the data is there, or etcd cannot see this folder; choose another one"
         )
-    return value and _data_folder(value)
+    return value and _data_dir(value)
 
 
 Name = Annotated[
@@ -435,16 +438,16 @@ MemberName = Annotated[
         "etcd gives the name 'default' to every member without a name; choose another",
     ),
 ]
-HostName = Annotated[str, AfterValidator(_no_dash)]
+HostName = Annotated[str, AfterValidator(_host_name)]
 PathName = Annotated[str, AfterValidator(_path)]
 PlainText = Annotated[str, AfterValidator(_text)]
-FILLED = _matches("(?s).+", "must not be empty")
-FilledPath = Annotated[PathName, FILLED]
+NON_EMPTY = _matches("(?s).+", "must not be empty")
+NonEmptyPath = Annotated[PathName, NON_EMPTY]
 Interval = Annotated[timedelta, BeforeValidator(_interval)]
 Period = Annotated[timedelta, BeforeValidator(_period)]
 Seconds = Annotated[float, BeforeValidator(_seconds)]
 TimeOfDay = Annotated[timedelta, BeforeValidator(_time_of_day)]
-Lifetime = Annotated[timedelta, BeforeValidator(_hours)]
+Lifetime = Annotated[timedelta, BeforeValidator(_lifetime)]
 Scalar = Annotated[bool | int | float | str, BeforeValidator(_scalar)]
 UnitKey = Annotated[
     str,
@@ -508,22 +511,20 @@ NotificationUrl = Annotated[
     ),
     Secret(unless="(env|file):.*"),
 ]
-FilledHost = Annotated[HostName, FILLED]
-RemoteFolder = Annotated[
+NonEmptyHost = Annotated[HostName, NON_EMPTY]
+RemoteDir = Annotated[
     str,
     _matches(
         rf"(?s)(?!~|{VARIABLE}).*",
         "'~' does not work here; a path without '/' at the beginning starts in the"
         " user's home folder",
     ),
-    FILLED,
+    NON_EMPTY,
     AfterValidator(_text),
 ]
 Recipient = Annotated[str, AfterValidator(_recipient)]
-Given = BeforeValidator(_given)
-HostFolder = Annotated[str, AfterValidator(_host_folder)]
-DataDir = Annotated[str, AfterValidator(_data_folder)]
-WalDir = Annotated[str, AfterValidator(_log_folder)]
-MetricsFolder = Annotated[
-    str, AfterValidator(lambda value: value and _host_folder(value))
-]
+NotNull = BeforeValidator(_require_value)
+HostDir = Annotated[str, AfterValidator(_host_dir)]
+DataDir = Annotated[str, AfterValidator(_data_dir)]
+WalDir = Annotated[str, AfterValidator(_wal_dir)]
+MetricsDir = Annotated[str, AfterValidator(lambda value: value and _host_dir(value))]

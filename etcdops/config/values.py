@@ -76,14 +76,14 @@ def with_value(values: Values, key: str, value: object) -> Values:
 
 def without(values: Values, key: str) -> Values:
     """``values`` without ``key``, and without the sections that had nothing else."""
-    left = {}
+    remaining = {}
     for name, value in values.items():
         if isinstance(value, dict) and value and key.startswith(f"{name}."):
             if rest := without(value, key.removeprefix(f"{name}.")):
-                left[name] = rest
+                remaining[name] = rest
         elif name != key:
-            left[name] = value
-    return left
+            remaining[name] = value
+    return remaining
 
 
 def differences(
@@ -93,7 +93,7 @@ def differences(
     new value, or None if it is removed."""
     for name, value in new.items():
         before = old.get(name)
-        if all(isinstance(one, dict) and one for one in (before, value)):
+        if all(isinstance(side, dict) and side for side in (before, value)):
             yield from differences(old[name], value, (*path, name))
         elif json.dumps(before) != json.dumps(value):  # for Python, true is equal to 1
             yield (*path, name), value

@@ -30,9 +30,9 @@ def add_member(text: str, member: Member) -> str:
     last = members.value[-1]
     first_key, _ = last.value[0]
     values = member.model_dump(exclude_defaults=True)
-    pairs = [_pair(name, value, first_key) for name, value in values.items()]
+    pairs = [_format_pair(name, value, first_key) for name, value in values.items()]
     after_dash = members.start_mark.column + len("- ")
-    item = _joined(pairs, last, after_dash)
+    item = _join_pairs(pairs, last, after_dash)
     if last.flow_style:
         item = "{" + item + "}"
     if not members.flow_style:
@@ -83,9 +83,9 @@ def set_value(text: str, path: Sequence[str], value: object) -> str:
         return set_value(text, sections, {name: value})
     node = _values(mapping).get(name)
     if node is None:
-        return _append(text, mapping, _pair(name, value, last_key))
-    if _is_left_out(node):
-        new = _pair(name, value, last_key)
+        return _append(text, mapping, _format_pair(name, value, last_key))
+    if _is_empty_value(node):
+        new = _format_pair(name, value, last_key)
         return _replace(text, mapping, _index(mapping, name), new)
     return _change(text, node, value)
 
@@ -98,8 +98,8 @@ def remove_value(text: str, path: Sequence[str]) -> str:
     start, end = _ranges(text, mapping)[index]
     comments = "".join(re.findall(r"(?m)^ *#.*\n", text[start:end]))
     line = _line_start(text, start)
-    left = _remove(text, mapping, index)
-    return left[:line] + comments + left[line:]
+    remaining = _remove(text, mapping, index)
+    return remaining[:line] + comments + remaining[line:]
 
 
 def replace_section(text: str, name: str, new: str) -> str:
@@ -114,8 +114,8 @@ def _replace_setting(text: str, name: str, new: Sequence[tuple[str, object]]) ->
     if not new:
         return _remove(text, settings, index)
     key, _ = settings.value[index]
-    pairs = [_pair(new_name, value, key) for new_name, value in new]
-    joined = _joined(pairs, settings, key.start_mark.column)
+    pairs = [_format_pair(new_name, value, key) for new_name, value in new]
+    joined = _join_pairs(pairs, settings, key.start_mark.column)
     return _replace(text, settings, index, joined)
 
 
@@ -166,7 +166,7 @@ def _end(text: str, node: Node) -> int:
     it."""
     if isinstance(node, tuple):
         key, value = node
-        if _is_left_out(value):
+        if _is_empty_value(value):
             return text.index(":", key.end_mark.index) + 1
         return _end(text, value)
     if isinstance(node.value, list) and not node.flow_style:
@@ -174,7 +174,7 @@ def _end(text: str, node: Node) -> int:
     return len(text[: node.end_mark.index].rstrip())
 
 
-def _is_left_out(node: Node) -> bool:
+def _is_empty_value(node: Node) -> bool:
     """Whether a key has nothing after its colon."""
     return node.value == "" and not node.style
 
@@ -217,12 +217,12 @@ def _remove(text: str, node: Node, index: int) -> str:
     return text[:start] + text[end:]
 
 
-def _line_start(text: str, at: int) -> int:
-    return text.rfind("\n", 0, at) + 1
+def _line_start(text: str, position: int) -> int:
+    return text.rfind("\n", 0, position) + 1
 
 
-def _line_end(text: str, at: int) -> int:
-    end = text.find("\n", at)
+def _line_end(text: str, position: int) -> int:
+    end = text.find("\n", position)
     return len(text) if end < 0 else end
 
 
@@ -235,11 +235,11 @@ def _change(text: str, node: Node, value: object) -> str:
     if has_quoted_text and is_simple:
         new = text[start:end].replace(node.value, str(value))
     else:
-        new = written(value)
+        new = format_yaml(value)
     return text[:start] + new + text[end:]
 
 
-def _joined(pairs: Sequence[str], mapping: Node, column: int) -> str:
+def _join_pairs(pairs: Sequence[str], mapping: Node, column: int) -> str:
     """``pairs`` with commas if ``mapping`` is in braces, else one below the other."""
     if mapping.flow_style:
         return ", ".join(pairs)
@@ -247,17 +247,20 @@ def _joined(pairs: Sequence[str], mapping: Node, column: int) -> str:
     return f"\n{indent}".join(pairs)
 
 
-def _pair(name: str, value: object, like: Node) -> str:
-    """``name: value``, with quotes if the key ``like`` has some, as in JSON."""
-    return f"{written(name, like.style)}: {written(value, like.style)}"
+def _format_pair(name: str, value: object, sibling_key: Node) -> str:
+    """``name: value``, with quotes if the key ``sibling_key`` has some, as in JSON."""
+    return f"{format_yaml(name, sibling_key.style)}: {format_yaml(value, sibling_key.style)}"
 
 
-def written(value: object, quote: str | None = None) -> str:
+def format_yaml(value: object, quote: str | None = None) -> str:
     """``value`` as it stands in the file: in quotes where YAML may need them, or if its
     neighbour has a ``quote``."""
     if isinstance(value, str) and PLAIN.fullmatch(value) and not quote:
         return value
     if isinstance(value, dict):
-        pairs = (f"{written(k, quote)}: {written(v, quote)}" for k, v in value.items())
+        pairs = (
+            f"{format_yaml(k, quote)}: {format_yaml(v, quote)}"
+            for k, v in value.items()
+        )
         return "{" + ", ".join(pairs) + "}"
     return json.dumps(value, ensure_ascii=False, default=str)  # a date is text

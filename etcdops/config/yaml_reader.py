@@ -83,7 +83,7 @@ class _Composer(Composer):
         node = super().compose_node(parent, index)
         if not isinstance(event, AliasEvent):
             self._extents[node] = self._measure(node)
-        if problem := _beyond_limits(self._extents.get(node)):
+        if problem := _limit_violation(self._extents.get(node)):
             raise RefusedYAML(problem=problem, problem_mark=event.start_mark)
         return node
 
@@ -100,7 +100,7 @@ class _Composer(Composer):
         )
 
 
-def _beyond_limits(extent: _Extent | None) -> str:
+def _limit_violation(extent: _Extent | None) -> str:
     """Why a node is refused, or ''. ``extent`` is None if it has not ended yet."""
     if not extent:
         return "an alias stands inside the value that it names"

@@ -14,24 +14,28 @@ from collections.abc import Sequence
 from etcdops.output import markup
 
 # what an error says instead
-WAY_OUT = "the same command does not help: docs/night.md#if-a-command-does-not-help"
+FALLBACK_HINT = (
+    "the same command does not help: docs/night.md#if-a-command-does-not-help"
+)
 # With or without these, a command does the same to the cluster.
-SAME_WITHOUT = re.compile(r" (-f|--config)[ =]('[^']*'|\S+)| (-y|--yes|--json)(?= |$)")
+IGNORED_FLAGS = re.compile(r" (-f|--config)[ =]('[^']*'|\S+)| (-y|--yes|--json)(?= |$)")
 
 
-def without_own_advice(line: str, instead: str = "") -> str:
-    """Return ``line`` with ``instead`` for each hint that is the running command."""
+def remove_circular_hints(line: str, replacement: str = "") -> str:
+    """Return ``line`` with ``replacement`` for each hint that is the running command."""
     statement, *hints = markup.clauses(line)
-    kept = [instead if is_circular(hint, sys.argv[1:]) else str(hint) for hint in hints]
+    kept = [
+        replacement if is_circular(hint, sys.argv[1:]) else str(hint) for hint in hints
+    ]
     if kept == [*map(str, hints)]:
         return line
     return markup.SEPARATOR.join([str(statement), *filter(None, kept)])
 
 
-def is_circular(hint: markup.Clause, words: Sequence[str]) -> bool:
+def is_circular(hint: markup.Clause, argv: Sequence[str]) -> bool:
     """Return whether ``hint`` only recommends the command with these arguments."""
     if not markup.remedy(hint):
         return False
-    _, space, advised = hint.command.partition(" ")
-    typed = f" {shlex.join(words)}"
-    return SAME_WITHOUT.sub("", space + advised) == SAME_WITHOUT.sub("", typed)
+    _, space, hint_arguments = hint.command.partition(" ")
+    typed = f" {shlex.join(argv)}"
+    return IGNORED_FLAGS.sub("", space + hint_arguments) == IGNORED_FLAGS.sub("", typed)

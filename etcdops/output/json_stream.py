@@ -13,29 +13,29 @@ def print_json(fields: Iterable[tuple[str, object]]) -> None:
     """Print an object as ``Reporter.json`` does. An iterator among its values becomes a
     list, and is used up before the next field is asked for."""
     with spinner.paused():
-        sys.stdout.writelines(_pieces(fields))
+        sys.stdout.writelines(_object_chunks(fields))
         sys.stdout.flush()
 
 
-def _pieces(fields: Iterable[tuple[str, object]]) -> Iterator[str]:
-    before = "{"
+def _object_chunks(fields: Iterable[tuple[str, object]]) -> Iterator[str]:
+    separator = "{"
     for name, value in fields:
-        yield f"{before}\n  {json.dumps(name)}: "
-        before = ","
+        yield f"{separator}\n  {json.dumps(name)}: "
+        separator = ","
         if isinstance(value, Iterator):
-            yield from _list(value)
+            yield from _list_chunks(value)
         else:
             yield _indented(value, "\n  ")
     yield "\n}\n"
 
 
-def _list(items: Iterator[object]) -> Iterator[str]:
+def _list_chunks(items: Iterator[object]) -> Iterator[str]:
     new_line = "\n    "
-    before = "["
+    separator = "["
     for item in items:
-        yield before + new_line + _indented(item, new_line)
-        before = ","
-    yield "[]" if before == "[" else "\n  ]"
+        yield separator + new_line + _indented(item, new_line)
+        separator = ","
+    yield "[]" if separator == "[" else "\n  ]"
 
 
 def _indented(value: object, new_line: str) -> str:

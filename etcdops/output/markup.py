@@ -17,7 +17,7 @@ import shlex
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from etcdops.program_name import users_text, with_typed_name
+from etcdops.program_name import user_text_pattern, with_typed_name
 
 SEPARATOR = "; "
 MARKED = (
@@ -46,7 +46,9 @@ class Clause(NamedTuple):
 def plain(message: str) -> str:
     """Return ``message`` without markup."""
     return re.sub(
-        rf"{users_text()}|{MARKED}", lambda match: match["command"] or match[0], message
+        rf"{user_text_pattern()}|{MARKED}",
+        lambda match: match["command"] or match[0],
+        message,
     )
 
 
@@ -67,7 +69,7 @@ def quoted(value: str) -> str:
     return shlex.quote(value) if re.search(MARKED, value) else value
 
 
-def as_shown(message: str) -> str:
+def for_display(message: str) -> str:
     """Return ``message`` without markup, and with the program name as it was typed."""
     return with_typed_name(plain(message))
 
@@ -80,7 +82,9 @@ def clauses(message: str) -> Iterator[Clause]:
     start = 0
     last: re.Match[str] | None = None
     terminated = message + SEPARATOR
-    for match in re.finditer(rf"{users_text()}|{MARKED}|{SEPARATOR}", terminated):
+    for match in re.finditer(
+        rf"{user_text_pattern()}|{MARKED}|{SEPARATOR}", terminated
+    ):
         if match[0] == SEPARATOR:
             if last and last["command"] and last.end() == match.start():
                 yield Clause(message[start : last.start()], last["command"])

@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from etcdops.output import markup
-from etcdops.output.terminal import Screen, Style, width_of
-from etcdops.program_name import users_text, with_typed_name
+from etcdops.output.terminal import Style, TerminalInfo, width_of
+from etcdops.program_name import user_text_pattern, with_typed_name
 
 DEFAULT_LABEL = "run"
 AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
@@ -25,21 +25,23 @@ LARGE_COUNT = (
 )
 
 
-def lay_out(text: str, screen: Screen, first: str = "", indent: int = 2) -> list[str]:
+def lay_out(
+    text: str, terminal: TerminalInfo, first: str = "", indent: int = 2
+) -> list[str]:
     """Return the lines for a one-line message.
 
     The first line begins with ``first``, and the others are indented.
     """
-    if not first.strip() and (alone := re.fullmatch(markup.MARKED, text)):
+    if not first.strip() and (lone_command := re.fullmatch(markup.MARKED, text)):
         # The line above is its label.
-        return [_command_line(alone["command"], screen, len(first))]
+        return [_command_line(lone_command["command"], terminal, len(first))]
     lines: list[str] = []
     start = first
     for prose, command in _blocks(text):
         if prose:
-            lines += fill(_words(prose), screen.width, start, indent)
+            lines += fill(_unbreakable_words(prose), terminal.width, start, indent)
         if command:
-            lines.append(_command_line(command, screen, indent + 2))
+            lines.append(_command_line(command, terminal, indent + 2))
         start = " " * indent
     return lines or [first.rstrip()]
 
@@ -58,23 +60,25 @@ def _blocks(text: str) -> Iterator[tuple[str, str]]:
             yield label and f"{label}:", clause.command
 
 
-def _command_line(command: str, screen: Screen, indent: int) -> str:
+def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:
     """It is indented less if it fits then. It is never broken: a terminal wraps a
     longer one so that it is still copied as one line."""
     command = with_typed_name(command)
-    if indent + width_of(command) > screen.width:
-        indent = min(4, max(0, screen.width - width_of(command)))
-    return " " * indent + screen.paint(command, Style.COMMAND)
+    if indent + width_of(command) > terminal.width:
+        indent = min(4, max(0, terminal.width - width_of(command)))
+    return " " * indent + terminal.paint(command, Style.COMMAND)
 
 
-def _words(text: str) -> Iterator[str]:
+def _unbreakable_words(text: str) -> Iterator[str]:
     """What stays together on a line, with the spaces before it."""
-    whole = rf"{users_text()}|{markup.MARKED}|inv \S+|{LARGE_COUNT}|{AMOUNT}"
-    for match in re.finditer(rf" *(?:{whole}|[^ ])+", text):
+    unbreakable = (
+        rf"{user_text_pattern()}|{markup.MARKED}|inv \S+|{LARGE_COUNT}|{AMOUNT}"
+    )
+    for match in re.finditer(rf" *(?:{unbreakable}|[^ ])+", text):
         word = match[0]
         if number := match["number"]:
             word = word.replace(number, f"{int(number):,}", 1)
-        yield markup.as_shown(word)
+        yield markup.for_display(word)
 
 
 def fill(words: Iterable[str], width: int, first: str, indent: int) -> list[str]:

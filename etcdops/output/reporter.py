@@ -13,10 +13,10 @@ from typing import Any, TextIO
 
 from etcdops.errors import OpsError
 from etcdops.output import message, table
-from etcdops.output.circular_hints import WAY_OUT, without_own_advice
-from etcdops.output.markup import as_shown
+from etcdops.output.circular_hints import FALLBACK_HINT, remove_circular_hints
+from etcdops.output.markup import for_display
 from etcdops.output.spinner import spinner
-from etcdops.output.terminal import Screen, Style
+from etcdops.output.terminal import Style, TerminalInfo
 from etcdops.output.text import (
     count,
     error_lines,
@@ -27,7 +27,7 @@ from etcdops.output.text import (
 from etcdops.output.transfer import Transfer, describe
 
 MANY_CHANGES = 8  # lines; more are counted instead
-LINE_SECONDS = 10  # between two lines about a transfer
+PROGRESS_INTERVAL = 10  # between two lines about a transfer
 # how a message begins, and what that means
 LABELS = {
     "error: ": Style.BAD,
@@ -49,15 +49,15 @@ class Reporter:
         self.on_line: Callable[[str], None] = lambda text: None
 
     def heading(self, title: str) -> None:
-        self._say(f"==> {title}")
+        self._print_message(f"==> {title}")
 
     def step(self, title: str) -> None:
         """Print what the task does now. The sign of life repeats it."""
         self.heading(title)
-        spinner.activity = one_line(as_shown(title))
+        spinner.activity = one_line(for_display(title))
 
     def line(self, text: str) -> None:
-        self._say(f"    {text}")
+        self._print_message(f"    {text}")
 
     def changes(self, title: str, by_host: Mapping[str, Sequence[object]]) -> None:
         """Print ``title`` with the hosts that change, and the changes on each, or how
@@ -70,8 +70,8 @@ class Reporter:
             self.step(f"{title} {', '.join(hosts)}")
         lines = group_by_line(by_host)
         if len(lines) > MANY_CHANGES and not self.details:
-            numbers = {host: [count(len(by_host[host]), "change")] for host in hosts}
-            lines = [*group_by_line(numbers), "to list them: `inv history latest`"]
+            counts = {host: [count(len(by_host[host]), "change")] for host in hosts}
+            lines = [*group_by_line(counts), "to list them: `inv history latest`"]
         for line in lines:
             self.line(line)
 
@@ -80,21 +80,21 @@ class Reporter:
         self._print(one_line(text), sys.stderr)
 
     def warn(self, text: str) -> None:
-        self._say(f"warning: {text}")
+        self._print_message(f"warning: {text}")
 
     def error(self, error: OpsError) -> None:
         """Print an error, one line for each thing that went wrong, with what to do
         next."""
         for line in error_lines(error):
-            self._say(without_own_advice(line, WAY_OUT))
+            self._print_message(remove_circular_hints(line, FALLBACK_HINT))
 
     def result(self, text: str, style: Style = Style.PLAIN) -> None:
         """Print a line of the result.
 
         Commands in it get the program name that the user typed.
         """
-        self.on_line(as_shown(text))
-        self._print(_laid_out(text, Screen.of(sys.stdout), style), sys.stdout)
+        self.on_line(for_display(text))
+        self._print(_render(text, TerminalInfo.of(sys.stdout), style), sys.stdout)
 
     def data(self, text: str, *, keep_line_breaks: bool = False) -> None:
         """Print a line of the user's own text, such as the name of a key."""
@@ -103,25 +103,25 @@ class Reporter:
 
     def rows(self, rows: Sequence[Sequence[str]]) -> None:
         """Print the user's own text in columns that have no names."""
-        for line in table.without_header(rows, Screen.of(sys.stdout)):
+        for line in table.without_header(rows, TerminalInfo.of(sys.stdout)):
             self.data(line)
 
     def command(self, text: str) -> None:
         """Print a command to type, which has the typed name of the program already."""
         self.on_line(f"    {text}")
-        painted = Screen.of(sys.stdout).paint(one_line(text), Style.COMMAND)
+        painted = TerminalInfo.of(sys.stdout).paint(one_line(text), Style.COMMAND)
         self._print(f"    {painted}", sys.stdout)
 
     def json(self, value: Any) -> None:
         self._print(json.dumps(value, indent=2), sys.stdout)
 
     def table(self, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-        lines = table.lay_out(columns, rows, Screen.of(sys.stdout))
+        lines = table.lay_out(columns, rows, TerminalInfo.of(sys.stdout))
         self._print("\n".join(lines), sys.stdout)
 
     def ask(self, question: str) -> str | None:
         """Print a question on stderr, and return the answer; None after Ctrl-D."""
-        shown = _laid_out(question, Screen.of(sys.stderr))
+        shown = _render(question, TerminalInfo.of(sys.stderr))
         with spinner.paused():
             self._print(shown, sys.stderr, end=" ")
             try:
@@ -137,7 +137,7 @@ class Reporter:
 
         Yields ``advance(name, done, total)``.
         """
-        if not spinner.is_on:
+        if not spinner.is_active:
             yield self._transfer_in_lines(title)
             return
         transfers: dict[str, Transfer] = {}
@@ -156,13 +156,13 @@ class Reporter:
 
     def _transfer_in_lines(self, title: str) -> Progress:
         transfers: dict[str, Transfer] = {}
-        due: dict[str, float] = {}
+        next_report_at: dict[str, float] = {}
 
         def advance(name: str, done: int, total: int) -> None:
             transfer = _update(transfers, name, done, total)
             now = transfer.now
-            if now >= due.setdefault(name, now + LINE_SECONDS):
-                due[name] = now + LINE_SECONDS
+            if now >= next_report_at.setdefault(name, now + PROGRESS_INTERVAL):
+                next_report_at[name] = now + PROGRESS_INTERVAL
                 self.line(f"{title} {name}: {describe([transfer])}")
 
         return advance
@@ -178,10 +178,10 @@ class Reporter:
         finally:
             timer.cancel()
 
-    def _say(self, text: str) -> None:
-        text = without_own_advice(text)
-        self.on_line(as_shown(text))
-        self._print(_laid_out(text, Screen.of(sys.stderr)), sys.stderr)
+    def _print_message(self, text: str) -> None:
+        text = remove_circular_hints(text)
+        self.on_line(for_display(text))
+        self._print(_render(text, TerminalInfo.of(sys.stderr)), sys.stderr)
 
     def _print(self, text: str, stream: TextIO, end: str = "\n") -> None:
         with spinner.paused(), self._lock:
@@ -199,15 +199,15 @@ def _update(
     return transfers[name]
 
 
-def _laid_out(text: str, screen: Screen, style: Style = Style.PLAIN) -> str:
+def _render(text: str, terminal: TerminalInfo, style: Style = Style.PLAIN) -> str:
     """One of our messages as the screen shows it."""
-    if not screen.width:
-        return printable(as_shown(text))
+    if not terminal.width:
+        return printable(for_display(text))
     lines = []
     for line in printable(text).split("\n"):
         spaces = line.removesuffix(line.lstrip())
         label = next(filter(line.startswith, LABELS), spaces)
-        first = screen.paint(label, LABELS.get(label, Style.PLAIN))
+        first = terminal.paint(label, LABELS.get(label, Style.PLAIN))
         indent = len(spaces) + 2
-        lines += message.lay_out(line.removeprefix(label), screen, first, indent)
-    return "\n".join(screen.paint(line, style) for line in lines)
+        lines += message.lay_out(line.removeprefix(label), terminal, first, indent)
+    return "\n".join(terminal.paint(line, style) for line in lines)

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from etcdops.output.terminal import Screen, Style, width_of
+from etcdops.output.terminal import Style, TerminalInfo, width_of
 
 QUIET_SECONDS = 0.5  # without other output, before the line appears
 FRAME_SECONDS = 0.125
@@ -27,9 +27,9 @@ class Spinner:
     def __init__(self) -> None:
         self.activity = ""
         self.transfer = ""  # is shown instead of the activity
-        self.is_on = False
+        self.is_active = False
         self._lock = threading.RLock()  # a signal handler pauses, too
-        self._terminal = -1
+        self._fd = -1
         self._pauses = 0
         self._quiet_seconds = 0.0
         self._is_drawn = False
@@ -37,21 +37,21 @@ class Spinner:
     @contextmanager
     def during(self, activity: str) -> Iterator[None]:
         """Show the line during the block, if stderr is a terminal."""
-        if not Screen.of(sys.stderr).width:
+        if not TerminalInfo.of(sys.stderr).width:
             yield
             return
         self.activity = activity
-        self._terminal = sys.stderr.fileno()
+        self._fd = sys.stderr.fileno()
         self._quiet_seconds = 0.0
-        ended = threading.Event()
-        self.is_on = True
-        threading.Thread(target=self._keep_drawing, args=[ended], daemon=True).start()
+        stopped = threading.Event()
+        self.is_active = True
+        threading.Thread(target=self._draw_loop, args=[stopped], daemon=True).start()
         try:
             yield
         finally:
             with self.paused():
-                self.is_on = False
-                ended.set()
+                self.is_active = False
+                stopped.set()
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -67,60 +67,60 @@ class Spinner:
                 self._pauses -= 1
                 self._quiet_seconds = 0.0
 
-    def _keep_drawing(self, ended: threading.Event) -> None:
-        began = time.monotonic()
-        modes = _modes(self._terminal)
-        while not ended.wait(FRAME_SECONDS):
+    def _draw_loop(self, stopped: threading.Event) -> None:
+        started = time.monotonic()
+        modes = _terminal_modes(self._fd)
+        while not stopped.wait(FRAME_SECONDS):
             # Other modes: a program such as ssh asks for a password, or a pager runs.
-            if _modes(self._terminal) != modes or _in_background(self._terminal):
+            if _terminal_modes(self._fd) != modes or _in_background(self._fd):
                 continue
             with self._lock:
                 self._quiet_seconds += FRAME_SECONDS
                 is_quiet = self._quiet_seconds >= QUIET_SECONDS
-                if is_quiet and not (self._pauses or ended.is_set()):
-                    self._draw(time.monotonic() - began)
+                if is_quiet and not (self._pauses or stopped.is_set()):
+                    self._draw(time.monotonic() - started)
 
     def _draw(self, seconds: float) -> None:
-        screen = Screen.of(sys.stderr)
-        text = line(seconds, self.transfer or self.activity, screen)
-        self._replace_line(screen.paint(text, Style.MINOR))
+        terminal = TerminalInfo.of(sys.stderr)
+        text = line(seconds, self.transfer or self.activity, terminal)
+        self._replace_line(terminal.paint(text, Style.MINOR))
 
     def _replace_line(self, text: str) -> None:
         # With spaces, because a dumb terminal knows no other way to erase.
-        blank = " " * (Screen.of(sys.stderr).width - 1)
+        blank = " " * (TerminalInfo.of(sys.stderr).width - 1)
         data = f"\r{blank}\r{text}".encode(sys.stderr.encoding, "replace")
         self._is_drawn = bool(text)
         # not through sys.stderr: a signal may have interrupted a print
         with suppress(OSError):
-            os.write(self._terminal, data)
+            os.write(self._fd, data)
 
 
-def line(seconds: float, activity: str, screen: Screen) -> str:
+def line(seconds: float, activity: str, terminal: TerminalInfo) -> str:
     """It leaves the last column free: a line that has wrapped cannot be erased."""
-    frames = FRAMES if screen.has_unicode else ASCII_FRAMES
+    frames = FRAMES if terminal.has_unicode else ASCII_FRAMES
     frame = frames[int(seconds / FRAME_SECONDS) % len(frames)]
     minutes, rest = divmod(int(seconds), 60)
     elapsed = f"{minutes} min {rest} s" if minutes else f"{rest} s"
     text = f"{frame} {elapsed}  {activity}"
-    while text and width_of(text) >= screen.width:
+    while text and width_of(text) >= terminal.width:
         text = text.rpartition(" ")[0]
     return text
 
 
-def _modes(terminal: int) -> object:
+def _terminal_modes(fd: int) -> object:
     """Whether the terminal shows what is typed, and the like."""
     import termios  # Windows has none, and must get as far as the message about WSL
 
     try:
-        return termios.tcgetattr(terminal)
+        return termios.tcgetattr(fd)
     except termios.error:  # it has been closed
         return None
 
 
-def _in_background(terminal: int) -> bool:
+def _in_background(fd: int) -> bool:
     """Whether the shell has the terminal, as after `inv backup &`."""
     try:
-        return os.tcgetpgrp(terminal) != os.getpgrp()
+        return os.tcgetpgrp(fd) != os.getpgrp()
     except OSError:  # no shell controls it
         return False
 

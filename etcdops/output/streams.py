@@ -9,7 +9,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import Any, TextIO, cast
 
 
-class UnbreakableStream:
+class FailSafeStream:
     """A stream that never raises. Once a write fails, it discards all that follows.
 
     A write fails if the reader of a pipe has ended (BrokenPipeError), the terminal is
@@ -48,8 +48,8 @@ def ignore_write_errors() -> Iterator[None]:
     output.
     """
     with (
-        redirect_stdout(cast(TextIO, UnbreakableStream(sys.stdout))),
-        redirect_stderr(cast(TextIO, UnbreakableStream(sys.stderr))),
+        redirect_stdout(cast(TextIO, FailSafeStream(sys.stdout))),
+        redirect_stderr(cast(TextIO, FailSafeStream(sys.stderr))),
     ):
         yield
 

@@ -11,14 +11,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from etcdops.output import message
-from etcdops.output.markup import as_shown
-from etcdops.output.terminal import Screen, Style, width_of
+from etcdops.output.markup import for_display
+from etcdops.output.terminal import Style, TerminalInfo, width_of
 from etcdops.output.text import one_line
 
 Row = Sequence[str]
 GAP = "  "
-BELOW = 3  # by so much the cells below a row are indented
-ROOM_FOR_ADVICE = 32  # in a narrower column, sentences are hard to read
+OVERFLOW_INDENT = 3  # by so much the cells below a row are indented
+MIN_ADVICE_WIDTH = 32  # in a narrower column, sentences are hard to read
 # The columns that have our messages, with commands in them. Each is the last of its
 # table. All other cells are shown as they are.
 ADVICE = {
@@ -29,7 +29,7 @@ ADVICE = {
     "why not",
     "why, or what is left to you",
 }
-COUNTS = {"keys", "lag", "revisions"}
+COUNT_COLUMNS = {"keys", "lag", "revisions"}
 # The columns that say whether all is well, and their words, the worst first.
 VERDICT_COLUMNS = {"alarm", "healthy", "result", "same as majority", "state"}
 VERDICTS = {
@@ -51,7 +51,7 @@ class Cell:
 
     @property
     def shown(self) -> str:
-        return as_shown(self.text) if self.is_advice else self.text
+        return for_display(self.text) if self.is_advice else self.text
 
     @property
     def is_verdict(self) -> bool:
@@ -62,77 +62,87 @@ class Cell:
         return VERDICTS[self.text] if self.is_verdict else Style.PLAIN
 
 
-def lay_out(columns: Row, rows: Sequence[Row], screen: Screen) -> list[str]:
+def lay_out(columns: Row, rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
     """The lines of a table, with an empty one before and after it."""
     cells = [
-        [_cell(*pair, screen) for pair in zip(columns, row, strict=True)]
+        [_cell(*pair, terminal) for pair in zip(columns, row, strict=True)]
         for row in rows
     ]
     widths = [
         max(map(width_of, [column, *(row[index].shown for row in cells)]))
         for index, column in enumerate(columns)
     ]
-    if screen.width:
-        return ["", *_on_terminal(columns, cells, widths, screen), ""]
-    header = _side_by_side(columns, widths)
-    body = [_side_by_side([cell.shown for cell in row], widths) for row in cells]
+    if terminal.width:
+        return ["", *_terminal_lines(columns, cells, widths, terminal), ""]
+    header = _join_cells(columns, widths)
+    body = [_join_cells([cell.shown for cell in row], widths) for row in cells]
     empty = " " * len(header)
-    lines = [empty, header, _rule(len(header), screen), *body, empty]
+    lines = [empty, header, _rule(len(header), terminal), *body, empty]
     return [f"{line} " for line in lines]
 
 
-def without_header(rows: Sequence[Row], screen: Screen) -> list[str]:
+def without_header(rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
     """The lines of a table whose cells explain themselves.
 
     If it is too wide, the last cell of each row stands below the others.
     """
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = [GAP.join(map(str.ljust, row, widths)).strip() for row in rows]
-    if not screen.width or all(width_of(line) <= screen.width for line in lines):
+    if not terminal.width or all(width_of(line) <= terminal.width for line in lines):
         return lines
     lines = []
-    for *beside, last in rows:
-        first, *more = filter(None, beside)
-        cells = [first, *(GAP + cell for cell in more)]
-        lines += message.fill(cells, screen.width, "", BELOW)
-        lines += message.fill(re.split("(?= )", last), screen.width, " " * BELOW, BELOW)
+    for *inline, last in rows:
+        first, *rest = filter(None, inline)
+        cells = [first, *(GAP + cell for cell in rest)]
+        lines += message.fill(cells, terminal.width, "", OVERFLOW_INDENT)
+        lines += message.fill(
+            re.split("(?= )", last),
+            terminal.width,
+            " " * OVERFLOW_INDENT,
+            OVERFLOW_INDENT,
+        )
     return lines
 
 
-def _cell(column: str, text: str, screen: Screen) -> Cell:
-    if screen.width and column in COUNTS and text.isdecimal():
+def _cell(column: str, text: str, terminal: TerminalInfo) -> Cell:
+    if terminal.width and column in COUNT_COLUMNS and text.isdecimal():
         text = f"{int(text):,}"
     return Cell(column, one_line(text))
 
 
-def _on_terminal(
-    columns: Row, rows: Sequence[Sequence[Cell]], widths: Sequence[int], screen: Screen
+def _terminal_lines(
+    columns: Row,
+    rows: Sequence[Sequence[Cell]],
+    widths: Sequence[int],
+    terminal: TerminalInfo,
 ) -> Iterator[str]:
-    widths = _that_fit(widths, screen.width, is_advice=columns[-1] in ADVICE)
-    header = _side_by_side(columns, widths)
-    yield screen.paint(header.rstrip(), Style.HEADING)
-    yield screen.paint(_rule(min(len(header), screen.width), screen), Style.MINOR)
+    widths = _fitting_widths(widths, terminal.width, is_advice=columns[-1] in ADVICE)
+    header = _join_cells(columns, widths)
+    yield terminal.paint(header.rstrip(), Style.HEADING)
+    yield terminal.paint(_rule(min(len(header), terminal.width), terminal), Style.MINOR)
     for row in sorted(rows, key=_rank):
-        beside = row[: len(widths)]
-        below = row[len(widths) :]
-        yield from _row_lines(beside, widths, screen)
-        yield from _lines_below([cell for cell in below if cell.text], screen)
+        inline = row[: len(widths)]
+        overflow = row[len(widths) :]
+        yield from _row_lines(inline, widths, terminal)
+        yield from _overflow_lines([cell for cell in overflow if cell.text], terminal)
 
 
-def _that_fit(widths: Sequence[int], room: int, *, is_advice: bool) -> list[int]:
+def _fitting_widths(
+    widths: Sequence[int], available: int, *, is_advice: bool
+) -> list[int]:
     """The widths of the first columns that fit side by side; at least of one.
 
     ``is_advice``: the last column can be wrapped, so it takes the room that is left.
     """
     fitting: list[int] = []
-    room -= len(" ")
+    available -= len(" ")
     for number, width in enumerate(widths, 1):
-        if is_advice and number == len(widths) and room >= ROOM_FOR_ADVICE:
-            width = min(width, room)
-        if fitting and width > room:
+        if is_advice and number == len(widths) and available >= MIN_ADVICE_WIDTH:
+            width = min(width, available)
+        if fitting and width > available:
             break
         fitting.append(width)
-        room -= width + len(GAP)
+        available -= width + len(GAP)
     return fitting
 
 
@@ -143,35 +153,37 @@ def _rank(row: Sequence[Cell]) -> int:
     return min(ranks, default=len(order))
 
 
-def _row_lines(row: Sequence[Cell], widths: Sequence[int], screen: Screen) -> list[str]:
-    texts = [screen.paint(cell.text, cell.style) for cell in row]
+def _row_lines(
+    row: Sequence[Cell], widths: Sequence[int], terminal: TerminalInfo
+) -> list[str]:
+    texts = [terminal.paint(cell.text, cell.style) for cell in row]
     if not row[-1].is_advice:
-        return [_side_by_side(texts, widths).rstrip()]
-    start = _side_by_side(texts[:-1], widths) + GAP
-    return message.lay_out(row[-1].text, screen, start, width_of(start))
+        return [_join_cells(texts, widths).rstrip()]
+    start = _join_cells(texts[:-1], widths) + GAP
+    return message.lay_out(row[-1].text, terminal, start, width_of(start))
 
 
-def _lines_below(cells: Sequence[Cell], screen: Screen) -> Iterator[str]:
+def _overflow_lines(cells: Sequence[Cell], terminal: TerminalInfo) -> Iterator[str]:
     """Such as 'size: 20 KiB   etcd: 3.6.17', and advice on lines of its own."""
-    start = " " * BELOW
+    start = " " * OVERFLOW_INDENT
     words: list[str] = []
     for cell in cells:
         if cell.is_advice:
             continue
-        label = screen.paint(f"{cell.column}:", Style.MINOR)
-        first, *more = re.split("(?<=,)(?= )", screen.paint(cell.text, cell.style))
+        label = terminal.paint(f"{cell.column}:", Style.MINOR)
+        first, *rest = re.split("(?<=,)(?= )", terminal.paint(cell.text, cell.style))
         gap = "   " if words else ""
-        if width_of(f"{start}{label} {first}") <= screen.width:
-            words += [f"{gap}{label} {first}", *more]
+        if width_of(f"{start}{label} {first}") <= terminal.width:
+            words += [f"{gap}{label} {first}", *rest]
         else:
-            words += [f"{gap}{label}", f" {first}", *more]
+            words += [f"{gap}{label}", f" {first}", *rest]
     if words:
-        yield from message.fill(words, screen.width, start, BELOW)
+        yield from message.fill(words, terminal.width, start, OVERFLOW_INDENT)
     if cells and cells[-1].is_advice:
-        yield from message.lay_out(cells[-1].text, screen, start, BELOW)
+        yield from message.lay_out(cells[-1].text, terminal, start, OVERFLOW_INDENT)
 
 
-def _side_by_side(texts: Row, widths: Sequence[int]) -> str:
+def _join_cells(texts: Row, widths: Sequence[int]) -> str:
     """As many of the texts as there are widths."""
     return " " + GAP.join(map(_padded, texts, widths))
 
@@ -180,5 +192,5 @@ def _padded(text: str, width: int) -> str:
     return text + " " * (width - width_of(text))
 
 
-def _rule(width: int, screen: Screen) -> str:
-    return " " + ("─" if screen.has_unicode else "-") * (width - 1)
+def _rule(width: int, terminal: TerminalInfo) -> str:
+    return " " + ("─" if terminal.has_unicode else "-") * (width - 1)

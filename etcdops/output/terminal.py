@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TextIO
 
-USUAL_WIDTH = 80
+DEFAULT_WIDTH = 80
 
 
 class Style(Enum):
@@ -24,27 +24,27 @@ class Style(Enum):
 
 
 @dataclass(frozen=True)
-class Screen:
+class TerminalInfo:
     """``width`` is 0 for a file or a pipe, where lines have no limit."""
 
     width: int = 0
-    has_colours: bool = False
+    has_colors: bool = False
     has_unicode: bool = True
 
     @classmethod
-    def of(cls, stream: TextIO | None) -> Screen:
+    def of(cls, stream: TextIO | None) -> TerminalInfo:
         encoding = getattr(stream, "encoding", None) or "utf-8"
         has_unicode = encoding.lower().startswith("utf")
         if not (stream and stream.isatty()):
             return cls(has_unicode=has_unicode)
-        kind = os.environ.get("TERM", "")
+        term = os.environ.get("TERM", "")
         # A serial console tells only its kind. What tells neither is a program.
-        width = _columns(stream) or (USUAL_WIDTH if kind else 0)
-        has_colours = kind not in ("", "dumb") and not os.environ.get("NO_COLOR")
-        return cls(width, has_colours, has_unicode)
+        width = _columns(stream) or (DEFAULT_WIDTH if term else 0)
+        has_colors = term not in ("", "dumb") and not os.environ.get("NO_COLOR")
+        return cls(width, has_colors, has_unicode)
 
     def paint(self, text: str, style: Style) -> str:
-        if self.has_colours and style.value and text:
+        if self.has_colors and style.value and text:
             return f"\x1b[{style.value}m{text}\x1b[0m"
         return text
 

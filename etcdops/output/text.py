@@ -19,8 +19,10 @@ def printable(text: str) -> str:
     """Escape control characters in ``text``, which may come from a host, except line
     breaks."""
     # undoes os.fsdecode
-    whole = text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-    return "".join(map(_escaped, whole))
+    decoded = text.encode("utf-8", "surrogateescape").decode(
+        "utf-8", "backslashreplace"
+    )
+    return "".join(map(_escaped, decoded))
 
 
 def one_line(text: str) -> str:
@@ -40,9 +42,9 @@ def group_by_line(by_host: Mapping[str, Sequence[object]]) -> list[str]:
     for host, lines in by_host.items():
         for line in lines:
             hosts.setdefault(str(line), []).append(host)
-    places = {line: " ".join(names) for line, names in hosts.items()}
-    width = max(map(len, places.values()), default=0)
-    return [f"{place:<{width}}  {line}" for line, place in places.items()]
+    labels = {line: " ".join(names) for line, names in hosts.items()}
+    width = max(map(len, labels.values()), default=0)
+    return [f"{label:<{width}}  {line}" for line, label in labels.items()]
 
 
 def error_lines(error: OpsError) -> list[str]:

@@ -9,7 +9,7 @@ from datetime import timedelta
 
 from etcdops.output.text import format_duration, format_size
 
-SHORTEST = 1.0  # seconds; a rate over less time says little
+MIN_RATE_SECONDS = 1.0  # seconds; a rate over less time says little
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,9 @@ class Transfer:
     def rate(self) -> float:
         """Bytes a second; 0 if that is not known yet."""
         seconds = self.now - self.began
-        return (self.done - self.first) / seconds if seconds >= SHORTEST else 0.0
+        return (
+            (self.done - self.first) / seconds if seconds >= MIN_RATE_SECONDS else 0.0
+        )
 
 
 def describe(transfers: Collection[Transfer]) -> str:
@@ -36,12 +38,22 @@ def describe(transfers: Collection[Transfer]) -> str:
     done = sum(transfer.done for transfer in transfers)
     total = sum(transfer.total for transfer in transfers)
     parts = [format_size(done) + (f" of {format_size(total)}" if total else "")]
-    running = [one for one in transfers if one.rate and one.done != one.total]
-    if running:
-        parts.append(f"{format_size(int(sum(one.rate for one in running)))}/s")
-    left = [
-        (one.total - one.done) / one.rate for one in running if one.total > one.done
+    running = [
+        transfer
+        for transfer in transfers
+        if transfer.rate and transfer.done != transfer.total
     ]
-    if left:
-        parts.append(f"{format_duration(timedelta(seconds=math.ceil(max(left))))} left")
+    if running:
+        parts.append(
+            f"{format_size(int(sum(transfer.rate for transfer in running)))}/s"
+        )
+    seconds_left = [
+        (transfer.total - transfer.done) / transfer.rate
+        for transfer in running
+        if transfer.total > transfer.done
+    ]
+    if seconds_left:
+        parts.append(
+            f"{format_duration(timedelta(seconds=math.ceil(max(seconds_left))))} left"
+        )
     return ", ".join(parts)

@@ -25,13 +25,13 @@ from etcdops.config.types import is_ip_address
 from etcdops.pki import serial_numbers
 from etcdops.pki.ca_validation import (
     forbidden_names,
-    lacking_usages,
-    unknown_curve,
-    why_not_issuer,
+    missing_usages,
+    unsupported_curve,
+    why_invalid_issuer,
 )
-from etcdops.pki.pem_file import CERTIFICATE, explain, readable
+from etcdops.pki.pem_file import CERTIFICATE, explain, normalize_pem
 from etcdops.pki.read_certificate import (
-    UNREADABLE,
+    PARSE_ERRORS,
     PemError,
     PrivateKey,
     PublicKey,
@@ -43,7 +43,7 @@ from etcdops.pki.read_certificate import (
     san_texts,
     signed_by,
     to_pem,
-    wrong_dates,
+    validity_error,
 )
 
 Role = Literal["server", "peer", "client"]
@@ -82,7 +82,7 @@ _SIGN_AND_ENCIPHER = x509.KeyUsage(
 )
 _CA_USAGE = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
-ANOTHER_CA = (
+UNUSABLE_CA_HINT = (
     "use another CA; or move this one and its key to another folder, then create a new"
     " one: `inv gen-ca`"
 )
@@ -93,7 +93,7 @@ class LeafRequest:
     """What a certificate is for: ``name`` becomes its common name, ``addresses`` are
     IPs or host names.
 
-    ``only_these``: an existing certificate must not have other names, and that of a
+    ``exact_names``: an existing certificate must not have other names, and that of a
     client must have this subject. ``for_gateway``: its subject has no common name,
     because etcd's JSON gateway refuses clients with one once authentication is on.
     ``key``: of a signing request; without one, the certificate gets a new key.
@@ -102,7 +102,7 @@ class LeafRequest:
     role: Role
     name: str
     addresses: tuple[str, ...] = ()
-    only_these: bool = False
+    exact_names: bool = False
     for_gateway: bool = False
     key: PublicKey | None = field(default=None, compare=False)
 
@@ -112,10 +112,10 @@ class LeafRequest:
         kind = NameOID.ORGANIZATION_NAME if self.for_gateway else NameOID.COMMON_NAME
         return x509.Name([x509.NameAttribute(kind, self.name)])
 
-    def wrong_user(self, common_name: str) -> str:
+    def common_name_mismatch(self, common_name: str) -> str:
         """Why etcd would take a client with this name for another user, or ''."""
         wanted = "" if self.for_gateway else self.name
-        if self.role != "client" or not self.only_these or common_name == wanted:
+        if self.role != "client" or not self.exact_names or common_name == wanted:
             return ""
         return (
             f"its CN is {common_name or 'missing'}, but must be {wanted or 'missing'}"
@@ -149,7 +149,7 @@ class LeafRequest:
         If the member has moved, the old certificate's addresses are left out: other
         hosts may get them.
         """
-        if self.only_these or not self.sans:
+        if self.exact_names or not self.sans:
             return self
         try:
             names = inspect(certificate_pem).sans
@@ -163,7 +163,7 @@ class LeafRequest:
 
 
 @dataclass(frozen=True)
-class Pair:
+class CertPair:
     """A certificate (the issuing intermediates may follow it) and its private key, both
     PEM.
 
@@ -179,7 +179,11 @@ class Pair:
 
         etcd reads certificate and key from it.
         """
-        return readable(self.certificate_pem).rstrip() + b"\n" + readable(self.key_pem)
+        return (
+            normalize_pem(self.certificate_pem).rstrip()
+            + b"\n"
+            + normalize_pem(self.key_pem)
+        )
 
 
 @dataclass(frozen=True)
@@ -219,7 +223,7 @@ class CA:
     @classmethod
     @cache
     def load(cls, certificate_pem: bytes, key_pem: bytes | None) -> CA:
-        pem = readable(certificate_pem)
+        pem = normalize_pem(certificate_pem)
         if b"PRIVATE KEY-----" in pem:  # it would be copied to every host
             raise PemError(
                 "certificate",
@@ -229,18 +233,18 @@ class CA:
         try:
             bundle = tuple(x509.load_pem_x509_certificates(pem))
             public = load_key(key_pem).public_key() if key_pem is not None else None
-            own = [
+            matching = [
                 certificate
                 for certificate in bundle
                 if public is None or certificate.public_key() == public
             ]
-            issuers = tuple(ca for ca in own if not why_not_issuer(ca))
-            curve = next(filter(None, map(unknown_curve, bundle)), "")
-        except UNREADABLE:
+            issuers = tuple(ca for ca in matching if not why_invalid_issuer(ca))
+            curve = next(filter(None, map(unsupported_curve, bundle)), "")
+        except PARSE_ERRORS:
             raise PemError(
                 "certificate", *explain(certificate_pem, CERTIFICATE)
             ) from None
-        if not own:
+        if not matching:
             raise PemError(
                 "key",
                 "does not belong to the certificate",
@@ -250,10 +254,12 @@ class CA:
             raise PemError(
                 "certificate",
                 f"has a key with an elliptic curve that etcd cannot use: {curve}",
-                ANOTHER_CA,
+                UNUSABLE_CA_HINT,
             )
         if not issuers:
-            raise PemError("certificate", why_not_issuer(own[0]), ANOTHER_CA)
+            raise PemError(
+                "certificate", why_invalid_issuer(matching[0]), UNUSABLE_CA_HINT
+            )
         # A running cluster has the file as it is, with any text between the
         # certificates. So it changes only if etcd would find something else in it.
         if _BLOCK.findall(certificate_pem) != [b"CERTIFICATE"] * len(bundle):
@@ -263,12 +269,12 @@ class CA:
     def issuer(self, now: datetime) -> x509.Certificate:
         """The certificate that issues now; ``PemError`` if none is valid."""
         for issuer in self.issuers:
-            if not wrong_dates(issuer, now):
+            if not validity_error(issuer, now):
                 return issuer
         last = max(self.issuers, key=lambda issuer: issuer.not_valid_after_utc)
         raise PemError(
             "certificate",
-            f"the CA {wrong_dates(last, now)}",
+            f"the CA {validity_error(last, now)}",
             "if the clocks of the hosts and of the control machine are right, replace"
             " the CA, after which every client needs new files: `inv rotate-ca`; if"
             " there is no cluster yet, move its files away, then run `inv gen-ca`",
@@ -283,7 +289,7 @@ class CA:
                 "certificate",
                 f"the CA's name constraints forbid {', '.join(forbidden)}, which a"
                 " member's certificate needs",
-                ANOTHER_CA,
+                UNUSABLE_CA_HINT,
             )
         return issuer
 
@@ -294,7 +300,7 @@ class CA:
         lifetime: timedelta,
         now: datetime,
         replaces: Iterable[int] = (),
-    ) -> Pair:
+    ) -> CertPair:
         """A certificate for the key of the request, or for a new one, with the
         intermediate CAs after it. It is not valid for longer than the CA.
 
@@ -320,25 +326,25 @@ class CA:
             [
                 x509.BasicConstraints(ca=False, path_length=None),
                 _SIGN_AND_ENCIPHER if is_rsa else _SIGN,
-                _authority(issuer),
+                _authority_key_id(issuer),
                 *request.extensions,
             ],
         )
-        builder = builder.serial_number(serial_numbers.after(replaces))
+        builder = builder.serial_number(serial_numbers.next_serial(replaces))
         is_ed25519 = isinstance(ca_key, ed25519.Ed25519PrivateKey)
         certificate = builder.sign(ca_key, None if is_ed25519 else hashes.SHA256())
-        return Pair(to_pem([certificate, *self._intermediates(issuer)]), key_pem)
+        return CertPair(to_pem([certificate, *self._intermediates(issuer)]), key_pem)
 
     def _intermediates(self, issuer: x509.Certificate) -> list[x509.Certificate]:
         """The intermediate CAs, which clients need that trust only the root."""
         chain: list[x509.Certificate] = []
         while issuer.subject != issuer.issuer and issuer not in chain:
             chain.append(issuer)
-            above = (ca for ca in self.bundle if ca.subject == issuer.issuer)
-            issuer = next(above, issuer)
+            parents = (ca for ca in self.bundle if ca.subject == issuer.issuer)
+            issuer = next(parents, issuer)
         return chain
 
-    def _needed(self, request: LeafRequest) -> frozenset[str]:
+    def _required_sans(self, request: LeafRequest) -> frozenset[str]:
         """The names that a certificate must have.
 
         If none can be issued here, the member's addresses are enough.
@@ -351,10 +357,10 @@ class CA:
         try:
             certificate = read_certificate(certificate_pem)
             return any(signed_by(certificate, issuer) for issuer in self.issuers)
-        except UNREADABLE:
+        except PARSE_ERRORS:
             return False
 
-    def why_unusable(self, pair: Pair, request: LeafRequest, now: datetime) -> str:
+    def why_unusable(self, pair: CertPair, request: LeafRequest, now: datetime) -> str:
         """Why ``pair`` cannot be used for ``request`` now, or ''.
 
         Type of key, common name and lifetime may differ from the configuration: a valid
@@ -368,30 +374,30 @@ class CA:
             info = inspect(pair.certificate_pem)
         except PemError as error:
             return f"its {error.part} {error.message}"
-        except UNREADABLE:
+        except PARSE_ERRORS:
             return "it cannot be read as a certificate"
         signers = [issuer for issuer in self.issuers if signed_by(certificate, issuer)]
         if not signers:
             return "this CA did not sign it"
-        valid = [signer for signer in signers if not wrong_dates(signer, now)]
+        valid = [signer for signer in signers if not validity_error(signer, now)]
         if not valid:
             return "its CA has expired"
-        if wrong := wrong_dates(certificate, now):
-            return f"it {wrong}"
+        if reason := validity_error(certificate, now):
+            return f"it {reason}"
         if all(forbidden := [forbidden_names(signer, info.sans) for signer in valid]):
             return f"its CA's name constraints forbid {', '.join(forbidden[0])}"
-        if wrong := request.wrong_user(info.common_name):
-            return wrong
-        if missing := self._needed(request).difference(info.sans):
+        if reason := request.common_name_mismatch(info.common_name):
+            return reason
+        if missing := self._required_sans(request).difference(info.sans):
             return f"it is not valid for {', '.join(sorted(missing))}"
-        others = set(info.sans) - request.sans
-        if others and request.only_these and self.key_pem:
+        extra_names = set(info.sans) - request.sans
+        if extra_names and request.exact_names and self.key_pem:
             return (
-                f"it is also valid for {', '.join(sorted(others))}, which config.yaml"
+                f"it is also valid for {', '.join(sorted(extra_names))}, which config.yaml"
                 " does not name"
             )
-        lacking = lacking_usages(certificate, USAGES[request.role])
-        return f"it is not for {lacking}" if lacking else ""
+        missing_usage_names = missing_usages(certificate, USAGES[request.role])
+        return f"it is not for {missing_usage_names}" if missing_usage_names else ""
 
 
 def new_key_pem(kind: KeyKind) -> bytes:
@@ -435,7 +441,7 @@ def _builder(
     return builder
 
 
-def _authority(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _authority_key_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     """The key identifier in the CA, which other tools may have computed in another
     way."""
     identifier = extension(

@@ -27,9 +27,9 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import COMMON_NAMES, FileAction, Keystore
-from etcdops.pki.layout import CLIENT_CA, NEXT, OLD, PEER_CA, PkiFolder
-from etcdops.pki.pem_file import readable
-from etcdops.pki.read_certificate import UNREADABLE, read_certificate, to_pem
+from etcdops.pki.layout import CLIENT_CA, NEXT, OLD, PEER_CA, PkiDir
+from etcdops.pki.pem_file import normalize_pem
+from etcdops.pki.read_certificate import PARSE_ERRORS, read_certificate, to_pem
 
 RolloverStage = Literal["", "trust", "leaves", "retire"]
 STAGES: tuple[RolloverStage, ...] = ("trust", "leaves", "retire")
@@ -37,35 +37,35 @@ STAGES: tuple[RolloverStage, ...] = ("trust", "leaves", "retire")
 CA_STEMS = (PEER_CA, CLIENT_CA)
 
 
-def current_stage(folder: Path) -> RolloverStage:
-    """The stage of the rotation in ``folder``, '' if none is under way."""
-    if any((folder / NEXT).glob("*ca-key.pem")):
+def current_stage(directory: Path) -> RolloverStage:
+    """The stage of the rotation in ``directory``, '' if none is under way."""
+    if any((directory / NEXT).glob("*ca-key.pem")):
         return "trust"
-    if any((folder / NEXT).glob("*ca.pem")):
+    if any((directory / NEXT).glob("*ca.pem")):
         return "leaves"
-    return "retire" if any((folder / OLD).glob("*ca.pem")) else ""
+    return "retire" if any((directory / OLD).glob("*ca.pem")) else ""
 
 
 class CaRollover:
     """The steps of a rotation. Each can be interrupted anywhere and repeated."""
 
     def __init__(self, keystore: Keystore) -> None:
-        self.folder = keystore.folder
+        self.directory = keystore.directory
         self._files = keystore
-        self._next = Keystore(self.folder / NEXT, keystore.settings)
-        self._old = PkiFolder(self.folder / OLD)
+        self._next = Keystore(self.directory / NEXT, keystore.settings)
+        self._old = PkiDir(self.directory / OLD)
 
     @property
     def stage(self) -> RolloverStage:
-        return current_stage(self.folder)
+        return current_stage(self.directory)
 
     def old_ca_expired(self, now: datetime) -> bool:
         """Whether an old CA has expired, so that no certificate from it is accepted any
         more."""
         # the one for clients is copied last
         is_copied = self._old.certificate(CLIENT_CA).exists()
-        folder = self._old if is_copied else self._files
-        for _, ca in folder.cas():
+        directory = self._old if is_copied else self._files
+        for _, ca in directory.cas():
             if ca and all(issuer.not_valid_after_utc <= now for issuer in ca.issuers):
                 return True
         return False
@@ -75,17 +75,19 @@ class CaRollover:
 
         ``given`` becomes the CA for clients; that for members is always made here.
         """
-        mark = f" {now:%Y-%m-%d}"  # tells users which CA is which
+        ca_name_suffix = f" {now:%Y-%m-%d}"  # tells users which CA is which
         # one made by hand gets its .gitignore, so that next/ needs none
-        atomic_file.secret_folder(self.folder)
+        atomic_file.create_secret_dir(self.directory)
         if given:
-            atomic_file.secret_folder(self._next.folder)
+            atomic_file.create_secret_dir(self._next.directory)
             atomic_file.write(
                 self._next.pair(CLIENT_CA, given.certificate_pem, given.key_pem)
             )
         stems = self._next.ca_stems(is_new=True)
-        made = replace(self._next, mark=mark).update(now, cas=stems)
-        with atomic_file.locked(self.folder):
+        actions = replace(self._next, ca_name_suffix=ca_name_suffix).update(
+            now, cas=stems
+        )
+        with atomic_file.locked(self.directory):
             for stem in CA_STEMS:
                 self._copy_old_ca(stem)
             for stem in CA_STEMS:
@@ -93,7 +95,7 @@ class CaRollover:
                     self._write_both_cas(stem)
         return [
             FileAction(f"{NEXT}/{item.path}", item.action, item.why)
-            for item in made
+            for item in actions
             if item.action != "keep"
         ]
 
@@ -114,7 +116,7 @@ class CaRollover:
 
         The old one comes first, because without a key the first is the issuer.
         """
-        old = readable(self._old.certificate(stem).read_bytes())
+        old = normalize_pem(self._old.certificate(stem).read_bytes())
         new = self._next.certificate(stem).read_bytes()
         both = old.rstrip() + b"\n" + new
         files = [NewFile(self._files.certificate(stem), both, 0o644)]
@@ -134,18 +136,18 @@ class CaRollover:
         for stem in CA_STEMS:
             self._move(self._next.certificate(stem), self._files.certificate(stem))
         with contextlib.suppress(OSError):  # files of a killed run may be left in it
-            self._next.folder.rmdir()
+            self._next.directory.rmdir()
 
     def retire_old_cas(self, now: datetime) -> Path:
         """Rename old/ when no member trusts the old CAs any more; returns the new
         path."""
-        retired = self.folder / f"retired-{now:%Y%m%dT%H%M%SZ}"
-        self._move(self._old.folder, retired)
+        retired = self.directory / f"retired-{now:%Y%m%dT%H%M%SZ}"
+        self._move(self._old.directory, retired)
         return retired
 
     def _move(self, path: Path, to: Path) -> None:
         if path.exists():
-            with atomic_file.locked(self.folder):
+            with atomic_file.locked(self.directory):
                 atomic_file.move(path, to)
 
     def new_issuer(self, now: datetime) -> x509.Certificate:
@@ -165,12 +167,12 @@ class CaRollover:
         return {stem: ca for stem, ca in self._old.cas() if ca and ca.key_pem}
 
 
-def is_made_here(ca: x509.Certificate) -> bool:
+def is_generated_ca(ca: x509.Certificate) -> bool:
     """Whether gen-ca or rotate-ca has made this CA for clients."""
     return ca.subject.rfc4514_string().startswith(f"CN={COMMON_NAMES[CLIENT_CA]}")
 
 
-def made_after(issuers: Sequence[bytes], bundle: bytes) -> bytes:
+def cas_created_after(issuers: Sequence[bytes], bundle: bytes) -> bytes:
     """The CAs in ``bundle`` that a rotation has made after all ``issuers``.
 
     Others are the user's own business.
@@ -178,7 +180,7 @@ def made_after(issuers: Sequence[bytes], bundle: bytes) -> bytes:
     try:
         last = max(read_certificate(issuer).not_valid_before_utc for issuer in issuers)
         cas = x509.load_pem_x509_certificates(bundle)
-    except UNREADABLE:
+    except PARSE_ERRORS:
         return b""
     # a date follows: see ``add_new_cas``
     names = tuple(f"CN={name} " for name in COMMON_NAMES.values())

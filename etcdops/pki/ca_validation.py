@@ -35,7 +35,7 @@ KNOWN_NAMES = (
 )
 
 
-def unknown_curve(certificate: x509.Certificate) -> str:
+def unsupported_curve(certificate: x509.Certificate) -> str:
     """The name of the elliptic curve if Go does not know it.
 
     etcd does not start with such a certificate in a file.
@@ -49,7 +49,7 @@ def unknown_curve(certificate: x509.Certificate) -> str:
     )
 
 
-def lacking_usages(
+def missing_usages(
     certificate: x509.Certificate, needed: Iterable[x509.ObjectIdentifier]
 ) -> str:
     """Those of the extended key usages ``needed`` that it does not have, in words."""
@@ -59,7 +59,7 @@ def lacking_usages(
     return " and ".join(USAGE_NAMES[usage] for usage in needed if usage not in usages)
 
 
-def why_not_issuer(ca: x509.Certificate) -> str:
+def why_invalid_issuer(ca: x509.Certificate) -> str:
     """Why etcd accepts no certificate from this CA, or ''."""
     basic = extension(ca, x509.BasicConstraints)
     usage = extension(ca, x509.KeyUsage)
@@ -72,9 +72,9 @@ def why_not_issuer(ca: x509.Certificate) -> str:
         return "has a type of key that etcd cannot use: RSA-PSS"
     if not isinstance(ca.public_key(), PublicKey):
         return "has a type of key that etcd cannot use"
-    if lacking := lacking_usages(ca, USAGE_NAMES):
+    if missing := missing_usages(ca, USAGE_NAMES):
         return (
-            f"is a CA whose extended key usage does not allow {lacking}, and members"
+            f"is a CA whose extended key usage does not allow {missing}, and members"
             " need both"
         )
     unknown = ", ".join(
@@ -111,11 +111,11 @@ def forbidden_names(ca: x509.Certificate, names: Iterable[str]) -> list[str]:
     return [
         name
         for name in sorted(names)
-        if _is_in(name, excluded) or _is_in(name, permitted) is False
+        if _is_in_subtrees(name, excluded) or _is_in_subtrees(name, permitted) is False
     ]
 
 
-def _is_in(name: str, subtrees: Iterable[x509.GeneralName]) -> bool | None:
+def _is_in_subtrees(name: str, subtrees: Iterable[x509.GeneralName]) -> bool | None:
     """Whether a name is in one of the ``subtrees``; None if none is for its kind."""
     kind = type(general_name(name))
     same_kind = [subtree for subtree in subtrees if isinstance(subtree, kind)]

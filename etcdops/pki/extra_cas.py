@@ -16,18 +16,18 @@ from cryptography.hazmat.primitives import hashes
 
 from etcdops.errors import UsageError
 from etcdops.pki.ca import CA
-from etcdops.pki.ca_validation import unknown_curve
-from etcdops.pki.layout import PkiFolder
-from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
-from etcdops.pki.read_certificate import UNREADABLE, read_certificate, to_pem
+from etcdops.pki.ca_validation import unsupported_curve
+from etcdops.pki.layout import PkiDir
+from etcdops.pki.pem_file import CERTIFICATE, explain, format_hint, normalize_pem
+from etcdops.pki.read_certificate import PARSE_ERRORS, read_certificate, to_pem
 
 FOR_CLIENTS = "trusted"
 FOR_PEERS = "trusted-peers"
 _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
 
 
-def read_all(pki: PkiFolder, folder: str) -> list[x509.Certificate]:
-    files = sorted((pki.folder / folder).glob("[!.]*"))
+def read_all(pki: PkiDir, directory: str) -> list[x509.Certificate]:
+    files = sorted((pki.directory / directory).glob("[!.]*"))
     return [
         ca
         for path in files
@@ -38,12 +38,12 @@ def read_all(pki: PkiFolder, folder: str) -> list[x509.Certificate]:
 
 def parse_file(content: bytes, path: Path) -> list[x509.Certificate]:
     """``UsageError`` if etcd would not start with this in its file of CAs."""
-    pem = readable(content)
+    pem = normalize_pem(content)
     cas = certificates_in(pem)
     if not cas or len(cas) != pem.count(b"BEGIN CERTIFICATE"):
         message, hint = explain(content, CERTIFICATE)
-        raise UsageError(f"{path}: {message}", hint=fill(hint, path))
-    for curve in filter(None, map(unknown_curve, cas)):
+        raise UsageError(f"{path}: {message}", hint=format_hint(hint, path))
+    for curve in filter(None, map(unsupported_curve, cas)):
         raise UsageError(
             f"{path}: has a key with an elliptic curve that etcd cannot use: {curve}",
             hint="use another CA",
@@ -55,7 +55,7 @@ def certificates_in(pem: bytes | None) -> list[x509.Certificate]:
     """Those that can be read, whatever else somebody has put into the file."""
     certificates = []
     for block in _BLOCK.findall(pem or b""):
-        with suppress(*UNREADABLE):
+        with suppress(*PARSE_ERRORS):
             certificates.append(read_certificate(block))
     return certificates
 
@@ -66,7 +66,7 @@ def fingerprint(certificate: x509.Certificate) -> str:
 
 
 def fingerprints_in(pem: bytes | None) -> set[str]:
-    return {fingerprint(ca) for ca in certificates_in(readable(pem or b""))}
+    return {fingerprint(ca) for ca in certificates_in(normalize_pem(pem or b""))}
 
 
 def bundle(own: CA, others: list[x509.Certificate]) -> bytes:

@@ -13,7 +13,7 @@ from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import ROOT
 from etcdops.pki import extra_cas, revocation
-from etcdops.pki.ca import BACKDATE, CA, LeafRequest, Pair
+from etcdops.pki.ca import BACKDATE, CA, CertPair, LeafRequest
 from etcdops.pki.layout import (
     CLIENT_CA,
     CLIENTS,
@@ -23,7 +23,7 @@ from etcdops.pki.layout import (
     REVOKED,
     ROTATING,
     CaFiles,
-    PkiFolder,
+    PkiDir,
 )
 from etcdops.pki.read_certificate import chain_of, inspect, to_pem
 from etcdops.pki.renewal import renew_from
@@ -57,11 +57,11 @@ class MemberPki:
 
     client_ca: bytes | None
     peer_ca: bytes | None
-    server: Pair | None
-    peer: Pair | None
+    server: CertPair | None
+    peer: CertPair | None
     client_issuer: bytes | None = None
     peer_issuer: bytes | None = None
-    client: Pair | None = None
+    client: CertPair | None = None
     revoked: bytes | None = None  # the revocation list for clients
     # Not for the host: every CA in pki.dir, also unused ones; and those that `inv
     # rotate-ca` replaces now.
@@ -82,11 +82,11 @@ class _Leaf(NamedTuple):
     request: LeafRequest
     ca: CA | None
     items: list[FileAction]
-    kept: Pair | None = None  # the certificate that stays, with its key
+    kept: CertPair | None = None  # the certificate that stays, with its key
 
 
 @dataclass(frozen=True)
-class Keystore(PkiFolder):
+class Keystore(PkiDir):
     """The folder ``pki.dir``, and the making of what it lacks.
 
     New certificates and keys are made as in ``settings``. Valid ones are kept, except
@@ -95,7 +95,7 @@ class Keystore(PkiFolder):
 
     settings: PkiSection
     since: datetime | None = None
-    mark: str = ""  # at the end of the names of new CAs
+    ca_name_suffix: str = ""  # at the end of the names of new CAs
 
     def rotating_since(self, now: datetime) -> datetime | None:
         """When `inv rotate-certs` began to replace all certificates; None if it has
@@ -103,16 +103,16 @@ class Keystore(PkiFolder):
 
         At the latest ``now``: the clock may have been wrong then.
         """
-        since = self.since or self._noted_rotation()
+        since = self.since or self._recorded_rotation_start()
         return min(since, now.replace(microsecond=0)) if since else None
 
-    def _noted_rotation(self) -> datetime | None:
+    def _recorded_rotation_start(self) -> datetime | None:
         text = (self.read(ROTATING) or b"").decode(errors="replace").strip()
         try:
             return datetime.fromisoformat(text).astimezone(UTC) if text else None
         except ValueError:
             raise UsageError(
-                f"{self.folder / ROTATING}: does not contain a date and time",
+                f"{self.directory / ROTATING}: does not contain a date and time",
                 hint="delete this file, then repeat: `inv rotate-certs`",
             ) from None
 
@@ -122,7 +122,7 @@ class Keystore(PkiFolder):
         since = self.rotating_since(now) or now.replace(microsecond=0)
         return replace(self, since=since)
 
-    def begin_rotation(self, now: datetime) -> None:
+    def start_rotation(self, now: datetime) -> None:
         """Record that all certificates are being replaced.
 
         If this run is interrupted, the next one continues.
@@ -130,20 +130,20 @@ class Keystore(PkiFolder):
         since = self.rotating_since(now)
         assert since is not None  # see ``for_rotation``
         text = f"{since.isoformat()}\n".encode()
-        with atomic_file.locked(self.folder):
-            atomic_file.write([NewFile(self.folder / ROTATING, text, 0o644)])
+        with atomic_file.locked(self.directory):
+            atomic_file.write([NewFile(self.directory / ROTATING, text, 0o644)])
 
-    def _correct_rotation(self, now: datetime) -> None:
+    def _clamp_rotation_start(self, now: datetime) -> None:
         """Move the begin of a rotation back to ``now`` if a wrong clock has put it into
         the future: what is issued now would be replaced again until then."""
-        since = self._noted_rotation()
+        since = self._recorded_rotation_start()
         if since and since > now:
-            self.begin_rotation(now)
+            self.start_rotation(now)
 
-    def end_rotation(self) -> None:
+    def finish_rotation(self) -> None:
         """Record that all certificates are replaced, on the hosts, too."""
-        with atomic_file.locked(self.folder):
-            atomic_file.remove(self.folder / ROTATING)
+        with atomic_file.locked(self.directory):
+            atomic_file.remove(self.directory / ROTATING)
 
     def update(
         self,
@@ -166,16 +166,16 @@ class Keystore(PkiFolder):
             return [*self._ca_actions(cas, now), *_actions(self._leaves(leaves, now))]
         if cas:
             self.update(now, cas=cas, dry_run=True)  # raises before anything is written
-            atomic_file.secret_folder(self.folder)
+            atomic_file.create_secret_dir(self.directory)
         elif not all(ca for _, ca in self.cas()):
             raise UsageError(
-                f"{self.folder}: there is no CA yet", hint="run `inv gen-ca`"
+                f"{self.directory}: there is no CA yet", hint="run `inv gen-ca`"
             )
         if leaves:
-            self._correct_rotation(now)
-        with atomic_file.locked(self.folder):
-            made = self._make_cas(cas, now)
-            return made + self._make_leaves(leaves, now, on_hosts)
+            self._clamp_rotation_start(now)
+        with atomic_file.locked(self.directory):
+            ca_actions = self._create_cas(cas, now)
+            return ca_actions + self._issue_leaves(leaves, now, on_hosts)
 
     def ca_stems(self, *, is_new: bool = False) -> list[str]:
         """The CAs that there should be.
@@ -184,7 +184,7 @@ class Keystore(PkiFolder):
         also beside one that the user has brought, so that none of its other
         certificates can act as a member.
         """
-        if is_new and self.needs_ca_for_members:
+        if is_new and self.needs_peer_ca:
             return [CLIENT_CA, PEER_CA]
         return [stem for stem, _ in self.cas()]
 
@@ -194,15 +194,15 @@ class Keystore(PkiFolder):
             if ca is None:
                 yield FileAction(f"{stem}.pem", "make", MISSING)
                 continue
-            with self.naming_file(stem):
+            with self.pem_errors(stem):
                 issuer = ca.issuer_for(LeafRequest("server", "localhost"), now)
-            why = _validity(issuer.not_valid_after_utc, now)
+            why = _describe_validity(issuer.not_valid_after_utc, now)
             if len(stems) == 1:
                 why += ", signs for clients and peers"
             yield FileAction(f"{stem}.pem", "keep", why)
-            yield from self._open_key(stem)
+            yield from self._key_permission_actions(stem)
 
-    def _make_cas(self, stems: Sequence[str], now: datetime) -> list[FileAction]:
+    def _create_cas(self, stems: Sequence[str], now: datetime) -> list[FileAction]:
         items = [*self._ca_actions(stems, now)]
         files: list[NewFile] = []
         # The CA for peers comes first: a lone CA for clients would be taken for the
@@ -210,15 +210,15 @@ class Keystore(PkiFolder):
         for item in reversed(items):
             stem = item.path.removesuffix(".pem")
             certificate = self.certificate(stem)
-            if self.interrupted(stem):
+            if self.has_interrupted_write(stem):
                 atomic_file.temporary_path(certificate).replace(certificate)
             elif item.action == "make":
-                name = COMMON_NAMES[stem] + self.mark
+                name = COMMON_NAMES[stem] + self.ca_name_suffix
                 ca = CA.create(name, self.settings.key, self.settings.ca_lifetime, now)
                 files += self.pair(stem, ca.certificate_pem, ca.key_pem)
         return self._write(files, items)
 
-    def _make_leaves(
+    def _issue_leaves(
         self,
         requests: Mapping[str, LeafRequest],
         now: datetime,
@@ -226,18 +226,18 @@ class Keystore(PkiFolder):
     ) -> list[FileAction]:
         """Issue all certificates first, then write them."""
         for stem in requests:
-            self.take_answer(stem)
+            self.accept_signed_certificate(stem)
         leaves = self._leaves(requests, now)
         files: list[NewFile] = []
         # of all members, because the folder of one may have been deleted
-        replaced = revocation.in_use(self.folder).union(on_hosts)
-        successors = set()
+        replaced = revocation.in_use(self.directory).union(on_hosts)
+        reissued_dirs = set()
         for leaf in leaves:
-            folder = self.certificate(leaf.stem).parent
-            if leaf.items[0].action == "renew" and folder != self.folder:
-                revocation.note_serials(folder)
+            directory = self.certificate(leaf.stem).parent
+            if leaf.items[0].action == "renew" and directory != self.directory:
+                revocation.record_serials(directory)
             if leaf.kept:
-                files += self.unreadable(leaf.stem, leaf.kept.certificate_pem)
+                files += self.normalized_files(leaf.stem, leaf.kept.certificate_pem)
             elif leaf.ca:  # always: see ``update``
                 pair = leaf.ca.issue(
                     leaf.request,
@@ -249,14 +249,14 @@ class Keystore(PkiFolder):
                 if leaf.stem.startswith(f"{CLIENTS}/"):
                     # Before it exists: whenever the run is killed, it can be revoked.
                     serials = revocation.serials_of(pair.certificate_pem)
-                    revocation.note_serials(folder, serials)
-                elif replaced and folder != self.folder:
-                    successors.add(folder)
+                    revocation.record_serials(directory, serials)
+                elif replaced and directory != self.directory:
+                    reissued_dirs.add(directory)
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
         actions = self._write(files, _actions(leaves))
         # or they would pass for another copy's after somebody has replaced them by hand
-        for folder in successors:
-            revocation.note_serials(folder)
+        for directory in reissued_dirs:
+            revocation.record_serials(directory)
         return actions
 
     def _write(
@@ -266,7 +266,7 @@ class Keystore(PkiFolder):
         atomic_file.write(files)
         for item in items:
             if item.action == "tighten":
-                atomic_file.make_private(self.folder / item.path)
+                atomic_file.make_private(self.directory / item.path)
         return items
 
     def member_files(self, member: Member, now: datetime) -> MemberPki:
@@ -291,8 +291,8 @@ class Keystore(PkiFolder):
             peer=kept["peer"],
             client=kept["client"],
             revoked=self.read(REVOKED),
-            known_cas=self.every_ca(),
-            replaced_cas=PkiFolder(self.folder / OLD).every_ca(),
+            known_cas=self.all_ca_pems(),
+            replaced_cas=PkiDir(self.directory / OLD).all_ca_pems(),
         )
 
     def peer_names(self, member: Member, now: datetime) -> frozenset[str]:
@@ -303,23 +303,27 @@ class Keystore(PkiFolder):
 
     def requests(self, members: Sequence[Member]) -> dict[str, LeafRequest]:
         """The certificates of all members, and that of the operator."""
-        of_members = {
+        member_requests = {
             stem: request
             for member in members
             for stem, request in self._requests_of(member).items()
         }
-        return {**of_members, "client": LeafRequest("client", ROOT)}
+        return {**member_requests, "client": LeafRequest("client", ROOT)}
 
     def _requests_of(self, member: Member) -> dict[str, LeafRequest]:
         """The certificates of one member: for its client port, its peer port, and
         etcdctl on its host."""
-        folder = f"{MEMBERS}/{member.name}"
+        directory = f"{MEMBERS}/{member.name}"
         names = self.settings.names_for(member)
-        all_known = not (member.names is None and self.settings.names is None)
+        has_explicit_names = not (member.names is None and self.settings.names is None)
         return {
-            f"{folder}/server": LeafRequest("server", member.name, names, all_known),
-            f"{folder}/peer": LeafRequest("peer", member.name, names, all_known),
-            f"{folder}/client": LeafRequest("client", ROOT),
+            f"{directory}/server": LeafRequest(
+                "server", member.name, names, has_explicit_names
+            ),
+            f"{directory}/peer": LeafRequest(
+                "peer", member.name, names, has_explicit_names
+            ),
+            f"{directory}/client": LeafRequest("client", ROOT),
         }
 
     def _leaves(
@@ -332,15 +336,18 @@ class Keystore(PkiFolder):
         pair, why = self.check(stem, request, now)
         action: Action = "renew" if pair else "make"
         if pair and ca and not why:
-            action, why = _renewal(pair, ca, now, self.rotating_since(now))
+            action, why = _renewal_action(pair, ca, now, self.rotating_since(now))
         if pair:
             request = request.with_names_of(pair.certificate_pem)
         if not pair or action != "keep":
             self._require_issuer(stem, request, why, now)
             return _Leaf(stem, request, ca, [FileAction(f"{stem}.pem", action, why)])
-        if self.unreadable(stem, pair.certificate_pem):
+        if self.normalized_files(stem, pair.certificate_pem):
             why += ", written again in a form that etcd reads"
-        items = [FileAction(f"{stem}.pem", action, why), *self._open_key(stem)]
+        items = [
+            FileAction(f"{stem}.pem", action, why),
+            *self._key_permission_actions(stem),
+        ]
         return _Leaf(stem, request, ca, items, kept=pair)
 
     def issuer(self, request: LeafRequest) -> CaFiles:
@@ -348,28 +355,28 @@ class Keystore(PkiFolder):
 
     def check(
         self, stem: str, request: LeafRequest, now: datetime
-    ) -> tuple[Pair | None, str]:
+    ) -> tuple[CertPair | None, str]:
         """The existing certificate with its key, and why it cannot be used."""
         certificate = self.read(self.certificate(stem))
         if certificate is None:
-            self.refuse_other_names(stem)
+            self.refuse_misnamed_files(stem)
             return None, MISSING
         key: bytes | None = b""
         if request.key:
             certificate = chain_of(request.key, certificate) or certificate
         else:
             certificate, key = self.read_pair(stem, certificate)
-        pair = Pair(certificate, key or b"")
+        pair = CertPair(certificate, key or b"")
         if key is None:
             return pair, "its key is missing"
-        if revocation.is_revoked(self.folder, certificate):
+        if revocation.is_revoked(self.directory, certificate):
             return pair, "it was revoked"
         ca = self.issuer(request).ca
         if ca is None:
             return pair, "the CA is new"
         return pair, ca.why_unusable(pair, request, now)
 
-    def _open_key(self, stem: str) -> list[FileAction]:
+    def _key_permission_actions(self, stem: str) -> list[FileAction]:
         """The key if others can read it, as after cp or scp."""
         key = self.key(stem)
         mode = key.stat().st_mode & 0o777 if key.exists() else 0
@@ -385,20 +392,20 @@ class Keystore(PkiFolder):
         ca_stem, ca = self.issuer(request)
         if ca is None:
             return
-        with self.naming_file(ca_stem):
+        with self.pem_errors(ca_stem):
             ca.issuer_for(request, now)
         if ca.key_pem is not None:
             return
         certificate = self.certificate(stem)
-        asked = self.request(stem)
-        answer = self.read(certificate)
-        if answer:
-            with self.naming_file(stem):
-                inspect(answer)
-        if asked.exists():
+        csr_path = self.request(stem)
+        certificate_pem = self.read(certificate)
+        if certificate_pem:
+            with self.pem_errors(stem):
+                inspect(certificate_pem)
+        if csr_path.exists():
             raise UsageError(
                 f"{certificate}: {why}",
-                hint=f"have your CA sign {asked}, and put its answer there",
+                hint=f"have your CA sign {csr_path}, and put its answer there",
             )
         raise UsageError(
             f"{self.key(ca_stem)}: the CA's key is missing, but {stem}.pem is needed:"
@@ -415,8 +422,8 @@ def _actions(leaves: Sequence[_Leaf]) -> list[FileAction]:
     return [item for leaf in leaves for item in leaf.items]
 
 
-def _renewal(
-    pair: Pair, ca: CA, now: datetime, since: datetime | None
+def _renewal_action(
+    pair: CertPair, ca: CA, now: datetime, since: datetime | None
 ) -> tuple[Action, str]:
     """Whether to renew a valid certificate: if it is from before ``since``, or will
     expire soon.
@@ -427,7 +434,7 @@ def _renewal(
     info = inspect(pair.certificate_pem)
     if since and info.not_before < since - BACKDATE:
         return "renew", f"from before the rotation of {since:%Y-%m-%d %H:%M} UTC"
-    why = _validity(info.not_after, now)
+    why = _describe_validity(info.not_after, now)
     if (
         now >= renew_from(info)
         and ca.key_pem is not None
@@ -437,5 +444,5 @@ def _renewal(
     return "keep", why
 
 
-def _validity(end: datetime, now: datetime) -> str:
+def _describe_validity(end: datetime, now: datetime) -> str:
     return f"valid until {end:%Y-%m-%d}, days left: {(end - now).days}"

@@ -30,7 +30,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki.ca import CA
-from etcdops.pki.pem_file import fill, has_certificate, readable
+from etcdops.pki.pem_file import format_hint, has_certificate, normalize_pem
 from etcdops.pki.read_certificate import PemError, chain_of, load_key
 
 CLIENT_CA = "ca"
@@ -44,14 +44,14 @@ MEMBERS = "members"
 CLIENTS = "clients"
 APPLICATION = "application.json"  # in the folder of each
 # Also notes of users, which may show a certificate
-OWN_NAMES = re.compile(
+KNOWN_FILE_NAMES = re.compile(
     r"\..*|((peer-)?ca|server|peer|client)(-requested)?(-key)?\.pem|(?i:readme.*|.*\.md)"
 )
 
 
-def _may_be(path: Path, stem: str) -> bool:
+def _may_be_misnamed(path: Path, stem: str) -> bool:
     """Whether somebody may have called the certificate ``stem`` so."""
-    if OWN_NAMES.fullmatch(path.name) or not path.is_file():
+    if KNOWN_FILE_NAMES.fullmatch(path.name) or not path.is_file():
         return False
     if stem == CLIENT_CA:
         return "peer" not in path.name.lower()
@@ -66,21 +66,21 @@ class CaFiles(NamedTuple):
 
 
 @dataclass(frozen=True)
-class PkiFolder:
+class PkiDir:
     """The two files of a certificate are named by a ``stem``, such as ``ca`` or
     ``members/etcd01/peer``."""
 
-    folder: Path
+    directory: Path
 
     def certificate(self, stem: str) -> Path:
-        return self.folder / f"{stem}.pem"
+        return self.directory / f"{stem}.pem"
 
     def key(self, stem: str) -> Path:
-        return self.folder / f"{stem}-key.pem"
+        return self.directory / f"{stem}-key.pem"
 
     def read(self, name: str | Path) -> bytes | None:
         """The content of a file in the folder; None if there is none."""
-        path = self.folder / name
+        path = self.directory / name
         try:
             return path.read_bytes()
         except FileNotFoundError:
@@ -92,21 +92,21 @@ class PkiFolder:
                     ) from None
             return None
         except OSError as error:
-            wrong = path.parent if isinstance(error, NotADirectoryError) else path
+            culprit = path.parent if isinstance(error, NotADirectoryError) else path
             raise UsageError(
-                f"{wrong}: {error.strerror}",
+                f"{culprit}: {error.strerror}",
                 hint="correct that, or set pki.dir in config.yaml to another folder",
             ) from None
 
     def request(self, stem: str) -> Path:
         """The signing request for a CA whose key is elsewhere."""
-        return self.folder / f"{stem}.csr"
+        return self.directory / f"{stem}.csr"
 
     def requested_key(self, stem: str) -> Path:
         """The key of that request, until the answer comes."""
-        return self.folder / f"{stem}-requested-key.pem"
+        return self.directory / f"{stem}-requested-key.pem"
 
-    def take_answer(self, stem: str) -> None:
+    def accept_signed_certificate(self, stem: str) -> None:
         """Put the key of a request beside the certificate that has answered it."""
         certificate = self.read(self.certificate(stem))
         requested = self.requested_key(stem)
@@ -142,28 +142,28 @@ class PkiFolder:
         else:
             stems = [CLIENT_CA]
             if not self._members_have_certificates:
-                self.refuse_other_names(PEER_CA)
+                self.refuse_misnamed_files(PEER_CA)
         return [CaFiles(stem, self.load_ca(stem)) for stem in stems]
 
-    def every_ca(self) -> bytes:
+    def all_ca_pems(self) -> bytes:
         """All files of CAs here and one folder below, such as next/ and old/: also
         those that are not in use."""
-        files = [*self.folder.glob("*ca.pem"), *self.folder.glob("*/*ca.pem")]
+        files = [*self.directory.glob("*ca.pem"), *self.directory.glob("*/*ca.pem")]
         pems = [self.read(path) or b"" for path in files]
-        return b"\n".join(map(readable, pems))
+        return b"\n".join(map(normalize_pem, pems))
 
     @property
-    def needs_ca_for_members(self) -> bool:
+    def needs_peer_ca(self) -> bool:
         """Whether the user has brought one CA, and it has not signed for members
         yet."""
         return len(self.cas()) == 1 and not self._members_have_certificates
 
     @property
     def _members_have_certificates(self) -> bool:
-        return any((self.folder / MEMBERS).glob("*/*"))
+        return any((self.directory / MEMBERS).glob("*/*"))
 
     @property
-    def members_let_clients_in(self) -> bool:
+    def peers_trust_client_ca(self) -> bool:
         """Whether a certificate for clients also counts between members, because one CA
         is for both."""
         cas = self.cas()
@@ -175,22 +175,22 @@ class PkiFolder:
         certificate = self.read(self.certificate(stem))
         key = self.read(self.key(stem))
         if certificate is not None:
-            with self.naming_file(stem):
+            with self.pem_errors(stem):
                 return CA.load(certificate, key)
-        if self.interrupted(stem):
+        if self.has_interrupted_write(stem):
             return None
-        self.refuse_other_names(stem)
+        self.refuse_misnamed_files(stem)
         if key is None:
             return None
         raise UsageError(
             f"{self.key(stem)}: its certificate {stem}.pem is missing",
             hint=(
-                f"put it beside the key, or move the key out of {self.folder} and run"
+                f"put it beside the key, or move the key out of {self.directory} and run"
                 " `inv gen-ca`"
             ),
         )
 
-    def refuse_other_names(self, stem: str) -> None:
+    def refuse_misnamed_files(self, stem: str) -> None:
         """``UsageError`` if the certificate ``stem`` is missing, and a file beside it
         may be it.
 
@@ -200,7 +200,7 @@ class PkiFolder:
         certificate = self.certificate(stem)
         what = "the CA" if stem in (CLIENT_CA, PEER_CA) else "the certificate"
         for path in sorted(certificate.parent.glob("*")):
-            if _may_be(path, stem) and has_certificate(self.read(path) or b""):
+            if _may_be_misnamed(path, stem) and has_certificate(self.read(path) or b""):
                 raise UsageError(
                     f"{path}: {what} must be called {certificate.name}, and its key"
                     f" {self.key(stem).name}",
@@ -208,7 +208,7 @@ class PkiFolder:
                     " something else",
                 )
 
-    def interrupted(self, stem: str) -> bool:
+    def has_interrupted_write(self, stem: str) -> bool:
         """Whether a run was killed after it wrote the key of a new CA and before it
         wrote the certificate."""
         certificate = self.certificate(stem)
@@ -229,19 +229,19 @@ class PkiFolder:
             return [certificate]
         return [NewFile(self.key(stem).resolve(), key_pem, 0o600), certificate]
 
-    def unreadable(self, stem: str, certificate_pem: bytes) -> list[NewFile]:
+    def normalized_files(self, stem: str, certificate_pem: bytes) -> list[NewFile]:
         """What to write instead of files that etcd and applications cannot read;
         ``certificate_pem`` is as they can."""
-        key_pem = readable(self.read(self.key(stem)) or b"")
+        key_pem = normalize_pem(self.read(self.key(stem)) or b"")
         return atomic_file.outdated(self.pair(stem, certificate_pem, key_pem))
 
     @contextmanager
-    def naming_file(self, stem: str) -> Iterator[None]:
+    def pem_errors(self, stem: str) -> Iterator[None]:
         """Name the file in the message of a ``PemError``."""
         try:
             yield
         except PemError as error:
             path = self.key(stem) if error.part == "key" else self.certificate(stem)
             raise UsageError(
-                f"{path}: {error.message}", hint=fill(error.hint, path)
+                f"{path}: {error.message}", hint=format_hint(error.hint, path)
             ) from None

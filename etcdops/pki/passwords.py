@@ -13,44 +13,51 @@ from etcdops.atomic_file import NewFile
 from etcdops.pki.layout import CLIENTS
 
 PASSWORD = "password"  # noqa: S105 - the name of a file
-FORMER = "former-passwords"  # one on a line; etcd takes none of them any more
-OF_OTHER_COPIES = "other-passwords"  # how many another copy of pki.dir has made
+FORMER_PASSWORDS = "former-passwords"  # one on a line; etcd takes none of them any more
+OTHER_PASSWORDS = "other-passwords"  # how many another copy of pki.dir has made
 
 
-def of_application(pki: Path, name: str) -> set[bytes]:
+def known_passwords(pki: Path, name: str) -> set[bytes]:
     """Its present password and all earlier ones, also from before a revocation."""
-    folders = [pki / CLIENTS / name, *pki.glob(f"revoked/{name}-????????T??????Z")]
-    files = [folder / file for folder in folders for file in (PASSWORD, FORMER)]
+    directories = [pki / CLIENTS / name, *pki.glob(f"revoked/{name}-????????T??????Z")]
+    files = [
+        directory / file
+        for directory in directories
+        for file in (PASSWORD, FORMER_PASSWORDS)
+    ]
     contents = [file.read_bytes() for file in files if file.exists()]
     return {line for content in contents for line in content.splitlines() if line}
 
 
 def history(pki: Path, name: str) -> NewFile:
     """What to write before an application gets a new password."""
-    lines = [line + b"\n" for line in sorted(of_application(pki, name))]
-    return NewFile(pki / CLIENTS / name / FORMER, b"".join(lines), 0o600)
+    lines = [line + b"\n" for line in sorted(known_passwords(pki, name))]
+    return NewFile(pki / CLIENTS / name / FORMER_PASSWORDS, b"".join(lines), 0o600)
 
 
 def counts(pki: Path) -> dict[str, int]:
     """How many passwords each application has had, if it has one."""
     names = sorted(file.parent.name for file in pki.glob(f"{CLIENTS}/*/{PASSWORD}"))
-    return {name: len(of_application(pki, name)) + _others(pki, name) for name in names}
+    return {
+        name: len(known_passwords(pki, name)) + _other_copies_count(pki, name)
+        for name in names
+    }
 
 
-def put_after(pki: Path, name: str, count: int) -> None:
+def record_predecessors(pki: Path, name: str, count: int) -> None:
     """Note that the present password has come after ``count`` others, also if another
     copy of pki.dir has made some of them."""
-    others = count + 1 - len(of_application(pki, name))
-    if others > _others(pki, name):
-        path = pki / CLIENTS / name / OF_OTHER_COPIES
+    others = count + 1 - len(known_passwords(pki, name))
+    if others > _other_copies_count(pki, name):
+        path = pki / CLIENTS / name / OTHER_PASSWORDS
         with atomic_file.locked(pki):
             atomic_file.write([NewFile(path, b"%d\n" % others, 0o600)])
 
 
-def _others(pki: Path, name: str) -> int:
+def _other_copies_count(pki: Path, name: str) -> int:
     """A damaged number counts as 0. This copy then seems older than it is, so it gets
     a warning, and cannot replace a newer password in the store."""
     try:
-        return int((pki / CLIENTS / name / OF_OTHER_COPIES).read_bytes())
+        return int((pki / CLIENTS / name / OTHER_PASSWORDS).read_bytes())
     except (FileNotFoundError, ValueError):
         return 0

@@ -23,9 +23,9 @@ _BLOCK = re.compile(
 _DASHES = "[-\u2010-\u2015\u2212]+"  # word processors make long ones
 _ANY_BLOCK = re.compile(rf"BEGIN ([A-Z0-9 ]+?) *{_DASHES}([^:]*?){_DASHES} *END \1")
 _DER = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"  # how a sequence begins
-# The pattern of a file, what we say of it, and what helps: see ``fill``. The file gets
+# The pattern of a file, what we say of it, and what helps: see ``format_hint``. The file gets
 # another name first: `openssl pkey` empties its input if that is its output, too.
-_KINDS = (
+_FILE_FORMATS = (
     (rb"\s*\Z", "it is empty", "put the right file here"),
     (
         _DER + rb"\x02\x01\x03",
@@ -81,7 +81,7 @@ _KINDS = (
 _TOOLS = {CERTIFICATE: "x509", KEY: "pkey", REQUEST: "req"}
 
 
-def readable(data: bytes) -> bytes:
+def normalize_pem(data: bytes) -> bytes:
     """``data`` unchanged if etcd finds every block in it, else the blocks alone, with
     the line breaks that it needs."""
     data = data.replace(b"\xef\xbb\xbf-----BEGIN", b"-----BEGIN")
@@ -91,10 +91,10 @@ def readable(data: bytes) -> bytes:
     blocks = _ANY_BLOCK.findall(text)
     if len(blocks) != text.count("BEGIN "):
         return data
-    return "".join(_format(kind, body) for kind, body in blocks).encode() or data
+    return "".join(_format_block(kind, body) for kind, body in blocks).encode() or data
 
 
-def _format(kind: str, body: str) -> str:
+def _format_block(kind: str, body: str) -> str:
     """A block with the line breaks of PEM."""
     lines = re.findall(".{1,64}", re.sub("[^A-Za-z0-9+/=]", "", body))
     return "\n".join([f"-----BEGIN {kind}-----", *lines, f"-----END {kind}-----", ""])
@@ -103,21 +103,21 @@ def _format(kind: str, body: str) -> str:
 def has_certificate(data: bytes) -> bool:
     """Whether there is a certificate in any form, or something that may be one."""
     any_form = rb"\x30[\x81-\x83]|.*BEGIN (PKCS7|[\w ]*CERTIFICATE)-+\s+M"
-    return bool(re.match(any_form, readable(data), re.DOTALL))
+    return bool(re.match(any_form, normalize_pem(data), re.DOTALL))
 
 
 def explain(data: bytes, wanted: str) -> tuple[str, str]:
     """Why there is no ``wanted`` in ``data``, such as a certificate, and what to do."""
     message = f"is not a {wanted}" if wanted == REQUEST else f"is not a PEM {wanted}"
-    for pattern, kind, hint in _KINDS:
-        is_kind = re.match(pattern, readable(data), re.DOTALL)
+    for pattern, kind, hint in _FILE_FORMATS:
+        is_kind = re.match(pattern, normalize_pem(data), re.DOTALL)
         if is_kind and not kind.endswith(f" a {wanted}"):
             return f"{message}: {kind}", hint.replace("{tool}", _TOOLS[wanted])
     block = wanted.upper().replace("SIGNING", "CERTIFICATE")
     return message, f"it must contain a -----BEGIN {block}----- block"
 
 
-def fill(hint: str, file: Path) -> str:
+def format_hint(hint: str, file: Path) -> str:
     """``hint`` with the path of the wrong file, and how the names of the certificate
     and the key begin to which it belongs."""
     stem = file.with_name(file.stem.removesuffix("-key"))

@@ -21,14 +21,14 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
 from etcdops.errors import UsageError
-from etcdops.pki.pem_file import CERTIFICATE, KEY, explain, readable
+from etcdops.pki.pem_file import CERTIFICATE, KEY, explain, normalize_pem
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # that Go knows
-UNREADABLE = (ValueError, UnsupportedAlgorithm)
+PARSE_ERRORS = (ValueError, UnsupportedAlgorithm)
 
 
 class PemError(UsageError):
@@ -59,8 +59,8 @@ class CertInfo:
 
 @cache
 def read_certificate(pem: bytes) -> x509.Certificate:
-    """The first certificate in ``pem``; one of ``UNREADABLE`` if there is none."""
-    return x509.load_pem_x509_certificate(readable(pem))
+    """The first certificate in ``pem``; one of ``PARSE_ERRORS`` if there is none."""
+    return x509.load_pem_x509_certificate(normalize_pem(pem))
 
 
 @cache
@@ -77,7 +77,7 @@ def inspect(certificate_pem: bytes) -> CertInfo:
                 san_texts(extension(certificate, x509.SubjectAlternativeName) or ())
             ),
         )
-    except UNREADABLE:
+    except PARSE_ERRORS:
         raise PemError("certificate", *explain(certificate_pem, CERTIFICATE)) from None
 
 
@@ -88,11 +88,11 @@ def load_key(pem: bytes) -> PrivateKey:
     try:
         # The skipped check takes 36 ms. Callers compare the key with its certificate.
         key = serialization.load_pem_private_key(
-            readable(pem), None, unsafe_skip_rsa_key_validation=True
+            normalize_pem(pem), None, unsafe_skip_rsa_key_validation=True
         )
     except TypeError:
         raise PemError("key", "is encrypted", hint) from None
-    except UNREADABLE:
+    except PARSE_ERRORS:
         raise PemError("key", *explain(pem, KEY)) from None
     if not isinstance(key, PrivateKey):
         raise PemError("key", "is of a type that etcd cannot use", hint)
@@ -104,16 +104,16 @@ def chain_of(key: PublicKey, pem: bytes) -> bytes:
     if that is not in it."""
     try:
         if read_certificate(pem).public_key() == key:
-            return readable(pem)
-        certificates = x509.load_pem_x509_certificates(readable(pem))
-        own = [
+            return normalize_pem(pem)
+        certificates = x509.load_pem_x509_certificates(normalize_pem(pem))
+        matching = [
             certificate
             for certificate in certificates
             if certificate.public_key() == key
         ]
-    except UNREADABLE:
+    except PARSE_ERRORS:
         return b""
-    return to_pem(dict.fromkeys(own + certificates)) if own else b""
+    return to_pem(dict.fromkeys(matching + certificates)) if matching else b""
 
 
 def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
@@ -130,13 +130,13 @@ def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension
         return None
 
 
-def wrong_dates(certificate: x509.Certificate, now: datetime) -> str:
+def validity_error(certificate: x509.Certificate, now: datetime) -> str:
     """Why it is not valid now, or ''."""
-    begin = certificate.not_valid_before_utc
+    start = certificate.not_valid_before_utc
     end = certificate.not_valid_after_utc
     if now >= end:
         return f"expired on {end:%Y-%m-%d}"
-    return f"is not valid before {begin:%Y-%m-%d %H:%M} UTC" if now < begin else ""
+    return f"is not valid before {start:%Y-%m-%d %H:%M} UTC" if now < start else ""
 
 
 @cache

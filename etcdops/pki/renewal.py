@@ -13,5 +13,5 @@ def renew_from(info: CertInfo) -> datetime:
     At least a day, because some users run the task daily; at most half the lifetime.
     """
     lifetime = info.not_after - info.not_before
-    usual = max(lifetime / 10, timedelta(days=1))
-    return info.not_after - min(usual, lifetime / 2)
+    margin = max(lifetime / 10, timedelta(days=1))
+    return info.not_after - min(margin, lifetime / 2)

@@ -38,7 +38,7 @@ FOR_CLIENTS, FOR_ALL_PORTS = (
 # everybody knows this key, and nobody checks the signature
 SIGNER = Ed25519PrivateKey.from_private_bytes(bytes(32))
 SERIALS = "serials"
-OF_OTHER_COPIES = "other-serials"  # that another copy of pki.dir has issued
+OTHER_SERIALS = "other-serials"  # that another copy of pki.dir has issued
 LEAVES = ("server.pem", "peer.pem", "client.pem")  # the folder may have CAs, too
 
 
@@ -63,28 +63,28 @@ def empty() -> bytes:
 
     It is always the same file, so a host that has it needs no change.
     """
-    return make((), datetime(2026, 1, 1, tzinfo=UTC))
+    return build_crl((), datetime(2026, 1, 1, tzinfo=UTC))
 
 
-def not_revoked(on_host: bytes, here: bytes | None) -> frozenset[int]:
+def revoked_only_on_host(on_host: bytes, local: bytes | None) -> frozenset[int]:
     """The serial numbers on a host's list that are not on the one in pki.dir; a damaged
     list on the host has none."""
     try:
         listed = parse(on_host, "the host's list")
     except UsageError:
         return frozenset()
-    return listed - parse(here, "revoked.crl") if here else listed
+    return listed - parse(local, "revoked.crl") if local else listed
 
 
-def read(folder: Path) -> frozenset[int]:
+def read(directory: Path) -> frozenset[int]:
     """The serial numbers on the list in pki.dir."""
-    path = folder / REVOKED
+    path = directory / REVOKED
     return parse(path.read_bytes(), str(path)) if path.exists() else frozenset()
 
 
-def is_revoked(folder: Path, certificate_pem: bytes) -> bool:
+def is_revoked(directory: Path, certificate_pem: bytes) -> bool:
     """Whether a certificate is on the list in pki.dir."""
-    return not read(folder).isdisjoint(serials_of(certificate_pem))
+    return not read(directory).isdisjoint(serials_of(certificate_pem))
 
 
 def is_for_members(der: bytes) -> bool:
@@ -93,20 +93,20 @@ def is_for_members(der: bytes) -> bool:
 
 
 def add(
-    folder: Path, serials: Collection[int], now: datetime, *, for_members: bool
+    directory: Path, serials: Collection[int], now: datetime, *, for_members: bool
 ) -> None:
     """Put serial numbers on the list in pki.dir.
 
     ``for_members``: as for ``is_for_members``.
     """
-    path = folder / REVOKED
+    path = directory / REVOKED
     # also while reading, so that no number of another run is lost
-    with atomic_file.locked(folder):
-        listed = read(folder)
+    with atomic_file.locked(directory):
+        listed = read(directory)
         was_for_members = path.exists() and is_for_members(path.read_bytes())
         if listed.issuperset(serials) and was_for_members >= for_members:
             return
-        new = make(
+        new = build_crl(
             listed.union(serials), now, for_members=for_members or was_for_members
         )
         atomic_file.write([NewFile(path, new, 0o644)])
@@ -120,10 +120,10 @@ def union(first: bytes | None, second: bytes) -> bytes:
     if serials == parse(first, REVOKED):
         return first
     for_members = is_for_members(first) or is_for_members(second)
-    return make(serials, datetime.now(UTC), for_members=for_members)
+    return build_crl(serials, datetime.now(UTC), for_members=for_members)
 
 
-def make(
+def build_crl(
     serials: Collection[int], now: datetime, *, for_members: bool = False
 ) -> bytes:
     builder = (
@@ -148,25 +148,25 @@ def serials_of(certificate_pem: bytes) -> list[int]:
         return []
 
 
-def serials_in(folder: Path) -> frozenset[int]:
+def serials_in(directory: Path) -> frozenset[int]:
     """The serial numbers of all certificates that an application or a member has had;
-    ``folder`` has its files."""
-    return issued_in(folder) | _noted(folder / OF_OTHER_COPIES)
+    ``directory`` has its files."""
+    return issued_in(directory) | _read_serials(directory / OTHER_SERIALS)
 
 
-def _noted(path: Path) -> set[int]:
-    noted = path.read_text(encoding="ascii").split() if path.exists() else []
-    return {int(serial, 16) for serial in noted}
+def _read_serials(path: Path) -> set[int]:
+    recorded = path.read_text(encoding="ascii").split() if path.exists() else []
+    return {int(serial, 16) for serial in recorded}
 
 
-def issued_in(folder: Path) -> frozenset[int]:
-    """The serial numbers of all certificates that have been in ``folder``.
+def issued_in(directory: Path) -> frozenset[int]:
+    """The serial numbers of all certificates that have been in ``directory``.
 
     The old certificates work until they expire, so their numbers are kept in the file
     ``serials``.
     """
-    serials = _noted(folder / SERIALS)
-    for certificate in (folder / name for name in LEAVES):
+    serials = _read_serials(directory / SERIALS)
+    for certificate in (directory / name for name in LEAVES):
         if certificate.exists():
             serials.update(serials_of(certificate.read_bytes()))
     return frozenset(serials)
@@ -185,20 +185,26 @@ def in_use(pki: Path, without: str = "") -> frozenset[int]:
     One may be for several members, as in an adopted cluster. etcd's JSON gateway uses
     that of its member.
     """
-    members = (folder for folder in (pki / MEMBERS).glob("*") if folder.name != without)
+    members = (
+        directory
+        for directory in (pki / MEMBERS).glob("*")
+        if directory.name != without
+    )
     return frozenset(
-        serial for folder in (pki, *members) for serial in serials_in(folder)
+        serial for directory in (pki, *members) for serial in serials_in(directory)
     )
 
 
-def note_serials(folder: Path, more: Collection[int] = ()) -> None:
-    """Record ``more`` and those in ``folder`` before another certificate takes the
+def record_serials(directory: Path, extra: Collection[int] = ()) -> None:
+    """Record ``extra`` and those in ``directory`` before another certificate takes the
     place of one. Lock pki.dir first."""
-    if serials := issued_in(folder).union(more):
-        atomic_file.write([NewFile(folder / SERIALS, serials_text(serials), 0o644)])
+    if serials := issued_in(directory).union(extra):
+        atomic_file.write([NewFile(directory / SERIALS, serials_text(serials), 0o644)])
 
 
-def note_other_serials(folder: Path, more: Collection[int]) -> None:
+def record_other_serials(directory: Path, extra: Collection[int]) -> None:
     """Record those of another copy of pki.dir. Lock pki.dir first."""
-    path = folder / OF_OTHER_COPIES
-    atomic_file.write([NewFile(path, serials_text(_noted(path).union(more)), 0o644)])
+    path = directory / OTHER_SERIALS
+    atomic_file.write(
+        [NewFile(path, serials_text(_read_serials(path).union(extra)), 0o644)]
+    )

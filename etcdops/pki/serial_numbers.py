@@ -15,11 +15,11 @@ GENERATION_BITS = 24
 RANDOM_BITS = 112
 
 
-def after(replaced: Iterable[int]) -> int:
+def next_serial(replaced: Iterable[int]) -> int:
     """A new serial number that is newer than those ``replaced``."""
     generation = max(map(generation_of, replaced), default=-1) + 1
-    beginning = (MARK << GENERATION_BITS) + generation
-    return (beginning << RANDOM_BITS) + secrets.randbits(RANDOM_BITS)
+    high_bits = (MARK << GENERATION_BITS) + generation
+    return (high_bits << RANDOM_BITS) + secrets.randbits(RANDOM_BITS)
 
 
 def generation_of(serial: int) -> int:

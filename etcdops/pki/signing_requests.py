@@ -23,17 +23,17 @@ from etcdops.errors import UsageError
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest, new_key_pem
 from etcdops.pki.keystore import FileAction, Keystore
-from etcdops.pki.pem_file import REQUEST, explain, fill, readable
+from etcdops.pki.pem_file import REQUEST, explain, format_hint, normalize_pem
 from etcdops.pki.read_certificate import (
     CURVES,
-    UNREADABLE,
+    PARSE_ERRORS,
     PublicKey,
     inspect,
     load_key,
 )
 from etcdops.pki.renewal import renew_from
 
-SMALLEST_RSA = 2048  # bits; Go refuses less than 1024
+MIN_RSA_BITS = 2048  # bits; Go refuses less than 1024
 
 
 def create(request: LeafRequest, key_pem: bytes) -> bytes:
@@ -44,12 +44,12 @@ def create(request: LeafRequest, key_pem: bytes) -> bytes:
     return builder.sign(load_key(key_pem), hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
-def asks_for(csr_pem: bytes, request: LeafRequest) -> bool:
+def matches_request(csr_pem: bytes, request: LeafRequest) -> bool:
     """Whether an earlier request still has the right names."""
     try:
         csr = x509.load_pem_x509_csr(csr_pem)
         extensions = [extension.value for extension in csr.extensions]
-    except UNREADABLE:
+    except PARSE_ERRORS:
         return False
     return csr.subject == request.subject and extensions == request.extensions
 
@@ -58,30 +58,32 @@ def read_key(csr_pem: bytes, name: str) -> PublicKey:
     """The key in a request that somebody else has made; ``name`` is its file, for
     errors."""
     try:
-        csr = x509.load_pem_x509_csr(readable(csr_pem))
+        csr = x509.load_pem_x509_csr(normalize_pem(csr_pem))
         key = csr.public_key()
         signed = csr.is_signature_valid
-    except UNREADABLE:
+    except PARSE_ERRORS:
         message, hint = explain(csr_pem, REQUEST)
-        raise UsageError(f"{name}: {message}", hint=fill(hint, Path(name))) from None
+        raise UsageError(
+            f"{name}: {message}", hint=format_hint(hint, Path(name))
+        ) from None
     if not signed:
         raise UsageError(
             f"{name}: was changed after it was signed", hint="make a new request"
         )
-    if isinstance(key, PublicKey) and _is_good(key):
+    if isinstance(key, PublicKey) and _is_supported_key(key):
         return key
     raise UsageError(
         f"{name}: has a type of key that etcd cannot use",
         hint=(
-            f"make one with an RSA key of {SMALLEST_RSA} bits or more, a key for the"
+            f"make one with an RSA key of {MIN_RSA_BITS} bits or more, a key for the"
             " curve P-256, or an Ed25519 key"
         ),
     )
 
 
-def _is_good(key: PublicKey) -> bool:
+def _is_supported_key(key: PublicKey) -> bool:
     if isinstance(key, rsa.RSAPublicKey):
-        return key.key_size >= SMALLEST_RSA
+        return key.key_size >= MIN_RSA_BITS
     return isinstance(key, ed25519.Ed25519PublicKey) or isinstance(key.curve, CURVES)
 
 
@@ -94,7 +96,7 @@ def update(
 ) -> list[FileAction]:
     """Write a request for each certificate that is missing, cannot be used or ends
     soon. One that waits for its answer is kept."""
-    with nullcontext() if dry_run else atomic_file.locked(keystore.folder):
+    with nullcontext() if dry_run else atomic_file.locked(keystore.directory):
         due = {
             stem: item
             for stem, request in requests.items()
@@ -117,14 +119,16 @@ def _action(
             return None
         why = f"the certificate expires on {info.not_after:%Y-%m-%d}"
     written = keystore.read(keystore.request(stem)) or b""
-    waits = keystore.requested_key(stem).exists() and asks_for(written, request)
-    return FileAction(f"{stem}.csr", "keep" if waits else "make", why)
+    is_pending = keystore.requested_key(stem).exists() and matches_request(
+        written, request
+    )
+    return FileAction(f"{stem}.csr", "keep" if is_pending else "make", why)
 
 
 def _write(keystore: Keystore, stem: str, request: LeafRequest) -> None:
     """Write one request, with a new key."""
     # The answer takes the place of the old certificate.
-    revocation.note_serials(keystore.certificate(stem).parent)
+    revocation.record_serials(keystore.certificate(stem).parent)
     key = new_key_pem(keystore.settings.key)
     atomic_file.write(
         [

@@ -43,7 +43,7 @@ class SlowProject(Project):
         """Run a script as root on the emulated machine, and return its output."""
         login = [
             *("ssh", "-F", "none", "-i", self.config["ssh"]["key"]),
-            *("-o", f"UserKnownHostsFile={self.folder}/known_hosts"),
+            *("-o", f"UserKnownHostsFile={self.directory}/known_hosts"),
             *("-o", "BatchMode=yes", f"ops@{debian.ADDRESS}"),
         ]
         return run([*login, shlex.join(["sudo", "sh", "-c", script])], seconds=SECONDS)
@@ -57,7 +57,7 @@ def key(hosts: Hosts, tmp_path: Path) -> Iterator[Path]:
         machine = debian.machine()
     hosts.bare()
     for host in hosts.lab.status():
-        host.admit((machine / "id.pub").read_text().strip())
+        host.authorize_key((machine / "id.pub").read_text().strip())
     run(["sh", "-c", PLUG_IN])
     try:
         with emulator.booted(QEMU, machine, KERNEL_FLAGS, tmp_path / "console"):

@@ -9,9 +9,9 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
-from etcdops.formats.etcd.releases import top_folder
+from etcdops.formats.etcd.releases import archive_root_dir
 from etcdops.tasks.lab import archives, debian, image, network
-from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.process import run
 from tests import emulator
 from tests.emulator import SECONDS
@@ -87,15 +87,15 @@ def machine() -> Path:
     base = image.ensure(print, RELEASE)
 
     def build(work: Path) -> Path:
-        folder = emulator.new_folder(work)
+        directory = emulator.new_folder(work)
         _unpack(RELEASE, PACKAGES, work)
         assemble = ["sh", "-ec", ASSEMBLE, "sh", base, INIT]
         run(["env", f"--chdir={work}", *assemble], seconds=SECONDS)
-        return folder
+        return directory
 
     recipe = "\n".join([base.name, PACKAGES, INIT, ASSEMBLE])
     digest = hashlib.sha256(recipe.encode()).hexdigest()[:12]
-    return make_once(FOLDER / digest, SECONDS, "the disk", build)
+    return create_once(FOLDER / digest, SECONDS, "the disk", build)
 
 
 def etcd_archive() -> Path:
@@ -105,8 +105,8 @@ def etcd_archive() -> Path:
         root = _unpack(ETCD_RELEASE, "etcd-server,etcd-client", work)
         return archives.pack(ETCD, "arm64", root / "usr/bin", work)
 
-    archive = FOLDER / f"{top_folder(ETCD, 'arm64')}.tar.gz"
-    return make_once(archive, SECONDS, "an etcd archive", build)
+    archive = FOLDER / f"{archive_root_dir(ETCD, 'arm64')}.tar.gz"
+    return create_once(archive, SECONDS, "an etcd archive", build)
 
 
 def _unpack(release: str, packages: str, work: Path) -> Path:

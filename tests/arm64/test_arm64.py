@@ -41,12 +41,12 @@ def test_the_wal_of_an_arm64_member_is_replayed_on_x86_64(
     before = everything(project)
     assert json.loads(project.on_arm(GET_EVERYTHING))["kvs"] == before
 
-    wal = project.folder / "wal.tar.gz"
+    wal = project.directory / "wal.tar.gz"
     wal.write_bytes(base64.b64decode(project.on_arm(STOP_AND_PACK_WAL)))
     for name in OTHERS:
         hosts.lab.off(name)
     etcd = unpack(ETCD, tmp_path_factory.mktemp("etcd")) / "etcd"
-    rebuilt = str(project.folder / "rebuilt.db")
+    rebuilt = str(project.directory / "rebuilt.db")
     project.inv("snapshot.rebuild", str(wal), rebuilt, f"--etcd={etcd}").ok()
 
     project.set_members(*members(NEW))

@@ -95,7 +95,7 @@ def corrupt(project: Project) -> None:
 
 
 def expire(project: Project) -> None:
-    old_authorities(project.folder / "pki")
+    old_authorities(project.directory / "pki")
     project.inv("deploy").ok()
     for name, role in itertools.product(NAMES, ("server", "peer")):
         end(project, name, role)

@@ -194,14 +194,14 @@ class Clients:
 
     def _connect(self, address: str, timeout: float) -> http.client.HTTPConnection:
         """Connect using the current config.yaml and pki/, which tasks may change."""
-        config = json.loads((self._project.folder / "config.yaml").read_text())
+        config = json.loads((self._project.directory / "config.yaml").read_text())
         if not config["cluster"]["tls"]:
             return http.client.HTTPConnection(address, 2379, timeout=timeout)
         return http.client.HTTPSConnection(
             address,
             2379,
             timeout=timeout,
-            context=trusting(self._project.folder / "pki"),
+            context=trusting(self._project.directory / "pki"),
         )
 
 

@@ -190,7 +190,7 @@ class Matrix:
         """
         self._prepare()
         before = portrait(self.project)
-        log = self.project.folder.parent / "boundaries"
+        log = self.project.directory.parent / "boundaries"
         log.unlink(missing_ok=True)
         with self._writing() as clients:
             clean = self._start(log).end(LONGEST).ok()
@@ -270,7 +270,7 @@ class Matrix:
 
     def _trial(self, at: Boundary, before: Portrait, end: Mapping[str, str]) -> str:
         """Kill a run at ``at``, repeat the command, and describe the outcome."""
-        log = self.project.folder.parent / "killed"
+        log = self.project.directory.parent / "killed"
         log.unlink(missing_ok=True)
         with self._writing() as clients:
             killed = self._start(log, at.words).end(LONGEST)
@@ -326,7 +326,9 @@ class Matrix:
 
         A restore that is killed late has already stored a newer backup.
         """
-        names = [path.stem for path in (self.state.folder / "backups").glob("*.json")]
+        names = [
+            path.stem for path in (self.state.directory / "backups").glob("*.json")
+        ]
         return [max(names) if word == "latest" else word for word in self.task.words]
 
     def _writing(self) -> contextlib.AbstractContextManager[Clients | None]:
@@ -338,7 +340,7 @@ class Matrix:
         """If the cluster was restored, register the state's backup as its origin."""
         now, first = (
             kept.cluster_id(self.project, self.state.members[0]),
-            self.state.folder / "backups",
+            self.state.directory / "backups",
         )
         for path in first.glob("*.json"):
             manifest = json.loads(path.read_text())

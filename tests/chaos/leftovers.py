@@ -77,7 +77,7 @@ def _here(project: Project) -> list[str]:
     """Return the leftovers in the project directory and the temporary directory."""
     strange = [
         path
-        for path in project.folder.rglob("*")
+        for path in project.directory.rglob("*")
         if path.name.startswith(".") or path.suffix in PARTS
         if path.parent.name != "log"  # backup --follow deletes them after a day
     ]
@@ -90,7 +90,7 @@ def _here(project: Project) -> list[str]:
 
 def temporary(project: Project) -> Path:
     """Give ./inv a private TMPDIR, so that leftovers are visible, and return it."""
-    folder = project.folder.parent / "temporary"
-    folder.mkdir(exist_ok=True)
-    project.env["TMPDIR"] = str(folder)
-    return folder
+    directory = project.directory.parent / "temporary"
+    directory.mkdir(exist_ok=True)
+    project.env["TMPDIR"] = str(directory)
+    return directory

@@ -18,9 +18,9 @@ class Scenario(NamedTuple):
     tests: tuple[str, ...]
 
 
-def _tests(folder: str, **files: str) -> tuple[str, ...]:
+def _tests(directory: str, **files: str) -> tuple[str, ...]:
     return tuple(
-        f"{folder}/test_{file}.py::test_{name}"
+        f"{directory}/test_{file}.py::test_{name}"
         for file, names in files.items()
         for name in names.split()
     )

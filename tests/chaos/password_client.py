@@ -27,9 +27,11 @@ class PasswordClient:
     @classmethod
     def added_to(cls, project: Project) -> Self:
         project.inv("client.add", NAME, "/judge/", "--for=patroni").ok()
-        folder = project.folder / "pki/clients" / NAME
-        password = (folder / "password").read_text().strip()
-        return cls(project.config["members"][0]["address"], trusting(folder), password)
+        directory = project.directory / "pki/clients" / NAME
+        password = (directory / "password").read_text().strip()
+        return cls(
+            project.config["members"][0]["address"], trusting(directory), password
+        )
 
     def put(self, value: str) -> None:
         self._ask("/v3/kv/put", {"key": KEY, "value": b64(value.encode())})

@@ -42,8 +42,8 @@ def _folder_from_store(walk: Walk, spare: str, *flags: str) -> Project:
     walk.archiver.start()
     walk.inv("backup").ok()  # the walk also edits config.yaml by hand
     theirs = copy.copy(ours)
-    theirs.folder = Path(mkdtemp(prefix="rehearsal-", dir=ours.folder.parent))
-    store = f"--from={ours.folder / 'backups'}"
+    theirs.directory = Path(mkdtemp(prefix="rehearsal-", dir=ours.directory.parent))
+    store = f"--from={ours.directory / 'backups'}"
     identity = f"--identity={ours.config['backup']['age']['identity']}"
     theirs.inv("init", store, identity, *flags, address(spare)).ok()
     return theirs

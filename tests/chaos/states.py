@@ -95,27 +95,27 @@ class State:
     """A saved state of all hosts and of the project."""
 
     name: str
-    folder: Path
+    directory: Path
     members: Sequence[str]  # hosts that run a member
 
     @classmethod
     def save(cls, project: Project, name: str) -> State:
         """Save the current state as ``name``, stopping the members for the copy."""
-        folder = project.folder.parent / "saved" / name
-        shutil.copytree(project.folder, folder, symlinks=True)
+        directory = project.directory.parent / "saved" / name
+        shutil.copytree(project.directory, directory, symlinks=True)
         active = project.hosts.each("systemctl is-active etcd; true", FIVE)
         for script in (STOP, SAVE, START):
             _each(project, script, name)
         return cls(
-            name, folder, [host for host, text in active.items() if text == "active"]
+            name, directory, [host for host, text in active.items() if text == "active"]
         )
 
     def come_back(self, project: Project) -> None:
         """Return to this state, and wait until its cluster, if any, can commit."""
         for script in (END, COME_BACK, START):
             _each(project, script, self.name)
-        shutil.rmtree(project.folder)
-        shutil.copytree(self.folder, project.folder, symlinks=True)
+        shutil.rmtree(project.directory)
+        shutil.copytree(self.directory, project.directory, symlinks=True)
         reread(project)
         if self.members:
             commit(project, self.members)
@@ -147,9 +147,12 @@ def _each(project: Project, script: str, name: str) -> None:
 def portrait(project: Project) -> Portrait:
     """Capture the current state of the hosts and the project."""
     raw = project.hosts.each(PORTRAIT, FIVE)
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     files = (
-        {str(path.relative_to(project.folder)): path for path in sorted(pki.rglob("*"))}
+        {
+            str(path.relative_to(project.directory)): path
+            for path in sorted(pki.rglob("*"))
+        }
         if pki.exists()
         else {}
     )
@@ -160,7 +163,7 @@ def portrait(project: Project) -> Portrait:
         )
         for name, path in files.items()
     }
-    return Portrait(raw, here, (project.folder / "config.yaml").read_text())
+    return Portrait(raw, here, (project.directory / "config.yaml").read_text())
 
 
 @dataclass(frozen=True)

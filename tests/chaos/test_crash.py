@@ -78,13 +78,13 @@ TASKS = {
 @pytest.fixture(scope="module")
 def place(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     """A project on five hosts, which the tests reset to saved states."""
-    folder = tmp_path_factory.mktemp("crash") / "project"
-    folder.mkdir()
+    directory = tmp_path_factory.mktemp("crash") / "project"
+    directory.mkdir()
     with hosts.more(len(FIVE)):
         hosts.bare()
         project = Project(
             hosts,
-            folder,
+            directory,
             version=OLD,
             release=archives(hosts, OLD, NEW),
             ssh={"connect_timeout": 5},

@@ -20,7 +20,7 @@ def test_expired_certificates_are_renewed_without_a_restart(
 ) -> None:
     """Fault 23: restart is refused, and doctor reports each expired certificate."""
     new = project()
-    old_authorities(new.folder / "pki")
+    old_authorities(new.directory / "pki")
     new.inv("deploy").ok()
     with Writer(new) as writer:
         writer.goes_on()
@@ -55,7 +55,7 @@ def test_member_with_expired_peer_certificate_rejoins_after_renewal(
 ) -> None:
     """Fault 23: the other members keep serving and are not restarted."""
     new = project()
-    old_authorities(new.folder / "pki")
+    old_authorities(new.directory / "pki")
     new.inv("deploy").ok()
     end(new, "etcd02", "peer")
     others = ("etcd01", "etcd03")

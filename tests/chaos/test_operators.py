@@ -17,7 +17,7 @@ def test_second_operator_is_refused_while_the_lock_is_held(
 ) -> None:
     """Fault 9: status and put still work while the lock is held."""
     second = Project(hosts, tmp_path)
-    shutil.copytree(cluster.folder / "pki", tmp_path / "pki")
+    shutil.copytree(cluster.directory / "pki", tmp_path / "pki")
     first, _, led = in_turn(cluster)
     before = hosts.sh(led, PROCESS)
     with (

@@ -51,7 +51,7 @@ def test_no_task_shows_a_secret(
 
     new.inv = noted  # type: ignore[method-assign]
     try:
-        with Watch([hosts.pid(name) for name in NAMES], [new.folder]) as watch:
+        with Watch([hosts.pid(name) for name in NAMES], [new.directory]) as watch:
             hosts.sh("etcd02", SLIP)
             new.inv("deploy").ok()
             new.inv("auth-enable", "--yes").ok()

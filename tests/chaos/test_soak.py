@@ -79,7 +79,7 @@ class Soak:
 
     def rotate_credentials(self) -> None:
         self.token = f"token{self.writes}"
-        (self.cluster.folder / "aws").write_text(
+        (self.cluster.directory / "aws").write_text(
             f"[default]\naws_access_key_id = {KEY}\naws_secret_access_key = {SECRET}\n"
             f"aws_session_token = {self.token}\n"
         )
@@ -90,7 +90,7 @@ class Soak:
         return faulty_s3.error(403, "InvalidAccessKeyId")(request)
 
     def rotate_ssh_key(self) -> None:
-        key = self.cluster.folder / "id_ed25519"
+        key = self.cluster.directory / "id_ed25519"
         key.unlink()
         argv = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)]
         subprocess.run(argv, check=True, timeout=60)
@@ -102,7 +102,7 @@ class Soak:
         key = "/etc/ssh/ssh_host_ed25519_key"
         self.sh(f"rm {key}; ssh-keygen -q -t ed25519 -N '' -C '' -f {key}")
         line = f"{address(HOST)} {self.sh(f'cat {key}.pub')}\n"
-        (self.cluster.folder / "known_hosts").write_text(line)
+        (self.cluster.directory / "known_hosts").write_text(line)
         self.sh("systemctl restart ssh")
         self.hang_up()
 
@@ -162,7 +162,7 @@ def soak(
     """A one-member cluster and a bucket that rejects overwrites and deletions."""
     with hosts.more(4) as members:
         for name in ("id_ed25519", "known_hosts"):
-            shutil.copy(hosts.folder / "lab" / name, tmp_path)
+            shutil.copy(hosts.directory / "lab" / name, tmp_path)
         cluster = project(
             members=members[-1:],
             ssh={

@@ -43,7 +43,7 @@ class StoreWalk:
 
     @property
     def store(self) -> Path:
-        return self.project.folder / "backups"
+        return self.project.directory / "backups"
 
     def note(self) -> None:
         revision = kept.revision(self.project)
@@ -116,18 +116,18 @@ class StoreWalk:
             print(f"  {status.stderr}")
             damaged = rf"{phrase('in the store,')} (\S+): "
             for name in re.findall(damaged, status.stderr):
-                for folder in (self.store, self.store / "log"):
-                    (folder / name).unlink(missing_ok=True)
+                for directory in (self.store, self.store / "log"):
+                    (directory / name).unlink(missing_ok=True)
             if flags := set(re.findall(r"inv backup (--new-\w+)", status.stderr)):
                 self.project.inv("backup", *flags).ok()
         raise AssertionError(status)
 
     def check_promise(self, status: dict) -> None:
         """Check the recovery window with a copy of the store and an empty host."""
-        folder = self.project.folder.with_name("elsewhere")
-        shutil.rmtree(folder, ignore_errors=True)
-        shutil.copytree(self.store, folder / "backups")
-        alone = Project(self.hosts, folder, members=members(SPARE))
+        directory = self.project.directory.with_name("elsewhere")
+        shutil.rmtree(directory, ignore_errors=True)
+        shutil.copytree(self.store, directory / "backups")
+        alone = Project(self.hosts, directory, members=members(SPARE))
         times = [time for span in status["stored_log"] for time in span.values()]
         for at in {times[0], self.chance.choice(times)}:
             done = alone.inv("get", "/", "--prefix", f"--at={at}", "--json").ok()

@@ -37,7 +37,7 @@ SEED = int(
 
 def known(hosts: Hosts, file: Path) -> Path:
     """Write a known_hosts file that also covers each host's alternative address."""
-    text = (hosts.folder / "lab/known_hosts").read_text()
+    text = (hosts.directory / "lab/known_hosts").read_text()
     there = text
     for name in FIVE:
         there = there.replace(address(name), new_address(name))
@@ -60,8 +60,8 @@ def walk(
                 f"{time.monotonic() - began:6.1f}  {text}", file=sys.stderr, flush=True
             )
 
-    folder = tmp_path / "project"
-    folder.mkdir()
+    directory = tmp_path / "project"
+    directory.mkdir()
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path / "age.txt"
     identity.write_text(f"{key}\n")
@@ -70,7 +70,7 @@ def walk(
         hosts.bare()
         project = Project(
             hosts,
-            folder,
+            directory,
             version=OLD,
             release=archives(hosts, OLD, NEW),
             ssh={

@@ -104,7 +104,7 @@ class Walk:
     def restored(self, backup: str) -> None:
         """Record that the current cluster was restored from ``backup``."""
         manifest = json.loads(
-            (self.project.folder / "backups" / f"{backup}.json").read_text()
+            (self.project.directory / "backups" / f"{backup}.json").read_text()
         )
         origin = Origin(str(int(manifest["cluster_id"], 16)), manifest["revision"])
         self.clients.restored(str(kept.cluster_id(self.project, self.names[0])), origin)
@@ -156,11 +156,11 @@ class Walk:
     def lose_folder(self) -> None:
         """Lose everything but the store and the age identity, then run init --from."""
         self.archiver.end()
-        folder = self.project.folder
-        store = folder / "backups"
+        directory = self.project.directory
+        store = directory / "backups"
         identity = self.project.config["backup"]["age"]["identity"]
-        for path in set(folder.iterdir()) - {store}:
-            path.rename(Path(mkdtemp(prefix="lost-", dir=folder.parent), path.name))
+        for path in set(directory.iterdir()) - {store}:
+            path.rename(Path(mkdtemp(prefix="lost-", dir=directory.parent), path.name))
         self.inv("init", f"--from={store}", f"--identity={identity}").ok()
         self.archiver.start()
 

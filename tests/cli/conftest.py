@@ -137,8 +137,8 @@ def silent(tmp_path: Path) -> Iterator[tuple[socket.socket, Path]]:
         )
 
 
-def write_config(folder: Path, port: int, *hosts: str) -> Path:
-    folder.mkdir()
+def write_config(directory: Path, port: int, *hosts: str) -> Path:
+    directory.mkdir()
     members = [
         f"  - {{name: m{number}, address: 192.0.2.{number}, ssh: {host}, port: {port}}}"
         for number, host in enumerate(hosts, 1)
@@ -152,7 +152,7 @@ def write_config(folder: Path, port: int, *hosts: str) -> Path:
             " command_timeout: 1}"
         ),
     ]
-    path = folder / "config.yaml"
+    path = directory / "config.yaml"
     path.write_text("\n".join(lines) + "\n")
     return path
 

@@ -26,7 +26,7 @@ def test_the_first_run_sets_up_and_the_second_does_not(machine: Machine) -> None
 
 
 def test_a_link_to_it_will_do(machine: Machine) -> None:
-    link = machine.folder / "link"
+    link = machine.directory / "link"
     link.symlink_to("a project/inv")
     assert machine.inv("x", program=link) == (0, "x\n", SET_UP)
 
@@ -48,7 +48,7 @@ def python_is_gone(machine: Machine) -> None:
     there any more."""
     python = machine.venv / "bin" / "python"
     python.unlink()
-    python.symlink_to(machine.folder / "python3.10")
+    python.symlink_to(machine.directory / "python3.10")
 
 
 def no_command(machine: Machine) -> None:
@@ -186,7 +186,7 @@ def test_an_activated_environment_can_be_made_anew(machine: Machine) -> None:
 
 def test_a_moved_project_goes_on(machine: Machine) -> None:
     machine.inv()
-    moved = machine.folder / "moved"
+    moved = machine.directory / "moved"
     machine.root.rename(moved)
     assert machine.inv("x", program=moved / "inv") == (0, "x\n", "")
     assert machine.inv("x", program=moved / ".venv/bin/inv") == (0, "x\n", "")

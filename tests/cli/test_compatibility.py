@@ -166,14 +166,14 @@ def test_exit_codes_mean_what_they_meant(
     assert process.returncode == 130
 
 
-@pytest.fixture(params=FOLDERS, ids=lambda folder: folder.name.partition("-")[2])
+@pytest.fixture(params=FOLDERS, ids=lambda directory: directory.name.partition("-")[2])
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """config.yaml of a project that this release has used, with pki, backups and
     records beside it."""
-    folder = tmp_path / "stored"
-    folder.mkdir()
-    put_project(request.param, folder)
-    return folder / "config.yaml"
+    directory = tmp_path / "stored"
+    directory.mkdir()
+    put_project(request.param, directory)
+    return directory / "config.yaml"
 
 
 def test_the_records_of_its_runs_are_read(inv: Inv, stored: Path) -> None:
@@ -201,13 +201,13 @@ def test_its_backups_are_listed_and_proven(inv: Inv, stored: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "folder", FOLDERS, ids=lambda folder: folder.name.partition("-")[2]
+    "directory", FOLDERS, ids=lambda directory: directory.name.partition("-")[2]
 )
 def test_a_backup_that_its_members_made_is_proven(
-    inv: Inv, folder: Path, tmp_path: Path
+    inv: Inv, directory: Path, tmp_path: Path
 ) -> None:
     """One of the hosts has it, in /var/backups/etcd; a user copies both files here."""
-    for path in folder.glob("etcd*.tar.xz"):
+    for path in directory.glob("etcd*.tar.xz"):
         with tarfile.open(path) as tar:
             for entry in tar:
                 if entry.isfile() and "/backups/" in entry.name:
@@ -215,7 +215,7 @@ def test_a_backup_that_its_members_made_is_proven(
                         tar.extractfile(entry).read()
                     )
     snapshot = max(tmp_path.glob("*.db"))
-    put_project(folder, tmp_path)
+    put_project(directory, tmp_path)
     done = inv(
         "snapshot.verify", str(snapshot), "--json", config=tmp_path / "config.yaml"
     )

@@ -238,9 +238,9 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
 
 
 def test_real_hosts_want_root_and_say_so_in_one_line(tmp_path: Path) -> None:
-    folder = tmp_path / "tests" / "lab"
-    folder.mkdir(parents=True)
-    (folder / "test_host.py").write_text(
+    directory = tmp_path / "tests" / "lab"
+    directory.mkdir(parents=True)
+    (directory / "test_host.py").write_text(
         "def test_host():\n    raise SystemExit('it ran')\n"
     )
     (tmp_path / "tests" / "conftest.py").write_text(
@@ -258,7 +258,7 @@ def test_real_hosts_want_root_and_say_so_in_one_line(tmp_path: Path) -> None:
         "no:cacheprovider",
         "--rootdir",
         str(tmp_path),
-        str(folder),
+        str(directory),
     ]
     done = subprocess.run(
         argv,

@@ -54,7 +54,7 @@ def test_a_setting_may_begin_with_a_dash(inv: Inv, config: Path, words: str) -> 
 
 
 @pytest.fixture
-def folder(config: Path) -> Path:
+def directory(config: Path) -> Path:
     """That of a cluster with a backup and an application."""
     (config.parent / "backups").mkdir()
     (config.parent / f"backups/{BACKUP}.json").touch()
@@ -83,16 +83,16 @@ def folder(config: Path) -> Path:
     ],
 )
 def test_completion_offers_what_the_folder_has(
-    inv: Inv, folder: Path, typed: str, offered: str
+    inv: Inv, directory: Path, typed: str, offered: str
 ) -> None:
-    done = inv("--complete", "--", "inv", *shlex.split(typed), cwd=folder)
+    done = inv("--complete", "--", "inv", *shlex.split(typed), cwd=directory)
     assert (done.stdout.split(), done.stderr) == (offered.split(), "")
 
 
 def test_bash_completes_a_setting_with_the_program_that_was_typed(
-    folder: Path, environment: dict[str, str]
+    directory: Path, environment: dict[str, str]
 ) -> None:
-    (folder / "inv").symlink_to(ROOT / "inv")
+    (directory / "inv").symlink_to(ROOT / "inv")
     script = """
         source <(./inv --print-completion-script bash)
         COMP_WORDS=(./inv config cluster.settings.quo) COMP_CWORD=2
@@ -100,6 +100,6 @@ def test_bash_completes_a_setting_with_the_program_that_was_typed(
         echo "${COMPREPLY[@]}"
     """
     offered = subprocess.check_output(
-        ["bash", "-c", script], cwd=folder, env=environment, text=True, timeout=30
+        ["bash", "-c", script], cwd=directory, env=environment, text=True, timeout=30
     )
     assert offered == "cluster.settings.quota-backend-bytes\n"

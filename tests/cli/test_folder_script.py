@@ -14,7 +14,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.load import load_config
-from etcdops.tasks.init.wrapper_script import missing_script
+from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 Done = subprocess.CompletedProcess[str]
 Shell = Callable[[str, Path], Done]
@@ -24,9 +24,9 @@ Shell = Callable[[str, Path], Done]
 def shell(environment: dict[str, str]) -> Shell:
     """Type a line in a folder, on a machine without an installed etcdops."""
     env = {**environment, "PATH": os.defpath}
-    return lambda line, folder: subprocess.run(
+    return lambda line, directory: subprocess.run(
         ["sh", "-c", line],
-        cwd=folder,
+        cwd=directory,
         env=env,
         capture_output=True,
         text=True,
@@ -36,13 +36,13 @@ def shell(environment: dict[str, str]) -> Shell:
 
 @pytest.fixture
 def prod(tmp_path: Path) -> Path:
-    folder = tmp_path / "it's prod"
-    folder.mkdir()
-    return folder
+    directory = tmp_path / "it's prod"
+    directory.mkdir()
+    return directory
 
 
-def leave_script(folder: Path) -> None:
-    (script,) = missing_script(folder / "config.yaml")
+def leave_script(directory: Path) -> None:
+    (script,) = wrapper_if_missing(directory / "config.yaml")
     script.path.write_bytes(script.data)
     script.path.chmod(script.mode)
 

@@ -187,8 +187,8 @@ def test_head_takes_the_first_line(environment: dict[str, str]) -> None:
 
 
 def test_any_folder_will_do(inv: Inv, config: Path) -> None:
-    for folder in (ROOT, ROOT / "tests", Path("/")):
-        assert inv("--list", cwd=folder).returncode == 0
+    for directory in (ROOT, ROOT / "tests", Path("/")):
+        assert inv("--list", cwd=directory).returncode == 0
     removed = config.parent / "removed"
     removed.mkdir()
     done = inv("gen-ca", "--dry-run", config=config, cwd=removed)

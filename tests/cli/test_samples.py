@@ -27,11 +27,11 @@ Inv = Callable[..., subprocess.CompletedProcess[str]]
 class Desk:
     """The folder of a sample, after all hosts were lost."""
 
-    folder: Path
+    directory: Path
     run: Inv
 
     def inv(self, *words: str, code: int = 0) -> Any:
-        done = self.run(*words, "--json", config=self.folder / "config.yaml")
+        done = self.run(*words, "--json", config=self.directory / "config.yaml")
         assert done.returncode == code, done
         return json.loads(done.stdout)
 
@@ -42,16 +42,16 @@ class Desk:
 
 @pytest.fixture
 def desk(sample: Path, inv: Inv, tmp_path: Path) -> Iterator[Desk]:
-    folder = tmp_path / "desk"
-    folder.mkdir()
-    put_project(sample, folder)
-    config = folder / "config.yaml"
+    directory = tmp_path / "desk"
+    directory.mkdir()
+    put_project(sample, directory)
+    config = directory / "config.yaml"
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         way = f"ssh: 127.0.0.1, port: {refusing.getsockname()[1]}, address:"
         text = re.sub("  key: id_ed25519.*\n", "", config.read_text())
         config.write_text(text.replace("address:", way))
-        yield Desk(folder, inv)
+        yield Desk(directory, inv)
 
 
 @each_sample("store")
@@ -64,7 +64,7 @@ def test_each_moment_of_both_histories_comes_back(desk: Desk, sample: Path) -> N
 @each_sample("store")
 def test_the_whole_store_is_listed_and_verified(desk: Desk, sample: Path) -> None:
     listing = desk.inv("snapshot.list")
-    names = {path.stem for path in desk.folder.glob("backups/*.json")}
+    names = {path.stem for path in desk.directory.glob("backups/*.json")}
     assert listing["damaged"] == []
     assert {backup["name"] for backup in listing["backups"] if backup["own"]} == names
     for backup in listing["backups"]:
@@ -90,25 +90,25 @@ def test_the_latest_is_of_the_second_history(desk: Desk, sample: Path) -> None:
 def test_the_store_gives_the_folder_back(desk: Desk, tmp_path: Path) -> None:
     new = tmp_path / "laptop"
     new.mkdir()
-    flags = f"--from={desk.folder}/backups", f"--identity={desk.folder}/age.txt"
+    flags = f"--from={desk.directory}/backups", f"--identity={desk.directory}/age.txt"
     assert desk.run("init", *flags, cwd=new, config=new / "config.yaml").returncode == 0
-    assert files_in(new / "pki") == files_in(desk.folder / "pki")
+    assert files_in(new / "pki") == files_in(desk.directory / "pki")
 
 
 @each_sample("folder")
 def test_an_old_copy_of_the_folder_is_found_out(desk: Desk) -> None:
-    shutil.rmtree(desk.folder / "pki")
-    (desk.folder / "old").rename(desk.folder / "pki")
+    shutil.rmtree(desk.directory / "pki")
+    (desk.directory / "old").rename(desk.directory / "pki")
     warnings = str(desk.inv("status", code=4)["warnings"])
     assert "lacks the revocation of 1 certificate" in warnings
     assert "has an old password of patroni" in warnings
 
 
-def files_in(folder: Path) -> dict[Path, bytes]:
+def files_in(directory: Path) -> dict[Path, bytes]:
     """Without the file that says where a folder comes from."""
-    paths = {path for path in folder.rglob("[!.]*") if path.is_file()}
-    paths.remove(folder / "stored.json")
-    return {path.relative_to(folder): path.read_bytes() for path in paths}
+    paths = {path for path in directory.rglob("[!.]*") if path.is_file()}
+    paths.remove(directory / "stored.json")
+    return {path.relative_to(directory): path.read_bytes() for path in paths}
 
 
 @each_sample("applications")
@@ -128,14 +128,14 @@ def test_the_times_in_a_manifest_are_read(desk: Desk, sample: Path) -> None:
 
 @each_sample("records")
 def test_the_last_upkeep_is_known(desk: Desk) -> None:
-    record = json.loads((desk.folder / ".etcdops/upkeep-prod.json").read_text())
+    record = json.loads((desk.directory / ".etcdops/upkeep-prod.json").read_text())
     ended = desk.inv("status", code=4)["upkeep"]["ended"]
     assert ended == record["ended"].replace("Z", "+00:00")
 
 
 @each_sample("missing_writes")
 def test_the_backup_with_the_missing_writes_is_kept(desk: Desk) -> None:
-    older, _ = sorted(desk.folder.glob("backups/*.json"))
-    done = desk.run("snapshot.prune", "--keep=1", config=desk.folder / "config.yaml")
+    older, _ = sorted(desk.directory.glob("backups/*.json"))
+    done = desk.run("snapshot.prune", "--keep=1", config=desk.directory / "config.yaml")
     assert f"{older.stem}  kept: it has writes that the cluster has lost" in done.stdout
     assert older.exists()

@@ -19,7 +19,7 @@ from invoke.tasks import Task
 import tasks
 from etcdops.cli.preprocess_argv import prepare
 from etcdops.cli.program import Inv
-from etcdops.cli.task import _words, boundary
+from etcdops.cli.task import _arguments_after_dashes, error_boundary
 from etcdops.remote.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -512,7 +512,7 @@ def test_ctrl_c_before_a_task_runs(line: Line, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("end", [SystemExit(7), SystemExit("why")], ids=str)
 def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
-    with pytest.raises(SystemExit) as raised, boundary(Run(Path("config.yaml"))):
+    with pytest.raises(SystemExit) as raised, error_boundary(Run(Path("config.yaml"))):
         raise end
     assert raised.value is end
 
@@ -520,7 +520,7 @@ def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
 def test_a_reader_that_has_gone_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     gone: list[object] = []
     monkeypatch.setattr("etcdops.cli.task.discard", gone.append)
-    with pytest.raises(Exit) as raised, boundary(Run(Path("config.yaml"))):
+    with pytest.raises(Exit) as raised, error_boundary(Run(Path("config.yaml"))):
         raise BrokenPipeError
     assert raised.value.code == 0
     assert gone == [sys.stdout]
@@ -548,12 +548,12 @@ def test_words_keep_their_quoting(
     monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "etcdctl", "--", *words])
-    assert _words() == words
+    assert _arguments_after_dashes() == words
 
 
 def test_without_two_dashes_there_are_no_words(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "get", "/a"])
-    assert _words() == ()
+    assert _arguments_after_dashes() == ()
 
 
 @pytest.mark.parametrize(
@@ -586,4 +586,4 @@ def test_flags_of_other_tools(line: Line, typed: str, same: str) -> None:
 )
 def test_words_for_other_programs(line: Line, typed: str, words: str) -> None:
     assert line(*typed.split()) == 0
-    assert _words() == tuple(words.split())
+    assert _arguments_after_dashes() == tuple(words.split())

@@ -66,7 +66,7 @@ def output(request: pytest.FixtureRequest) -> Iterator[tuple[int | None, int | N
 
 
 def run(
-    folder: Path, environment: dict[str, str], write: int | None, read: int | None
+    directory: Path, environment: dict[str, str], write: int | None, read: int | None
 ) -> int:
     """Its exit code; once it has begun, nobody reads any more."""
     told, tell = os.pipe()
@@ -78,7 +78,7 @@ def run(
         cwd=ROOT,
         env={
             **environment,
-            "ETCDOPS_CONFIG": str(folder / "config.yaml"),
+            "ETCDOPS_CONFIG": str(directory / "config.yaml"),
             "TERM": "xterm",
             "PYTHONPATH": str(ROOT),
         },

@@ -53,7 +53,7 @@ def hosts_of_desk() -> Iterator[Hosts]:
     """Bare hosts. Meanwhile this machine is called desk, and ``FOLDER`` is empty."""
     ctypes.CDLL(None).unshare(CLONE_NEWUTS)
     socket.sethostname("desk")
-    with tempfile.TemporaryDirectory() as folder, real(Path(folder)) as hosts:
+    with tempfile.TemporaryDirectory() as directory, real(Path(directory)) as hosts:
         # out where the mirrors are, before there is a folder that is only in here
         hosts.archive(VERSION)
         # in the hosts' namespace alone

@@ -40,10 +40,10 @@ rm archive
 
 def each_sample(kind: str) -> pytest.MarkDecorator:
     """Runs a test with each ``sample`` of this kind."""
-    folders = sorted(SAMPLES.glob(f"{kind}-*"))
-    assert folders, kind
-    commits = [folder.name.partition("-")[2] for folder in folders]
-    return pytest.mark.parametrize("sample", folders, ids=commits)
+    directories = sorted(SAMPLES.glob(f"{kind}-*"))
+    assert directories, kind
+    commits = [directory.name.partition("-")[2] for directory in directories]
+    return pytest.mark.parametrize("sample", directories, ids=commits)
 
 
 def moments_of(sample: Path) -> dict[str, Any]:
@@ -51,25 +51,25 @@ def moments_of(sample: Path) -> dict[str, Any]:
     return dict(json.loads((sample / "moments.json").read_text()))
 
 
-def keep(hosts: Hosts, project: Project, folder: Path) -> None:
+def keep(hosts: Hosts, project: Project, directory: Path) -> None:
     """Write what is in the project and on its hosts, where etcd must not run, into
-    ``folder``."""
-    folder.mkdir(exist_ok=True)
+    ``directory``."""
+    directory.mkdir(exist_ok=True)
     for name in NAMES:
-        keep_host(hosts, name, folder)
-    keep_project(project, folder)
+        keep_host(hosts, name, directory)
+    keep_project(project, directory)
 
 
-def keep_host(hosts: Hosts, name: str, folder: Path, paths: str = ON_HOSTS) -> None:
+def keep_host(hosts: Hosts, name: str, directory: Path, paths: str = ON_HOSTS) -> None:
     # the log of etcd is 64 MB, and nearly all of it zeros
     options = "--sparse --hole-detection=raw --absolute-names --ignore-failed-read"
     tar = run(hosts, name, f"tar {options} -cf - {paths}")
-    (folder / f"{name}.tar.xz").write_bytes(lzma.compress(tar))
+    (directory / f"{name}.tar.xz").write_bytes(lzma.compress(tar))
 
 
-def keep_project(project: Project, folder: Path) -> None:
+def keep_project(project: Project, directory: Path) -> None:
     own = sorted(
-        {path.name for path in project.folder.iterdir()} - beside(project).keys()
+        {path.name for path in project.directory.iterdir()} - beside(project).keys()
     )
     argv = [
         "tar",
@@ -79,18 +79,18 @@ def keep_project(project: Project, folder: Path) -> None:
         "-cf",
         "-",
         "-C",
-        project.folder,
+        project.directory,
         *own,
     ]
     tar = subprocess.run(argv, stdout=subprocess.PIPE, check=True).stdout
-    (folder / "project.tar.xz").write_bytes(lzma.compress(tar))
+    (directory / "project.tar.xz").write_bytes(lzma.compress(tar))
 
 
-def put_project(stored: Path, folder: Path) -> None:
+def put_project(stored: Path, directory: Path) -> None:
     """The project's folder as it was, with the modes of its files."""
     tar = lzma.decompress((stored / "project.tar.xz").read_bytes())
     subprocess.run(
-        ["tar", "--no-same-owner", "-xpf", "-", "-C", folder], input=tar, check=True
+        ["tar", "--no-same-owner", "-xpf", "-", "-C", directory], input=tar, check=True
     )
 
 
@@ -115,12 +115,15 @@ def put_host(stored: Path, hosts: Hosts, name: str) -> None:
 def furnish(project: Project) -> None:
     """Put beside config.yaml what it names and what each machine has of its own."""
     for name, path in beside(project).items():
-        (project.folder / name).symlink_to(path)
+        (project.directory / name).symlink_to(path)
 
 
 def beside(project: Project) -> dict[str, Path]:
     """The key and the host keys of the tests' hosts, and the archive of etcd."""
-    archive, lab = project.hosts.archive(version(project)), project.hosts.folder / "lab"
+    archive, lab = (
+        project.hosts.archive(version(project)),
+        project.hosts.directory / "lab",
+    )
     return {
         "id_ed25519": lab / "id_ed25519",
         "known_hosts": lab / "known_hosts",
@@ -132,7 +135,7 @@ def version(project: Project) -> str:
     """The release of etcd that config.yaml names."""
     return re.findall(
         r"^  version: (\S+)$",
-        (project.folder / "config.yaml").read_text(),
+        (project.directory / "config.yaml").read_text(),
         re.MULTILINE,
     )[0]
 

@@ -71,6 +71,6 @@ def test_restore_brings_back_the_keys_of_a_backup(
     assert_ran_the_scripts_in_the_readme("backup restore", backup, restore)
 
     example = documented_tasks_file("Add your own task")
-    (ready_made.folder / "tasks.py").write_text(example)
-    usage = inv("disk-usage", cwd=ready_made.folder).ok()
+    (ready_made.directory / "tasks.py").write_text(example)
+    usage = inv("disk-usage", cwd=ready_made.directory).ok()
     assert re.findall(r"(?m)^(\w+) \d+%$", usage.stdout) == list(NAMES)

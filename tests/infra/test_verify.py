@@ -11,7 +11,7 @@ def test_verify_passes_a_good_cluster_and_finds_misconfiguration(
     """An application's key may be on a member's host, but the CA key may not."""
     cluster = ready_made.deployed()
     cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
-    pki = cluster.folder / "pki"
+    pki = cluster.directory / "pki"
     hosts.put(
         "etcd02",
         "/var/tmp/shop-key.pem",
@@ -38,9 +38,9 @@ def test_verify_passes_a_good_cluster_and_finds_misconfiguration(
         "test_members.py::test_file[etcd02-/etc/etcd/etcd.conf]",
         "test_members.py::test_nobody_but_root_can_change_what_runs[etcd02]",
     ]
-    pki.rename(cluster.folder / "elsewhere")
+    pki.rename(cluster.directory / "elsewhere")
     try:
         cluster.inv("verify").failed(3, f"{pki}/ca.pem")
         assert "ca-missing" in cluster.refusal_kinds()
     finally:
-        (cluster.folder / "elsewhere").rename(pki)
+        (cluster.directory / "elsewhere").rename(pki)

@@ -27,12 +27,14 @@ def skeleton(project: Project) -> None:
         f"  {key}: {json.dumps(value)}\n" for key, value in ssh.items()
     )
     text += f"release:  # from here\n  archive: {json.dumps(release['archive'])}\n"
-    (project.folder / "config.yaml").write_text(text)
+    (project.directory / "config.yaml").write_text(text)
 
 
 def reread(project: Project) -> dict[str, Any]:
     """Reload ``project.config`` from config.yaml and return it."""
-    project.config = YAML(typ="safe").load((project.folder / "config.yaml").read_text())
+    project.config = YAML(typ="safe").load(
+        (project.directory / "config.yaml").read_text()
+    )
     return project.config
 
 

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
-from etcdops.recovery.store.archive.file_names import ArchiveFile, files_in
+from etcdops.recovery.store.archive.file_names import ArchiveFile, parse_listing
 from tests.hosts import NAMES, Project
 from tests.launcher import CLOCK
 
@@ -20,7 +20,7 @@ CONTINUOUS = {"keep": "7d", "every": "1s"}
 
 
 def stored_files(store: Path) -> list[ArchiveFile]:
-    return files_in({path.name: 0 for path in store.glob("log/*")})
+    return parse_listing({path.name: 0 for path in store.glob("log/*")})
 
 
 class ArchiverProcess:
@@ -28,7 +28,7 @@ class ArchiverProcess:
 
     def __init__(self, project: Project, store: Path | None = None) -> None:
         self.project = project
-        self.store = store or project.folder / "backups"
+        self.store = store or project.directory / "backups"
 
     def __enter__(self) -> Self:
         self.start()

@@ -48,9 +48,9 @@ def shown(project: Project) -> dict[str, int]:
 
 def issued(project: Project) -> dict[str, int]:
     """Return the serial numbers of the server and peer certificates in pki.dir."""
-    folder = project.folder / "pki/members"
+    directory = project.directory / "pki/members"
     return {
-        f"{name}/{role}": serial(folder / name / f"{role}.pem")
+        f"{name}/{role}": serial(directory / name / f"{role}.pem")
         for name in NAMES
         for role in PORTS.values()
     }
@@ -66,7 +66,7 @@ def expire(project: Project, then: datetime | None = None) -> None:
     They are replaced both in pki.dir and on the hosts. ``then`` is their issue time, by
     default two seconds ago.
     """
-    pki, then = project.folder / "pki", then or datetime.now(UTC) - 2 * SECOND
+    pki, then = project.directory / "pki", then or datetime.now(UTC) - 2 * SECOND
     authorities = {
         stem: CA.load(
             (pki / f"{stem}.pem").read_bytes(), (pki / f"{stem}-key.pem").read_bytes()
@@ -97,7 +97,7 @@ def expire(project: Project, then: datetime | None = None) -> None:
 
 def greet(project: Project, name: str, dialled: str, port: int = 2379) -> None:
     """Connect to a member; raise if its certificate is not valid for ``dialled``."""
-    ca = project.folder / "pki" / ("ca.pem" if port == 2379 else "peer-ca.pem")
+    ca = project.directory / "pki" / ("ca.pem" if port == 2379 else "peer-ca.pem")
     address = next(
         member["address"]
         for member in project.config["members"]
@@ -113,7 +113,7 @@ def greet(project: Project, name: str, dialled: str, port: int = 2379) -> None:
 
 def end(project: Project, name: str, role: str) -> None:
     """Atomically install a certificate from the right CA that expired yesterday."""
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     stem = "peer-ca" if role == "peer" else "ca"
     authority = CA.load(
         (pki / f"{stem}.pem").read_bytes(), (pki / f"{stem}-key.pem").read_bytes()

@@ -16,9 +16,9 @@ def conda_programs(name: str, *packages: str) -> Path:
 
     ``name`` is the cache key, so it must change with the versions.
     """
-    folder = CACHE / name
-    install = [sys.executable, "-m", "dev.conda_forge", str(folder), *packages]
+    directory = CACHE / name
+    install = [sys.executable, "-m", "dev.conda_forge", str(directory), *packages]
     with mirrors():
-        if not folder.exists():
+        if not directory.exists():
             subprocess.run(install, cwd=ROOT, check=True, timeout=600)
-    return folder / "bin"
+    return directory / "bin"

@@ -113,10 +113,10 @@ def live(
 ) -> Iterator[Recorded]:
     """A local etcd of the release given by the ``version`` parameter."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path.parent / "cache"))
-    sites = sites_in(tmp_path, version)
-    etcd = Etcd(programs_of(sites, version), tmp_path / "data")
+    locator = sites_in(tmp_path, version)
+    etcd = Etcd(programs_of(locator, version), tmp_path / "data")
     with etcd.running():
-        yield Recorded(etcd, version, sites)
+        yield Recorded(etcd, version, locator)
 
 
 @pytest.fixture

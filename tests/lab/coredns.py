@@ -40,16 +40,16 @@ def build() -> None:
         mirrors(),
         file_lock(
             PROGRAM.parent / "lock",
-            go_modules.BUILD_SECONDS,
+            go_modules.BUILD_TIMEOUT,
             "another run has been building it",
         ),
     ):
         if not PROGRAM.exists():
             with tempfile.TemporaryDirectory(dir=PROGRAM.parent) as name:
-                folder = Path(name)
-                (folder / "main.go").write_text(MAIN)
+                directory = Path(name)
+                (directory / "main.go").write_text(MAIN)
                 built = go_modules.build(
-                    folder, {MODULE: VERSION}, ["."], log=PROGRAM.with_suffix(".log")
+                    directory, {MODULE: VERSION}, ["."], log=PROGRAM.with_suffix(".log")
                 )
                 next(built.iterdir()).rename(PROGRAM)
 
@@ -57,13 +57,13 @@ def build() -> None:
 def start(project: Project, hosts: Hosts, host: str, zone: str) -> None:
     """Start CoreDNS with the Corefile section and certificates from client.add."""
     build()
-    folder = project.folder / "pki/clients/coredns"
+    directory = project.directory / "pki/clients/coredns"
     for name in ("ca.pem", "client.pem", "client-key.pem"):
-        hosts.put(host, f"/etc/coredns/{name}", (folder / name).read_text(), 0o600)
+        hosts.put(host, f"/etc/coredns/{name}", (directory / name).read_text(), 0o600)
     hosts.put(
         host,
         "/etc/coredns/Corefile",
-        f"{zone} {{\n{(folder / 'Corefile').read_text()}\n}}",
+        f"{zone} {{\n{(directory / 'Corefile').read_text()}\n}}",
     )
     shutil.copy(PROGRAM, f"/proc/{hosts.pid(host)}/root/usr/local/bin/coredns")
     hosts.sh(

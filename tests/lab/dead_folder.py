@@ -53,12 +53,12 @@ def keys_in(snapshot: Path) -> tuple[int, Keys]:
 
 
 def inv(
-    folder: Path, *words: str, via: Sequence[str] = (), **env: str
+    directory: Path, *words: str, via: Sequence[str] = (), **env: str
 ) -> subprocess.CompletedProcess[str]:
     """Run ./inv without a config.yaml. ``via`` is an optional wrapper command."""
     done = subprocess.run(
         [*via, ROOT / "inv", "-f", "none", *words],
-        cwd=folder,
+        cwd=directory,
         env=os.environ | OFFLINE | env,
         capture_output=True,
         text=True,
@@ -110,20 +110,20 @@ class History:
         revision, keys = keys_of(self.etcd)
         self.states[revision] = keys
 
-    def copy(self, folder: Path) -> Path:
-        return Path(shutil.copytree(self.etcd.data, folder / "data"))
+    def copy(self, directory: Path) -> Path:
+        return Path(shutil.copytree(self.etcd.data, directory / "data"))
 
-    def rebuild(self, folder: Path, *flags: str) -> subprocess.CompletedProcess[str]:
-        """Run snapshot.rebuild on ``folder``/data.
+    def rebuild(self, directory: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+        """Run snapshot.rebuild on ``directory``/data.
 
         If it succeeds, assert that the snapshot matches etcd's state at the reported
         revision.
         """
-        target = folder / "new.db"
+        target = directory / "new.db"
         target.unlink(missing_ok=True)
         etcd = f"--etcd={self.etcd.programs}/etcd"
-        done = inv(folder, "snapshot.rebuild", "data", "new.db", etcd, *flags)
-        assert not list(folder.glob("etcdops-*"))
+        done = inv(directory, "snapshot.rebuild", "data", "new.db", etcd, *flags)
+        assert not list(directory.glob("etcdops-*"))
         if done.returncode:
             assert not target.exists()
         else:
@@ -165,7 +165,7 @@ def _place_of_value(data: Path, part: bytes) -> int:
     """Return the offset of the first record in a used page that contains ``part``."""
     with bbolt.Database(data / DATABASE) as db:
         place = next(place for place, record in db.bucket(b"key") if part in record)
-        return db.place_of(b"key", place)
+        return db.value_offset(b"key", place)
 
 
 def zero_a_page(data: Path) -> None:
@@ -192,7 +192,7 @@ def change_a_value(data: Path) -> None:
 def lose_last_record(data: Path) -> None:
     """Drop the last record, as if its page were left from an earlier transaction."""
     with bbolt.Database(data / DATABASE) as db:
-        offset, header = db.headers_to_cut(b"key", db.last_key(b"key") or b"")[-1]
+        offset, header = db.truncation_headers(b"key", db.last_key(b"key") or b"")[-1]
     overwrite(data / DATABASE, offset, header)
 
 

@@ -29,13 +29,13 @@ def run_all(project: Project, *tasks: str) -> None:
         project.start(*task.split()).end(LONG).ok()
 
 
-def elsewhere(project: Project, folder: Path, *, copied: bool = False) -> Project:
-    """Return a project for the same cluster in ``folder``, either empty or a copy."""
+def elsewhere(project: Project, directory: Path, *, copied: bool = False) -> Project:
+    """Return a project for the same cluster in ``directory``, either empty or a copy."""
     other = copy.copy(project)
-    other.folder = folder
+    other.directory = directory
     if copied:
-        shutil.copytree(project.folder, folder)
-    folder.mkdir(exist_ok=True)
+        shutil.copytree(project.directory, directory)
+    directory.mkdir(exist_ok=True)
     return other
 
 
@@ -48,7 +48,7 @@ def way_back(project: Project) -> list[str]:
 def keep_files(project: Project, name: str, host: str = HOST) -> None:
     """Copy an application's current certificates to a host."""
     for file in ("ca.pem", "client.pem", "client-key.pem"):
-        text = (project.folder / "pki/clients" / name / file).read_text()
+        text = (project.directory / "pki/clients" / name / file).read_text()
         project.hosts.put(host, f"/root/{name}/{file}", text)
 
 

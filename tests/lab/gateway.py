@@ -14,12 +14,16 @@ from urllib.error import HTTPError
 class Gateway:
     """A gateway client. After ``log_in``, it sends ``token`` with each request."""
 
-    def __init__(self, folder: Path, endpoint: int = 0) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, endpoint: int = 0) -> None:
+        self.directory = directory
         self.token = ""
-        self._endpoint = (folder / "endpoints").read_text().strip().split(",")[endpoint]
-        self._tls = ssl.create_default_context(cafile=folder / "ca.pem")
-        self._tls.load_cert_chain(folder / "client.pem", folder / "client-key.pem")
+        self._endpoint = (
+            (directory / "endpoints").read_text().strip().split(",")[endpoint]
+        )
+        self._tls = ssl.create_default_context(cafile=directory / "ca.pem")
+        self._tls.load_cert_chain(
+            directory / "client.pem", directory / "client-key.pem"
+        )
 
     def ask(self, path: str, **body: str) -> dict[str, Any]:
         """Send a request and return etcd's response, even if it is an error."""
@@ -38,9 +42,9 @@ class Gateway:
 
     def log_in(self) -> None:
         """Authenticate with the application's password."""
-        password = (self.folder / "password").read_text().strip()
+        password = (self.directory / "password").read_text().strip()
         self.token = self.ask(
-            "auth/authenticate", name=self.folder.name, password=password
+            "auth/authenticate", name=self.directory.name, password=password
         )["token"]
 
     def put(self, key: str) -> str:

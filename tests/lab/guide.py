@@ -94,11 +94,11 @@ def root(hosts: Hosts, name: str) -> Path:
     return Path(f"/proc/{hosts.pid(name)}/root")
 
 
-def programs(hosts: Hosts, version: str, folder: str = "usr/bin") -> None:
+def programs(hosts: Hosts, version: str, directory: str = "usr/bin") -> None:
     """Install the etcd binaries on every host, like the guide's tar xf and cp."""
     with tarfile.open(hosts.archive(version)) as tar:
         for name in NAMES:
-            target = root(hosts, name) / folder
+            target = root(hosts, name) / directory
             target.mkdir(parents=True, exist_ok=True)
             for entry in tar.getmembers():
                 if entry.isfile() and Path(entry.name).name in {
@@ -181,10 +181,10 @@ def build(hosts: Hosts, version: str, *, tls: bool = True, extra: str = "") -> N
 
 
 def client(
-    hosts: Hosts, folder: Path, *, tls: bool = True, ssl: str = "etc/etcd/ssl"
+    hosts: Hosts, directory: Path, *, tls: bool = True, ssl: str = "etc/etcd/ssl"
 ) -> Any:
     """Return a stand-in for ``Project`` with what ``Writer`` needs to connect."""
-    pki = folder / "pki"
+    pki = directory / "pki"
     pki.mkdir(parents=True)
     if tls:
         there = root(hosts, NAMES[0]) / ssl
@@ -196,7 +196,7 @@ def client(
             shutil.copy(there / f"{old}.pem", pki / f"{new}.pem")
     return SimpleNamespace(
         hosts=hosts,
-        folder=folder,
+        directory=directory,
         config={"members": members(), "cluster": {"tls": tls}},
     )
 

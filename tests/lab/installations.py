@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
-from etcdops.formats.etcd.flags import variable_of
+from etcdops.formats.etcd.flags import variable_for_flag
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import NAMES, Hosts
 from tests.lab import guide
@@ -78,10 +78,10 @@ class Installation:
             for name in names:
                 for path, pem in zip(self.tls, _CERTIFICATES, strict=True):
                     hosts.put(name, path, pem.decode().strip(), 0o644)
-        folder = self.settings.get("data-dir", "/var/lib/etcd")
+        directory = self.settings.get("data-dir", "/var/lib/etcd")
         hosts.each(
             "useradd --system --user-group etcd; install -o etcd /dev/null"
-            f" /var/log/etcd.log; install -d -o etcd -m 700 /var/lib/etcd {folder}",
+            f" /var/log/etcd.log; install -d -o etcd -m 700 /var/lib/etcd {directory}",
             names,
         )
         for name in names:
@@ -96,7 +96,9 @@ class Installation:
         command = self.command.replace("{etcd}", f"{self.programs}/etcd")
         service = [*self.service]
         if self.variables:
-            lines = [f'{variable_of(key)}="{value}"' for key, value in settings.items()]
+            lines = [
+                f'{variable_for_flag(key)}="{value}"' for key, value in settings.items()
+            ]
             hosts.put(name, self.variables, "\n".join(lines), 0o644)
             service.append(f"EnvironmentFile={self.variables}")
         elif self.yaml:
@@ -148,8 +150,8 @@ def _certificates() -> tuple[bytes, ...]:
     return ca.certificate_pem, ca.key_pem, pair.certificate_pem, pair.key_pem
 
 
-def _files(folder: str, names: str) -> list[str]:
-    return [f"{folder}/{name}" for name in names.split()]
+def _files(directory: str, names: str) -> list[str]:
+    return [f"{directory}/{name}" for name in names.split()]
 
 
 _CERTIFICATES = _certificates()

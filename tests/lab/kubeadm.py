@@ -176,11 +176,11 @@ def prepare(hosts: Hosts, version: str, pki: str) -> None:
     """Run ``install_runtime``, and write the certificates to the directory ``pki``."""
     install_runtime(hosts, version)
     for name, files in certificates().items():
-        folder = guide.root(hosts, name) / pki.strip("/")
-        folder.mkdir(parents=True)
+        directory = guide.root(hosts, name) / pki.strip("/")
+        directory.mkdir(parents=True)
         for file, content in files.items():
-            (folder / file).write_bytes(content)
-            (folder / file).chmod(0o600 if file.endswith(".key") else 0o644)
+            (directory / file).write_bytes(content)
+            (directory / file).chmod(0o600 if file.endswith(".key") else 0o644)
 
 
 def build(hosts: Hosts, version: str) -> None:
@@ -199,8 +199,8 @@ def build_in_docker(hosts: Hosts, version: str) -> None:
     for name in NAMES:
         flags, _, _ = manifest(name).partition("  volumes:")
         flags = flags.replace(PKI, "/certs").replace("/var/lib/etcd", "/data")
-        folders = ("/var/lib/docker/pki:/certs", "/var/lib/docker/etcd:/data")
-        volumes = "".join(f"  - hostPath: {folder}\n" for folder in folders)
+        directories = ("/var/lib/docker/pki:/certs", "/var/lib/docker/etcd:/data")
+        volumes = "".join(f"  - hostPath: {directory}\n" for directory in directories)
         hosts.put(name, "/run/pods/etcd", flags + volumes)
     container = "unshare --mount --pid --fork /bin/sh /usr/bin/container etcd"
     scope = f"systemd-run --scope --unit=docker-0a1b {container}"

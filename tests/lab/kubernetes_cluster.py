@@ -180,9 +180,9 @@ def _copy_files(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
     hosts.lab.off(name)
     hosts.lab.on(name)
     root = guide.root(hosts, name)
-    for folder in (*(unpacked(package) for package in PACKAGES), FILES):
-        for part in {"usr", "etc"} & {path.name for path in folder.iterdir()}:
-            subprocess.run(["cp", "-R", folder / part, root], check=True, timeout=60)
+    for directory in (*(unpacked(package) for package in PACKAGES), FILES):
+        for part in {"usr", "etc"} & {path.name for path in directory.iterdir()}:
+            subprocess.run(["cp", "-R", directory / part, root], check=True, timeout=60)
     for program in ("kubeadm", "kubectl", "kubelet"):
         shutil.copy(download() / program, root / "usr/bin")
     (root / "root/images").mkdir()

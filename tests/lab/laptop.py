@@ -20,7 +20,7 @@ from pathlib import Path
 from dev import go_modules
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import containers, debian, image
-from etcdops.tasks.lab.cache import make_once
+from etcdops.tasks.lab.cache import create_once
 from etcdops.tasks.lab.cgroup import ControlGroup
 from etcdops.tasks.lab.process import run
 from tests.hosts import VERSION, install, mirrors
@@ -72,7 +72,7 @@ class Laptop:
     """A command runner for the namespaces of the process ``pid``."""
 
     def __init__(self, pid: int, group: ControlGroup) -> None:
-        session = group.folder / "session/cgroup.procs"
+        session = group.directory / "session/cgroup.procs"
         self._enter = [
             *("sh", "-c", 'echo 0 >"$0" && exec "$@"', str(session)),
             *("nsenter", f"--target={pid}", "--mount", "--net", "--cgroup"),
@@ -100,7 +100,7 @@ def laptop_with(engine: str) -> Iterator[Laptop]:
     with _namespaces(archive) as laptop:
         if engine == "docker":
             laptop.as_root(_START_DOCKER).ok()
-        name = f"docker.io/library/debian:{debian.USUAL_RELEASE}"
+        name = f"docker.io/library/debian:{debian.FALLBACK_RELEASE}"
         laptop.as_root(f"install -m 644 {base} /run/debian.tar").ok()
         laptop.type(f"{engine} import /run/debian.tar {name}").ok()
         yield laptop
@@ -113,7 +113,7 @@ def _namespaces(archive: Path) -> Iterator[Laptop]:
     python = Path(sys.executable).resolve()
     closed = [path for path in python.parents if not path.stat().st_mode & stat.S_IXOTH]
     argv = [
-        *("sh", "-c", 'echo 0 >"$0" && exec "$@"', group.folder / "cgroup.procs"),
+        *("sh", "-c", 'echo 0 >"$0" && exec "$@"', group.directory / "cgroup.procs"),
         *("unshare", "--mount", "--net", "--cgroup", "--pid", "--fork", "--mount-proc"),
         *("sh", Path(__file__).with_suffix(".sh"), ROOT, archive, *reversed(closed)),
     ]
@@ -140,7 +140,7 @@ def _debian_image() -> Path:
     digest = hashlib.sha256(customize.encode()).hexdigest()[:12]
 
     def build(work: Path) -> Path:
-        root = image.bootstrap(debian.USUAL_RELEASE, "apt", customize, work)
+        root = image.bootstrap(debian.FALLBACK_RELEASE, "apt", customize, work)
         for sources in root.glob("etc/apt/sources.list.d/*"):
             sources.unlink()
         repository = "deb [trusted=yes] file:/opt/packages ./\n"
@@ -149,5 +149,5 @@ def _debian_image() -> Path:
         run(["tar", "-cf", packed, "--exclude=./dev/*", "-C", root, "."], seconds=300)
         return packed
 
-    path = image.IMAGES / f"debian-{debian.USUAL_RELEASE}-{digest}.tar"
-    return make_once(path, image.BUILD_SECONDS, "Debian's image", build)
+    path = image.IMAGES / f"debian-{debian.FALLBACK_RELEASE}-{digest}.tar"
+    return create_once(path, image.BUILD_TIMEOUT, "Debian's image", build)

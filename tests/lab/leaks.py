@@ -23,7 +23,7 @@ def unseen(
         ).values()
     )
     records = "\n".join(
-        path.read_text() for path in (project.folder / ".etcdops").rglob("*.jsonl")
+        path.read_text() for path in (project.directory / ".etcdops").rglob("*.jsonl")
     )
     assert "deploy" in records
     shown = "\n".join(f"{done.stdout}{done.stderr}" for done in said)

@@ -29,7 +29,7 @@ def encrypt_into_bucket(project: Project, endpoint: str) -> None:
     """Configure an age-encrypted store in the test bucket at ``endpoint``."""
     project.config["backup"] = {
         "s3": {"bucket": BUCKET, "endpoint": endpoint},
-        "age": age(project.folder).model_dump(),
+        "age": age(project.directory).model_dump(),
     }
     project.env |= {
         "AWS_ACCESS_KEY_ID": KEY,

@@ -33,7 +33,7 @@ def address(name: str) -> str:
 
 def reread(project: Project) -> None:
     """Reload ``project.config`` from config.yaml, which tasks keep in JSON form."""
-    project.config = json.loads((project.folder / "config.yaml").read_text())
+    project.config = json.loads((project.directory / "config.yaml").read_text())
 
 
 def members(project: Project, name: str) -> dict[str, int]:
@@ -98,25 +98,25 @@ def keep_certificates(hosts: Hosts, name: str) -> None:
 
 def give_certificate(project: Project, name: str, application: str) -> None:
     """Install an application's certificate for ``let_in`` to try in every role."""
-    folder = project.folder / "pki/clients" / application
+    directory = project.directory / "pki/clients" / application
     pem = "".join(
-        (folder / file).read_text() for file in ("client.pem", "client-key.pem")
+        (directory / file).read_text() for file in ("client.pem", "client-key.pem")
     )
     for file in ("client.pem", "client-key.pem", "server.pem", "peer.pem"):
         project.hosts.put(name, f"{KEPT}/{file}", pem, 0o600)
-    project.hosts.put(name, f"{KEPT}/ca.pem", (folder / "ca.pem").read_text())
+    project.hosts.put(name, f"{KEPT}/ca.pem", (directory / "ca.pem").read_text())
 
 
-def let_in(project: Project, name: str, folder: str = KEPT) -> list[str]:
-    """Return the ports that accept the certificates in ``folder`` on host ``name``.
+def let_in(project: Project, name: str, directory: str = KEPT) -> list[str]:
+    """Return the ports that accept the certificates in ``directory`` on host ``name``.
 
     The connections originate from that host.
     """
     hosts, ports = project.hosts, []
     for member in project.config["members"]:
         tls = (
-            f"--cacert={folder}/ca.pem --cert={folder}/client.pem"
-            f" --key={folder}/client-key.pem"
+            f"--cacert={directory}/ca.pem --cert={directory}/client.pem"
+            f" --key={directory}/client-key.pem"
         )
         ask = (
             f"/usr/local/bin/etcdctl --endpoints=https://{member['address']}:2379 {tls}"
@@ -134,7 +134,7 @@ def let_in(project: Project, name: str, folder: str = KEPT) -> list[str]:
                     hosts.pid(name),
                     at,
                     path,
-                    f"/proc/{hosts.pid(name)}/root{folder}/{pair}",
+                    f"/proc/{hosts.pid(name)}/root{directory}/{pair}",
                 ):
                     ports.append(f"{member['name']} {port} {pair}")
     return ports

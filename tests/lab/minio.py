@@ -23,14 +23,14 @@ ADMIN = "admin"
 class Minio:
     """A MinIO server whose users all have the same secret key."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         packages = (f"minio-server=={SERVER}", f"minio-client=={CLIENT}")
         self.programs = conda_programs(f"minio-{SERVER}", *packages)
-        self.folder = folder
+        self.directory = directory
         self.url = free_url()
         self._env = {
             "PATH": os.defpath,
-            "HOME": str(folder),
+            "HOME": str(directory),
             "MINIO_ROOT_USER": ADMIN,
             "MINIO_ROOT_PASSWORD": SECRET,
             "MINIO_BROWSER": "off",
@@ -41,7 +41,7 @@ class Minio:
     def running(self) -> Iterator[Minio]:
         """Run the server during the block, without creating a bucket."""
         address = f"--address={self.url.removeprefix('http://')}"
-        command = [self.programs / "minio", "server", address, self.folder / "data"]
+        command = [self.programs / "minio", "server", address, self.directory / "data"]
         with subprocess.Popen(command, env=self._env) as process:
             try:
                 until("Uptime", lambda: self.mc(ADMIN, "admin", "info", "test"))
@@ -50,7 +50,7 @@ class Minio:
                 process.kill()
 
     def add_user(self, name: str, policy: str) -> None:
-        file = self.folder / "policy.json"
+        file = self.directory / "policy.json"
         file.write_text(policy)
         self.mc(ADMIN, "admin", "user", "add", "test", name, SECRET)
         self.mc(ADMIN, "admin", "policy", "create", "test", name, str(file))

@@ -20,16 +20,16 @@ FILES = ("inv", "tasks.py", "pyproject.toml", "README.md", "LICENSE", "*.lock")
 FOREIGN = ("ETCDOPS", "PYTHON", "VIRTUAL_ENV", "XDG_", "PIPX_", "UV_TOOL", "UV_CACHE")
 
 
-def copy_project(folder: Path) -> Path:
+def copy_project(directory: Path) -> Path:
     """Copy the project from the working tree, including uncommitted changes."""
     compiled = shutil.ignore_patterns("__pycache__")
     for name in FOLDERS:
-        shutil.copytree(ROOT / name, folder / name, ignore=compiled)
+        shutil.copytree(ROOT / name, directory / name, ignore=compiled)
     for pattern in FILES:
         for file in ROOT.glob(pattern):
             if not file.name.startswith("."):
-                shutil.copy(file, folder)
-    return folder
+                shutil.copy(file, directory)
+    return directory
 
 
 class Newcomer:
@@ -50,17 +50,17 @@ class Newcomer:
         path = f"{programs}:/usr/bin:/bin"
         self.environment = {**kept, "HOME": str(home), "PATH": path}
 
-    def is_given(self, folder: Path) -> None:
+    def is_given(self, directory: Path) -> None:
         owner = f"{self.user}:{self.user}"
-        subprocess.run(["chown", "-hR", owner, folder], check=True, timeout=60)
+        subprocess.run(["chown", "-hR", owner, directory], check=True, timeout=60)
 
-    def types(self, lines: str, folder: Path | None = None) -> Done:
-        """Run a script with `sh -e` in ``folder``, by default the home directory."""
+    def types(self, lines: str, directory: Path | None = None) -> Done:
+        """Run a script with `sh -e` in ``directory``, by default the home directory."""
         began = time.monotonic()
         with outside():
             done = subprocess.run(
                 ["sh", "-ec", lines],
-                cwd=folder or self.home,
+                cwd=directory or self.home,
                 env=self.environment,
                 user=self.user,
                 group=self.user,

@@ -47,9 +47,9 @@ def add_program(hosts: Hosts, name: str) -> None:
         subprocess.run(["ldd", program], capture_output=True, text=True).stdout,
     )
     for host in NAMES:
-        folder = Path(f"/proc/{hosts.pid(host)}/root/usr/local/lib/etcdops-test")
-        folder.mkdir(exist_ok=True)
-        subprocess.run(["cp", "-L", program, *libraries, folder], check=True)
+        directory = Path(f"/proc/{hosts.pid(host)}/root/usr/local/lib/etcdops-test")
+        directory.mkdir(exist_ok=True)
+        subprocess.run(["cp", "-L", program, *libraries, directory], check=True)
         hosts.put(
             host,
             f"/usr/local/bin/{name}",

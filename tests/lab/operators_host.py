@@ -29,10 +29,10 @@ def output(*argv: str | Path) -> list[str]:
     ).stdout.splitlines()
 
 
-def send(hosts: Hosts, folder: Path, names: Sequence[str | Path], to: str) -> None:
+def send(hosts: Hosts, directory: Path, names: Sequence[str | Path], to: str) -> None:
     """Copy files from this machine to the operator's host."""
     with subprocess.Popen(
-        ["tar", "-C", folder, "-ch", "--", *names], stdout=subprocess.PIPE
+        ["tar", "-C", directory, "-ch", "--", *names], stdout=subprocess.PIPE
     ) as tar:
         argv = [
             "nsenter",
@@ -53,10 +53,10 @@ def install_on_operators_host(new: Project) -> None:
     config = deepcopy(new.config)
     config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
     config["release"]["archive"] = archive.name
-    (new.folder / "operator.yaml").write_text(json.dumps(config))
+    (new.directory / "operator.yaml").write_text(json.dumps(config))
     install_program(hosts, f"{HOME}/etcdops")
-    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
-    send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
+    send(hosts, hosts.directory / "lab", ["id_ed25519", "known_hosts"], HOME)
+    send(hosts, new.directory, ["pki", "operator.yaml"], HOME)
     send(hosts, archive.parent, [archive.name], HOME)
     hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
 

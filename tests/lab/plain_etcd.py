@@ -20,13 +20,13 @@ def free_url() -> str:
 class Member:
     """An etcd process, which by default forms a one-member cluster."""
 
-    def __init__(self, programs: Path, folder: Path, *flags: str) -> None:
-        self.programs, self.folder, self.flags = programs, folder, flags
+    def __init__(self, programs: Path, directory: Path, *flags: str) -> None:
+        self.programs, self.directory, self.flags = programs, directory, flags
         self.url, self.peer_url = free_url(), free_url()
-        folder.mkdir()
+        directory.mkdir()
 
     def start(self) -> Member:
-        self.log = (self.folder / "log").open("w+")
+        self.log = (self.directory / "log").open("w+")
         self.process = subprocess.Popen(
             self.words(), stdout=self.log, stderr=subprocess.STDOUT, env=ENV
         )
@@ -45,7 +45,7 @@ class Member:
         mine = [f"--{name}={value}" for name, value in urls.items()]
         return [
             f"{self.programs}/etcd",
-            f"--data-dir={self.folder}/data",
+            f"--data-dir={self.directory}/data",
             "--unsafe-no-fsync",
             *mine,
             *self.flags,
@@ -62,7 +62,7 @@ class Member:
         self.process.kill()
         self.process.wait()
 
-    def last_words(self) -> str:
+    def last_lines(self) -> str:
         """Start etcd, wait until it exits by itself, and return its log."""
         self.start()
         try:
@@ -72,7 +72,7 @@ class Member:
         return self.said()
 
     def said(self) -> str:
-        return (self.folder / "log").read_text()
+        return (self.directory / "log").read_text()
 
     def ctl(self, *words: str, stdin: str = "", seconds: int = 5) -> str:
         argv = [

@@ -82,7 +82,7 @@ class Postgres:
             primary,
             (primary, replica),
         )
-        self.folder = project.folder / "pki/clients/patroni"
+        self.directory = project.directory / "pki/clients/patroni"
 
     def install(self) -> None:
         """Download the packages on this machine, and install them on the hosts."""
@@ -107,7 +107,7 @@ class Postgres:
         installed = CACHE / "installed" / f"{base.name}-{digest}.tar"
         # dpkg takes minutes, so the second host and later runs reuse its files.
         install = partial(self._install_on_primary, names.split())
-        cache.make_once(installed, 900, "the files of PostgreSQL", install)
+        cache.create_once(installed, 900, "the files of PostgreSQL", install)
         for name in self.names:
             with installed.open("rb") as file:
                 self._root(
@@ -128,14 +128,22 @@ class Postgres:
 
     def update_patroni(self) -> None:
         """Install a newer Patroni that takes precedence over Debian's."""
-        folder = self.project.folder / "newer"
-        (self.project.folder / "newer.txt").write_text(NEWER)
+        directory = self.project.directory / "newer"
+        (self.project.directory / "newer.txt").write_text(NEWER)
         uv = Path(sys.executable).with_name("uv")
-        words = ["pip", "install", "--no-deps", f"--target={folder}", "--requirement"]
+        words = [
+            "pip",
+            "install",
+            "--no-deps",
+            f"--target={directory}",
+            "--requirement",
+        ]
         with self.hosts.outside():
-            subprocess.run([uv, *words, f"{folder}.txt"], check=True, timeout=120)
+            subprocess.run([uv, *words, f"{directory}.txt"], check=True, timeout=120)
         for name in self.names:
-            files = subprocess.Popen(["tar", "-cf", "-", "-C", folder, "."], stdout=-1)
+            files = subprocess.Popen(
+                ["tar", "-cf", "-", "-C", directory, "."], stdout=-1
+            )
             self._root(
                 name, f"mkdir -p {LOCAL} && tar -xf - -C {LOCAL}", stdin=files.stdout
             )
@@ -175,7 +183,7 @@ class Postgres:
     def configure(self, section: str = "") -> None:
         """Write Patroni's config with the etcd ``section``, by default client.add's."""
         if not section:
-            section = (self.folder / "patroni.yaml").read_text()
+            section = (self.directory / "patroni.yaml").read_text()
             self.copy_certificates()
         for name in self.names:
             rest = CONFIG.replace("NAME", name).replace("ADDRESS", address(name))
@@ -285,14 +293,14 @@ class Postgres:
                 self.hosts.put(
                     name,
                     f"/etc/patroni/{file}",
-                    (self.folder / file).read_text(),
+                    (self.directory / file).read_text(),
                     0o600,
                 )
             self.hosts.sh(name, "chown -R postgres /etc/patroni")
 
     def log_in(self) -> None:
         """Add the user and password to Patroni's config, and reload it."""
-        password = (self.folder / "password").read_text().strip()
+        password = (self.directory / "password").read_text().strip()
         lines = f"  username: patroni\\n  password: {password}"
         self.hosts.each(
             f"sed -i -e '/^  username:/d' -e '/^  password:/d' -e 's|^etcd3:.*|&\\n{lines}|' /etc/patroni/config.yml; "

@@ -20,7 +20,7 @@ from etcdops.errors import DamagedData
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.verify import compaction
-from etcdops.formats.etcd_state.keys import Stored
+from etcdops.formats.etcd_state.keys import MvccRecord
 from etcdops.formats.etcd_state.snapshots import password_hashes_in, users_in
 from tests.lab.dead_folder import DATABASE, PAGE, wal_in
 from tests.lab.random_requests import PASSWORD, Body, Etcd, coded
@@ -39,16 +39,22 @@ class State:
     @classmethod
     def of(cls, database: Path) -> State:
         with Database(database) as db:
-            last = {Stored.FromString(data).key: data for _, data in db.bucket(b"key")}
+            last = {
+                MvccRecord.FromString(data).key: data for _, data in db.bucket(b"key")
+            }
             leases = dict(db.bucket(b"lease"))
-        live = {k: data for k, data in last.items() if Stored.FromString(data).version}
+        live = {
+            k: data for k, data in last.items() if MvccRecord.FromString(data).version
+        }
         # etcd 3.4 picks a new salt when it replays the request.
         has_password = {k: bool(v) for k, v in password_hashes_in(database).items()}
         return cls(live, leases, (users_in(database), has_password))
 
     @property
     def values(self) -> dict[bytes, bytes]:
-        return {k: Stored.FromString(data).value for k, data in self.records.items()}
+        return {
+            k: MvccRecord.FromString(data).value for k, data in self.records.items()
+        }
 
     def wrong_keys(self, truth: State) -> set[bytes]:
         return {key for key, _ in self.values.items() ^ truth.values.items()}

@@ -24,13 +24,13 @@ def unpacked(package: str) -> Path:
     """Unpack a package of the hosts' Debian release, and return its directory."""
     with mirrors():
         release = debian.default_release()
-        folder = CACHE / "packages" / f"{package}_{release}"
-        if not (folder / "usr").exists():
-            folder.mkdir(parents=True, exist_ok=True)
-            apt.fetch([f"{package}/{release}"], folder)
-            (archive,) = folder.glob("*.deb")
-            run(["dpkg-deb", "--extract", archive, folder])
-    return folder
+        directory = CACHE / "packages" / f"{package}_{release}"
+        if not (directory / "usr").exists():
+            directory.mkdir(parents=True, exist_ok=True)
+            apt.fetch([f"{package}/{release}"], directory)
+            (archive,) = directory.glob("*.deb")
+            run(["dpkg-deb", "--extract", archive, directory])
+    return directory
 
 
 def start_exporter(hosts: Hosts, names: Sequence[str] = NAMES) -> None:
@@ -47,15 +47,15 @@ def start_exporter(hosts: Hosts, names: Sequence[str] = NAMES) -> None:
 
 
 class Prometheus:
-    """A Prometheus server that uses the files from `inv monitoring` in ``folder``."""
+    """A Prometheus server that uses the files from `inv monitoring` in ``directory``."""
 
-    def __init__(self, folder: Path, data: Path, interval: str = "15s") -> None:
+    def __init__(self, directory: Path, data: Path, interval: str = "15s") -> None:
         self.programs = unpacked("prometheus") / "usr/bin"
-        self.folder = folder
-        self._config = folder.parent / "prometheus.yml"
-        text = (folder / "prometheus.yml").read_text()
+        self.directory = directory
+        self._config = directory.parent / "prometheus.yml"
+        text = (directory / "prometheus.yml").read_text()
         name = text.partition("job_name: ")[2].split()[0]
-        text = text.replace(f"/etc/prometheus/{name}", str(folder)).replace(
+        text = text.replace(f"/etc/prometheus/{name}", str(directory)).replace(
             "15s", interval
         )
         self._config.write_text(text)
@@ -65,7 +65,7 @@ class Prometheus:
         """Run promtool, assert that it succeeds, and return its output."""
         argv = [self.programs / "promtool", *words]
         done = subprocess.run(
-            argv, cwd=self.folder, capture_output=True, text=True, timeout=300
+            argv, cwd=self.directory, capture_output=True, text=True, timeout=300
         )
         assert done.returncode == 0, done
         return done.stdout

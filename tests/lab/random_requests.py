@@ -17,7 +17,7 @@ from typing import Any
 
 from etcdops.formats.etcd_files.wal_entries import WalEntry, read_entries
 
-KEYS = [f"/{folder}/{name}" for folder in "abc" for name in "123"]
+KEYS = [f"/{directory}/{name}" for directory in "abc" for name in "123"]
 ENDS = ["", "", "", "/a0", "/b/2", "/c0", "\0"]
 LEASES = [0, 0, 0, 1, 2, 2**62, -5]
 USERS = ["root", "anna", "blog", "shop"]

@@ -15,10 +15,10 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.replay import replay
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer
 from etcdops.recovery.replay.replay import END, Replayer, WalReplay
-from etcdops.recovery.replay.replay_input import Recording
+from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.replay.temporary_etcd import Gauges
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
@@ -53,17 +53,17 @@ def held_in(snapshot: Path) -> dict[str, object]:
         }
 
 
-def programs_of(sites: Sites, version: str) -> Path:
+def programs_of(locator: EtcdLocator, version: str) -> Path:
     with outside():
         go_modules.obtain_etcd(version, print)
-    return Path(sites.find(version).programs)
+    return Path(locator.find(version).bin_dir)
 
 
 @dataclass
 class Recorded:
     etcd: Etcd
     version: str
-    sites: Sites
+    locator: EtcdLocator
     base: Snapshot | None = None
     witnesses: list[Witness | AuthWitness] = field(default_factory=list)
 
@@ -120,9 +120,9 @@ class Recorded:
         return witness
 
     @property
-    def recording(self) -> Recording:
+    def recording(self) -> ReplayInput:
         entries = self.etcd.entries()
-        return Recording(
+        return ReplayInput(
             self.base,
             self.version,
             lambda first: (entry for entry in entries if entry.index >= first),
@@ -130,17 +130,19 @@ class Recorded:
             has_one_member=True,
         )
 
-    def replayed(self, revision: int = END, recording: Recording | None = None) -> Path:
+    def replayed(
+        self, revision: int = END, recording: ReplayInput | None = None
+    ) -> Path:
         """Replay the WAL with a real etcd, and return the resulting snapshot."""
         target = self.etcd.data.with_name("replayed.db")
 
         def save(wal: WalReplay[EtcdReplayer]) -> None:
-            wal.go_to(revision)
-            wal.replayer.save(target, goes_on=revision < END)
+            wal.advance_to(revision)
+            wal.replayer.save(target, keep_running=revision < END)
             if revision < END:
                 wal.confirm(None)
 
-        replay.by_etcd(self.sites, recording or self.recording, save)
+        replay.replay_with_etcd(self.locator, recording or self.recording, save)
         return target
 
     def browsed(self) -> list[KeyValue]:
@@ -149,7 +151,7 @@ class Recorded:
         def read(wal: WalReplay[Replayer]) -> list[KeyValue]:
             return [change for _, changes in wal.writes(END) for change in changes]
 
-        return replay.to_look(self.sites, self.recording, read)
+        return replay.replay_for_inspection(self.locator, self.recording, read)
 
     def check(self) -> None:
         """Assert that both kinds of replay reproduce the state of the live etcd."""
@@ -161,14 +163,14 @@ class Recorded:
         assert [one for one in self.browsed() if one.changed > after] == [
             one for one in read_changes(live.path) if one.changed > after
         ]
-        assert list(self.sites.work.iterdir()) == []
+        assert list(self.locator.work.iterdir()) == []
 
 
-def sites_in(folder: Path, version: str) -> Sites:
-    """Return ``Sites`` that use the lab's release archives and no hosts."""
-    run = Run(folder / "config.yaml")
+def sites_in(directory: Path, version: str) -> EtcdLocator:
+    """Return ``EtcdLocator`` that use the lab's release archives and no hosts."""
+    run = Run(directory / "config.yaml")
     archive = f"{RELEASES}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
     run.config = config(version, release={"archive": archive})
     run._fleet = Answering({})
-    (folder / "work").mkdir(exist_ok=True)
-    return Sites(run, folder / "work")
+    (directory / "work").mkdir(exist_ok=True)
+    return EtcdLocator(run, directory / "work")

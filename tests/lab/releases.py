@@ -23,18 +23,18 @@ MEND = "mv {0}.good {0}; rm -f /usr/local/sbin/timeout"
 
 def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
     """Return a ``release`` section that covers all of ``versions``."""
-    folders = {hosts.archive(version).parent for version in versions}
-    (folder,) = folders
-    return {"archive": f"{folder}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}
+    directories = {hosts.archive(version).parent for version in versions}
+    (directory,) = directories
+    return {"archive": f"{directory}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}
 
 
-def unpack(version: str, folder: Path) -> Path:
-    """Unpack a release into the empty ``folder``, and return its binary directory."""
+def unpack(version: str, directory: Path) -> Path:
+    """Unpack a release into the empty ``directory``, and return its binary directory."""
     with outside():
         archive = go_modules.obtain_etcd(version, print)
     with tarfile.open(archive) as tar:
-        tar.extractall(folder)
-    return next(folder.iterdir())
+        tar.extractall(directory)
+    return next(directory.iterdir())
 
 
 def on(hosts: Hosts) -> set[str]:
@@ -44,7 +44,7 @@ def on(hosts: Hosts) -> set[str]:
 
 def written(project: Project) -> Any:
     """Return the current contents of config.yaml."""
-    return json.loads((project.folder / "config.yaml").read_text())
+    return json.loads((project.directory / "config.yaml").read_text())
 
 
 def goes(project: Project, hosts: Hosts, task: str, to: str) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.formats.etcd.runtime import AdoptedUnit
 from tests.hosts import NAMES, Hosts, install
 from tests.lab import guide
@@ -120,7 +120,7 @@ def test_guide_cluster_is_taken_over_without_lost_writes(
     dry = ours.inv("adopt", f"--hosts={guide.ALL[1]}", "--dry-run").ok()
     assert hosts.listing() == before
     assert any(re.fullmatch(r"here  .*pki/ca-key\.pem", line) for line in dry.lines)
-    assert not (ours.folder / "pki").exists()
+    assert not (ours.directory / "pki").exists()
     with Writer(guide.client(hosts, tmp_path / "client")) as writer:
         document = ours.inv("adopt", f"--hosts={guide.ALL[1]}", "--json").ok().json()
         assert hosts.each(RUNS) == runs
@@ -144,7 +144,7 @@ def test_guide_cluster_is_taken_over_without_lost_writes(
     assert [member["name"] for member in config["members"]] == [*NAMES]
     assert all(member["names"] == guide.DNS for member in config["members"])
     greet(ours, "etcd02", guide.DNS[1])
-    assert "# ours\nssh:\n" in (ours.folder / "config.yaml").read_text()
+    assert "# ours\nssh:\n" in (ours.directory / "config.yaml").read_text()
     assert {
         "what": "fancy",
         "why": phrase("etcd does not know it"),
@@ -173,7 +173,7 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
     hosts = by_hand
     guide.build_otherwise(hosts, VERSION)
     ours = project(version=VERSION)
-    (ours.folder / "config.yaml").unlink()
+    (ours.directory / "config.yaml").unlink()
     ssh = hosts.home / ".ssh"
     ssh.mkdir(mode=0o700, exist_ok=True)
     (ssh / "config").write_text(
@@ -190,7 +190,7 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
             named = ",".join(f"root@{address}" for address in guide.ALL)
             said = ours.inv("adopt", f"--hosts={named}", "--name=prod").ok()
             config = reread(ours)
-            with (ours.folder / "config.yaml").open("a") as file:
+            with (ours.directory / "config.yaml").open("a") as file:
                 file.write(f"release: {{archive: {json.dumps(archive)}}}\n")
             led = leader(ours)
             first, second = (name for name in NAMES if name != led)
@@ -224,7 +224,7 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
             assert any(subject in line and consequence in line for line in said.lines)
         pem = guide.root(hosts, "etcd01") / "etc/pki-of-etcd/server.pem"
         assert (
-            ours.folder / "pki/members/etcd01/peer.pem"
+            ours.directory / "pki/members/etcd01/peer.pem"
         ).read_bytes() == pem.read_bytes()
         assert hosts.sh(
             "etcd02", "systemctl is-active member; ls /data/etcd/member 2>&1; true"
@@ -244,7 +244,7 @@ def test_plain_http_takeover_resumes_after_a_power_cut(
     hosts = by_hand
     guide.build(hosts, "3.5.1", tls=False)
     ours = project(version="3.5.1", tls=False)
-    other = ours.folder / "config.yaml"
+    other = ours.directory / "config.yaml"
     other.write_text(other.read_text().replace("198.18.40.103", "198.18.40.113"))
     text = other.read_text()
     ours.refuses(
@@ -318,7 +318,7 @@ def test_adopt_with_authentication_needs_the_root_password(
     before = hosts.listing()
     task = ("adopt", f"--hosts={guide.ALL[0]}")
     ours.inv(*task).failed(1, phrase("no user is set"), "auth.user")
-    with (ours.folder / "config.yaml").open("a") as file:
+    with (ours.directory / "config.yaml").open("a") as file:
         file.write("auth: {user: root}\n")
     ours.inv(*task).failed(2, "ETCDOPS_ETCD_PASSWORD")
     ours.env = {"ETCDOPS_ETCD_PASSWORD": "wrong"}
@@ -392,13 +392,15 @@ def test_adopt_keeps_data_and_log_on_their_disks(
     # This host has a disk at the default location, which deploy would refuse.
     by_hand.sh("etcd03", "umount /var/lib/etcd")
     before = by_hand.each("stat -c %i /disks/data/etcd/member/snap/db")
-    ours = project(version=VERSION, release=archives(by_hand, VERSION, NEWEST["3.6"]))
+    ours = project(
+        version=VERSION, release=archives(by_hand, VERSION, LATEST_PATCHES["3.6"])
+    )
     skeleton(ours)
     with Writer(guide.client(by_hand, tmp_path / "client")) as writer:
         ours.inv("adopt", f"--hosts={guide.ALL[0]}").ok()
         config = reread(ours)
         ours.inv("deploy").ok()
-        ours.inv("upgrade", f"--to={NEWEST['3.6']}").ok()
+        ours.inv("upgrade", f"--to={LATEST_PATCHES['3.6']}").ok()
         writer.goes_on()
     assert not writer.lost()
     assert (

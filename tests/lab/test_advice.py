@@ -323,7 +323,7 @@ def test_advice_recovers_two_databases_older_than_their_wal(
 @pytest.mark.slow
 def test_advice_renews_expired_certificates(project: NewProject) -> None:
     new = project()
-    old_authorities(new.folder / "pki")
+    old_authorities(new.directory / "pki")
     new.inv("deploy").ok()
     for name, role in itertools.product(NAMES, ("server", "peer")):
         end(new, name, role)

@@ -64,7 +64,7 @@ def test_adopt_recreates_a_lost_config(
     lines = [f"{name}: {new.config[name]}\n" for name in ("ssh", "release")]
     (tmp_path / "config.yaml").write_text("".join(lines))
     new.inv("adopt", address).ok()
-    shutil.copytree(cluster.folder / "pki", tmp_path / "pki")
+    shutil.copytree(cluster.directory / "pki", tmp_path / "pki")
     assert new.inv("deploy", "--dry-run").ok().lines == [phrase("nothing to do")]
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.pki.ca import LeafRequest
-from etcdops.pki.layout import PkiFolder
+from etcdops.pki.layout import PkiDir
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.alarms import QUOTA, fill
 from tests.lab.conftest import NewProject
@@ -21,20 +21,20 @@ from tests.lab.releases import archives
 pytestmark = pytest.mark.third_party
 
 
-def monitored(new: Project, hosts: Hosts, folder: Path) -> Path:
+def monitored(new: Project, hosts: Hosts, directory: Path) -> Path:
     """Deploy a cluster with all its metrics, and return the Prometheus directory."""
     new.inv("deploy").ok()
     start_exporter(hosts)
     new.inv("export-metrics").ok()
     new.inv("backup").ok()
     new.inv("snapshot.schedule").ok()
-    new.inv("monitoring", f"--dir={folder / 'monitoring'}").ok()
-    return folder / "monitoring"
+    new.inv("monitoring", f"--dir={directory / 'monitoring'}").ok()
+    return directory / "monitoring"
 
 
 def nearly_expired(new: Project, hosts: Hosts, name: str) -> None:
     """Give etcdctl on a host a 5-minute certificate that expires in 20 s."""
-    ca = PkiFolder(new.folder / "pki").cas()[0].ca
+    ca = PkiDir(new.directory / "pki").cas()[0].ca
     assert ca
     hosts.sh(name, "cp -p /etc/etcd/ssl/client.pem /etc/etcd/ssl/client.old")
     pair = ca.issue(
@@ -50,15 +50,15 @@ def test_each_fault_causes_its_alert_and_no_other(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     new = project(cluster={"settings": {"quota-backend-bytes": QUOTA}})
-    folder = monitored(new, hosts, tmp_path)
-    rules = folder / "rules.yml"
+    directory = monitored(new, hosts, tmp_path)
+    rules = directory / "rules.yml"
     # Shorten the waits of 1 and 5 minutes. Longer ones stay, because those alerts
     # evaluate ranges of several minutes.
     text = re.sub(r"for: ([15])m$", r"for: \1s", rules.read_text(), flags=re.MULTILINE)
     # This alert reads only the current value.
     rules.write_text(re.sub(r"(?s)(EtcdWatchersMany.*?for:) 15m", r"\1 5s", text))
     first, second, third = NAMES
-    with Prometheus(folder, tmp_path / "data", interval="1s") as prometheus:
+    with Prometheus(directory, tmp_path / "data", interval="1s") as prometheus:
 
         def expect(*alerts: tuple[str, str]) -> None:
             hosts.each("systemctl start etcdops-metrics.service")
@@ -163,9 +163,9 @@ def test_latency_alerts_fire_only_for_slow_samples(
         "input_series": [{"series": name, "values": "0+60x30"} for name in series],
         "promql_expr_test": [check],
     }
-    folder = tmp_path / "monitoring"
-    cluster.inv("monitoring", f"--dir={folder}").ok()
-    test_file = folder / "speed_test.json"
+    directory = tmp_path / "monitoring"
+    cluster.inv("monitoring", f"--dir={directory}").ok()
+    test_file = directory / "speed_test.json"
     test_file.write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
-    prometheus = Prometheus(folder, tmp_path / "data")
+    prometheus = Prometheus(directory, tmp_path / "data")
     assert "SUCCESS" in prometheus.promtool("test", "rules", test_file.name)

@@ -41,7 +41,7 @@ def test_a_client_logs_in_again_after_a_restore(
     ours = project()
     for task in ("deploy", "client.add apisix", "auth-enable --yes", "backup"):
         ours.inv(*task.split()).ok()
-    client = Gateway(ours.folder / "pki/clients/apisix")
+    client = Gateway(ours.directory / "pki/clients/apisix")
     client.log_in()
     assert not any(client.put(f"/apisix/{number}") for number in range(200))
     client.log_in()
@@ -64,8 +64,8 @@ def test_a_client_logs_in_again_after_a_restore(
     assert ours.inv("get", "/apisix/late").ok().stdout.strip() == "1"
 
 
-def openssl(folder: Path, words: str) -> None:
-    subprocess.run(["openssl", *words.split()], cwd=folder, check=True, timeout=30)
+def openssl(directory: Path, words: str) -> None:
+    subprocess.run(["openssl", *words.split()], cwd=directory, check=True, timeout=30)
 
 
 @pytest.mark.timeout(600)
@@ -73,17 +73,20 @@ def test_a_running_cluster_moves_to_a_companys_ca(project: NewProject) -> None:
     ours = project()
     ours.inv("deploy").ok()
     new = "req -x509 -new -newkey rsa:2048 -nodes -days 900"
-    openssl(ours.folder, f"{new} -subj /CN=Root -keyout root.key -out root.crt")
+    openssl(ours.directory, f"{new} -subj /CN=Root -keyout root.key -out root.crt")
     openssl(
-        ours.folder,
+        ours.directory,
         f"{new} -subj /CN=Team -keyout team.key -out team.crt -CA root.crt -CAkey root.key",
     )
-    given = [f"--ca-cert={ours.folder}/team.crt", f"--ca-key={ours.folder}/team.key"]
-    ours.refuses(2, task=["rotate-ca", given[0], f"--ca-key={ours.folder}/root.key"])
+    given = [
+        f"--ca-cert={ours.directory}/team.crt",
+        f"--ca-key={ours.directory}/team.key",
+    ]
+    ours.refuses(2, task=["rotate-ca", given[0], f"--ca-key={ours.directory}/root.key"])
     ours.as_planned("rotate-ca", *given, "--yes")
     ours.healthy()
 
-    team = read_certificate((ours.folder / "team.crt").read_bytes())
+    team = read_certificate((ours.directory / "team.crt").read_bytes())
     for name in NAMES:
         for port, is_signed in ((2379, True), (2380, False)):
             shown = ssl.get_server_certificate((address(name), port), timeout=5)
@@ -101,7 +104,7 @@ def test_staging_copy_has_no_access_to_production(
     production.write()
     for task in ("deploy", "put /shop/1 good", "backup"):
         production.inv(*task.split()).ok()
-    (backup,) = production.folder.glob("backups/*.db")
+    (backup,) = production.directory.glob("backups/*.db")
 
     staging = Project(
         hosts,
@@ -109,11 +112,11 @@ def test_staging_copy_has_no_access_to_production(
         cluster={"name": "staging"},
         members=[last],
     )
-    shutil.copytree(production.folder / "pki", staging.folder / "pki")
+    shutil.copytree(production.directory / "pki", staging.directory / "pki")
     restore = ["restore", str(backup), "--of-cluster=test", "--yes"]
     staging.inv(*restore).failed(3)
     assert "pki-of-other-cluster" in staging.refusal_kinds()
-    (staging.folder / "pki").rename(staging.folder / "away")
+    (staging.directory / "pki").rename(staging.directory / "away")
     staging.inv(*restore).ok()
     assert staging.inv("get", "/shop/1").ok().stdout.strip() == "good"
 
@@ -164,10 +167,10 @@ def test_kubernetes_is_ready_after_restore_and_ca_rotation(
 
         def give_new_files() -> None:
             ours.inv("client.add", "kubernetes").ok()
-            folder = ours.folder / "pki/clients/kubernetes"
-            recipe = (folder / "kubeadm.yaml").read_text()
+            directory = ours.directory / "pki/clients/kubernetes"
+            recipe = (directory / "kubeadm.yaml").read_text()
             for file, place in re.findall(r"(\S+\.pem) +to (\S+)", recipe):
-                hosts.put(name, place, (folder / file).read_text(), 0o600)
+                hosts.put(name, place, (directory / file).read_text(), 0o600)
 
         def is_refused() -> str:
             refused = ours.start("rotate-ca", "--yes").end(300).failed(3)

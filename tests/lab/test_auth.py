@@ -44,14 +44,14 @@ def places(tmp_path_factory: pytest.TempPathFactory) -> dict[bool, Path]:
 SHARED: dict[str, Project] = {}
 
 
-def shared(hosts: Hosts, folder: Path, tls: bool) -> Project:
+def shared(hosts: Hosts, directory: Path, tls: bool) -> Project:
     """Return this module's authenticated cluster, deploying it if necessary."""
-    known = SHARED.get(str(folder))
+    known = SHARED.get(str(directory))
     hosts.cluster = None  # the usual shared cluster has no authentication
     if known is None or not known.as_deployed():
         known = Project(
             hosts,
-            folder,
+            directory,
             tls=tls,
             auth={"user": "" if tls else "root"},
             backup={"dir": "store"},
@@ -61,7 +61,7 @@ def shared(hosts: Hosts, folder: Path, tls: bool) -> Project:
         known.inv("auth-enable", "--yes").ok()
         kept.fill(known, "first") if tls else known.inv("put", "/kept/first", "1").ok()
         known.adopt()
-        SHARED[str(folder)] = known
+        SHARED[str(directory)] = known
     return known
 
 
@@ -169,7 +169,7 @@ def test_killed_auth_enable_causes_no_lockout(open_: Project, hosts: Hosts) -> N
     run.end()
     hosts.sh("etcd01", "rm /usr/local/sbin/etcdctl /run/test-on")
     hosts.each("cp -a /etc/etcd/ssl/server.pem /etc/etcd/ssl/client.pem")
-    kept = open_.folder / "pki/etcdops-rescue"
+    kept = open_.directory / "pki/etcdops-rescue"
     assert kept.stat().st_mode & 0o777 == 0o600
     open_.inv("get", "/any").failed(1, phrase("authentication is on"))
     interrupted = phrase("an earlier run that was interrupted")

@@ -49,7 +49,7 @@ def test_deploy_keeps_a_blocklisted_address_blocked(
     assert hosts.sh("etcd01", CONNECT, check=False) == ""
     assert hosts.sh("etcd02", CONNECT) == "open"
 
-    shutil.rmtree(with_firewall.folder / "pki")  # as in a fresh clone
+    shutil.rmtree(with_firewall.directory / "pki")  # as in a fresh clone
     dry_run = "deploy", "--dry-run", "--json"
     assert with_firewall.inv(*dry_run).ok().json()["plan"] == []
     with_firewall.inv("config", "firewall.clients", "[10.9.0.0/16]").ok()

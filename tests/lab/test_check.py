@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from etcdops.pki.ca import CA
-from etcdops.tasks.doctor.check_hosts import CHECK
+from etcdops.tasks.doctor.check_hosts import CHECK_RULES
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.findings import OFF_CLOCK, calm, findings, states
@@ -48,7 +48,7 @@ def test_check_passes_on_bare_hosts(fresh: Project, hosts: Hosts) -> None:
     done = fresh.inv("check", "--json")
     calm(done)
     assert done.json()["cluster"] == "test"
-    assert list(states(done)) == list(CHECK)
+    assert list(states(done)) == list(CHECK_RULES)
     assert {check for check, state in states(done).items() if state != "ok"} <= DEPENDS
     for row in done.json()["members"]:
         assert {connection["state"] for connection in row["reach"]} == {"refused"}
@@ -59,7 +59,7 @@ def test_check_passes_on_bare_hosts(fresh: Project, hosts: Hosts) -> None:
     ) == {""}
     table = fresh.inv("check")
     assert (table.stderr == "") == (table.code == 0)
-    assert [rule for rule in CHECK if rule not in table.stdout.split()] == []
+    assert [rule for rule in CHECK_RULES if rule not in table.stdout.split()] == []
 
 
 @pytest.mark.slow
@@ -123,7 +123,7 @@ def section(name: str, **values: object) -> Fault:
 
 @contextmanager
 def ended_authority(project: Project) -> Iterator[None]:
-    pki = project.folder / "ended"
+    pki = project.directory / "ended"
     pki.mkdir(mode=0o700)
     made = CA.create(
         "ca", "ecdsa-p256", timedelta(days=10), datetime.now(UTC) - timedelta(days=20)
@@ -355,6 +355,6 @@ def test_check_output_fits_80_columns(fresh: Project, hosts: Hosts) -> None:
     lines = visible_lines(shown)
     assert max(map(len, lines)) <= 80, shown
     assert [
-        rule for rule in CHECK if not any(rule in line.split() for line in lines)
+        rule for rule in CHECK_RULES if not any(rule in line.split() for line in lines)
     ] == []
     assert all(name in shown for name in NAMES[:1])

@@ -33,7 +33,7 @@ def test_writes_are_attributed_to_their_clients(open_: Project, hosts: Hosts) ->
     open_.inv("client.add", "patroni").ok()
     hosts.each("systemctl start etcdops-times.service")
     since = f"--since={kept.revision(open_) + 1}"
-    patroni = Gateway(open_.folder / "pki/clients/patroni")
+    patroni = Gateway(open_.directory / "pki/clients/patroni")
     shop(open_, hosts, "put /shop/a 1")
     shop(open_, hosts, "del /shop/nothing")
     patroni.put("/service/a")
@@ -82,17 +82,17 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
     done = open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
     assert phrase("can do everything, as every client") in done.lines[-1]
     open_.inv("client.add", "patroni").ok()
-    folder = open_.folder / "pki/clients"
-    assert Gateway(folder / "patroni").put("/other") == ""
-    assert "password" not in (folder / "patroni/patroni.yaml").read_text()
+    directory = open_.directory / "pki/clients"
+    assert Gateway(directory / "patroni").put("/other") == ""
+    assert "password" not in (directory / "patroni/patroni.yaml").read_text()
     open_.inv("auth-enable", "--yes").ok()
     summary = open_.inv("client.add", "patroni").ok().lines[-1]
     assert "/service/" in summary
     assert phrase("can do everything") not in summary
-    assert (folder / "patroni/password").read_text().strip() in (
-        folder / "patroni/patroni.yaml"
+    assert (directory / "patroni/password").read_text().strip() in (
+        directory / "patroni/patroni.yaml"
     ).read_text()
-    patroni = Gateway(folder / "patroni")
+    patroni = Gateway(directory / "patroni")
     assert patroni.put("/service/a") != ""  # not logged in yet
     patroni.log_in()
     assert (patroni.put("/service/demo/leader"), DENIED in patroni.put("/shop/a")) == (
@@ -126,15 +126,15 @@ def test_a_revoked_application_is_refused_by_every_member(
     """
     new = project()
     new.inv("deploy").ok()
-    folder = new.folder / "pki/clients"
+    directory = new.directory / "pki/clients"
     for name in ("shop", "blog", "good"):
         new.inv("client.add", name, f"--prefix=/{name}/").ok()
-    revoked = {name: Gateway(folder / name) for name in ("shop", "blog", "good")}
+    revoked = {name: Gateway(directory / name) for name in ("shop", "blog", "good")}
     new.refuses(3, "--yes", task=["client.revoke", "shop"], kind="no-terminal")
     new.inv("backup").ok()
     before = hosts.each(PROCESS)
     new.inv("client.revoke", "shop", "--yes").ok()
-    older = (new.folder / "pki/revoked.crl").read_bytes()
+    older = (new.directory / "pki/revoked.crl").read_bytes()
     done = new.inv("client.revoke", "blog", "--yes").ok()
     assert phrase(f"{', '.join(NAMES)} refuse its certificate") in done.stdout
     # The store lists all of its certificates, so none can have been missed.
@@ -146,8 +146,8 @@ def test_a_revoked_application_is_refused_by_every_member(
     assert revoked["good"].put("/x") == ""
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
     new.inv("verify", "--", "-k", "test_folder").ok()
-    newest = (new.folder / "pki/revoked.crl").read_bytes()
-    (new.folder / "pki/revoked.crl").write_bytes(older)
+    newest = (new.directory / "pki/revoked.crl").read_bytes()
+    (new.directory / "pki/revoked.crl").write_bytes(older)
     for task in (
         ["deploy"],
         ["restore", "latest"],
@@ -155,7 +155,7 @@ def test_a_revoked_application_is_refused_by_every_member(
         ["remove-member", "etcd02"],
     ):
         new.refuses(3, task=task, kind="revocation-list-lost")
-    (new.folder / "pki/revoked.crl").write_bytes(newest)
+    (new.directory / "pki/revoked.crl").write_bytes(newest)
     hosts.sh("etcd02", "rm /etc/etcd/ssl/revoked.crl")
     assert "/etc/etcd/ssl/revoked.crl" in new.inv("doctor").failed(5).stdout
     new.inv("distribute").ok()

@@ -27,12 +27,14 @@ without_revocation_list = pytest.mark.parametrize(
 
 
 @pytest.fixture(
-    scope="module", params=RELEASES, ids=lambda folder: folder.name.partition("-")[2]
+    scope="module",
+    params=RELEASES,
+    ids=lambda directory: directory.name.partition("-")[2],
 )
 def release(request: pytest.FixtureRequest) -> Path:
     """Return the directory with the files that a release stored."""
-    folder: Path = request.param
-    return folder
+    directory: Path = request.param
+    return directory
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +44,7 @@ def old_cluster(
     """Put the stored cluster on the hosts, start it, and return its project."""
     hosts.bare()
     project = Project(hosts, tmp_path_factory.mktemp("found"))
-    put_project(release, project.folder)
+    put_project(release, project.directory)
     furnish(project)
     put_hosts(release, project)
     timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
@@ -103,7 +105,7 @@ def test_certificates_are_replaced_without_a_restart(old_cluster: Project) -> No
 def test_backup_of_an_earlier_release_is_restored(old_cluster: Project) -> None:
     """One key was changed and one deleted after that backup was taken."""
     # Names sort by time.
-    backup = min(path.stem for path in old_cluster.folder.glob("backups/*.json"))
+    backup = min(path.stem for path in old_cluster.directory.glob("backups/*.json"))
     assert old_cluster.inv("get", "/school/class/name").ok().lines == ["selene"]
     old_cluster.inv("restore", backup).failed(3)
     assert "no-terminal" in old_cluster.refusal_kinds()

@@ -127,7 +127,7 @@ def test_archive_survives_member_store_and_archiver_failures(
     notifications = tmp_path / "notifications"
     notifications.touch()
     cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
-    store = cluster.folder / "backups"
+    store = cluster.directory / "backups"
     with Writer(cluster, patience=1) as writer, ArchiverProcess(cluster) as archiver:
         archiver.says(reads_from("etcd01"))
         hosts.sh("etcd01", "systemctl stop etcd")
@@ -229,7 +229,7 @@ def test_archive_gaps_and_damaged_files_are_reported(
     cluster = deployed(project, cluster={"settings": {"snapshot-count": 10}})
     cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
     cluster.write()
-    store = cluster.folder / "backups"
+    store = cluster.directory / "backups"
 
     def upkeep() -> str:
         return cluster.inv("upkeep").ok().stderr
@@ -359,7 +359,7 @@ def test_archiver_survives_an_upgrade_and_exits_when_disabled(
         drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
         assert drill.json()["drill"]["log"]["same_keys_as"]
 
-        config = cluster.folder / "config.yaml"
+        config = cluster.directory / "config.yaml"
         sections = json.loads(config.read_text())
         del sections["backup"]
         config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
@@ -393,7 +393,7 @@ def test_printed_commands_copy_backups_to_a_new_store(
     path = f"{Path(sys.prefix, 'bin')}:{os.environ['PATH']}"  # for rclone
     shell = {**cluster.environment, **LOGIN, "PATH": path}
     cluster.inv("deploy").ok()
-    with ArchiverProcess(cluster, cluster.folder / "backups") as archiver:
+    with ArchiverProcess(cluster, cluster.directory / "backups") as archiver:
         archiver.catches_up()
         cluster.inv("put", "/a", "only in the WAL").ok()
         moment = f"--at={archiver.catches_up():%FT%TZ}"
@@ -405,10 +405,10 @@ def test_printed_commands_copy_backups_to_a_new_store(
         (["backup.sftp", sftp], sftp_folder),
         (["backup.s3", bucket], s3.bucket / "a"),
         (["backup.sftp", sftp.replace("}", "/b}")], sftp_folder / "b"),
-        (["backup", "{dir: it's new}"], cluster.folder / "it's new"),
+        (["backup", "{dir: it's new}"], cluster.directory / "it's new"),
         (["backup.dir", str(tmp_path / "nas")], tmp_path / "nas"),
     ]
-    names = {file.name for file in cluster.folder.glob("backups/*.json")}
+    names = {file.name for file in cluster.directory.glob("backups/*.json")}
     for words, store in moves:
         said = cluster.inv("config", *words).ok().stderr
         _, commands = said.split(phrase("to copy them there:") + "\n")

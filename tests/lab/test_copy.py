@@ -35,7 +35,7 @@ def test_copy_leaves_production_and_its_applications_alone(
         production.etcdctl("etcd01", f"put {key} '{value}'")
     with ArchiverProcess(production) as archiver:
         archiver.catches_up()
-    store = production.folder / "backups"
+    store = production.directory / "backups"
     read_only = tmp_path_factory.mktemp("read-only")
     staging = Project(
         hosts,

@@ -41,7 +41,7 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
     )
     for task in ("deploy", "snapshot.schedule", "export-metrics", "backup"):
         new.inv(task).ok()
-    stored = set(new.folder.glob("backups/**/*.json"))
+    stored = set(new.directory.glob("backups/**/*.json"))
     kept.fill(new, "later")
     keys = kept.keys(new)
 
@@ -52,7 +52,7 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
     done = new.as_planned(*DESTROY)
     assert traces(hosts) == before | {"/var/lib/etcd", "/var/backups/etcd", "etcd"}
     hosts.each("test -d /var/lib/etcd/aside-*/default.etcd/member/wal")
-    assert stored < set(new.folder.glob("backups/**/*.json"))
+    assert stored < set(new.directory.glob("backups/**/*.json"))
     assert new.inv(*DESTROY).ok().stdout.startswith(phrase("nothing to do"))
 
     new.inv(*hinted(done.stderr, "destroy"), "--yes").ok()
@@ -66,8 +66,8 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
 def test_no_write_is_lost_and_other_disks_are_emptied(
     project: NewProject, hosts: Hosts, disks: None
 ) -> None:
-    folders = {"data_dir": "/disks/data", "wal_dir": "/disks/log"}
-    new = project(members=members(FIRST), cluster=folders)
+    directories = {"data_dir": "/disks/data", "wal_dir": "/disks/log"}
+    new = project(members=members(FIRST), cluster=directories)
     new.inv("deploy").ok()
     with Writer(new) as writer:
         writer.goes_on()
@@ -136,7 +136,7 @@ def test_files_of_a_store_or_another_cluster_stay(
 
     # An SFTP store in the same directory is recognizable only by its manifests.
     on_host = Path(f"/proc/{hosts.pid(FIRST)}/root{backups}")
-    for path in new.folder.glob("backups/test-*"):
+    for path in new.directory.glob("backups/test-*"):
         shutil.copy(path, on_host)
     stored = {*on_host.iterdir()}
     new.inv(*DESTROY, "--delete-data").ok()

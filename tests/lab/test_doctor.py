@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.doctor.doctor import DOCTOR
+from etcdops.tasks.doctor.doctor import DOCTOR_RULES
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
@@ -45,7 +45,7 @@ def patient(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
         known = Project(hosts, tmp_path_factory.mktemp("patient"))
         known.config["cluster"]["settings"] = settings
         known.write()
-        old_authorities(known.folder / "pki")
+        old_authorities(known.directory / "pki")
         hosts.cluster = known.deployed()
         known.inv("backup").ok()
     return known
@@ -57,7 +57,7 @@ def test_doctor_passes_on_a_healthy_cluster(patient: Project, hosts: Hosts) -> N
     calm(done)
     document = done.json()
     assert document["cluster"] == "test"
-    assert list(states(done)) == list(DOCTOR)
+    assert list(states(done)) == list(DOCTOR_RULES)
     remarked = {check for check, state in states(done).items() if state != "ok"}
     # Notes may report a newer patch release, and that backup.include_folder is not set.
     assert remarked <= {*MEASURED, "release", "folder"}
@@ -85,7 +85,7 @@ def test_doctor_passes_on_a_healthy_cluster(patient: Project, hosts: Hosts) -> N
     assert "inv doctor --all" in brief[-1]
     table = patient.inv("doctor", "--all")
     assert (table.stderr == "") == (table.code == 0)
-    assert [rule for rule in DOCTOR if rule not in table.stdout.split()] == []
+    assert [rule for rule in DOCTOR_RULES if rule not in table.stdout.split()] == []
     assert hosts.listing() == before
     assert "SSLv2" in patient.inv("logs", "--since=10m").ok().stdout
     errors = patient.inv("logs", "--since=10m", "--errors").ok().lines
@@ -159,7 +159,7 @@ def foreign_member(project: Project) -> Iterator[None]:
 @contextmanager
 def pair(project: Project, name: str, role: str, ends: timedelta) -> Iterator[None]:
     """Install a certificate from the cluster's CA that expires ``ends`` from now."""
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     stem = "ca" if role == "server" else "peer-ca"
     now = datetime.now(UTC)
     lifetime = timedelta(days=365)
@@ -210,7 +210,7 @@ def old_pair_served(project: Project) -> Iterator[None]:
 
 @contextmanager
 def stale_backup(project: Project) -> Iterator[None]:
-    store = project.folder / "backups"
+    store = project.directory / "backups"
     manifest = next(store.glob("*.json"))
     text = manifest.read_text()
     old_one = Manifest.read(manifest).model_copy(
@@ -225,7 +225,7 @@ def stale_backup(project: Project) -> Iterator[None]:
         old.rename(new)
     try:
         # Hide the local record of the newer backup.
-        with away(project.folder / ".etcdops/backup-test.json"):
+        with away(project.directory / ".etcdops/backup-test.json"):
             yield
     finally:
         for old, new in moved.items():
@@ -363,14 +363,14 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         [phrase("the newest backup in")],
     ),
     "no backup": (
-        lambda project: away(project.folder / "backups"),
+        lambda project: away(project.directory / "backups"),
         "backup",
         "error",
         "",
         [phrase("is no longer in")],
     ),
     "pki lost": (
-        lambda project: away(project.folder / "pki"),
+        lambda project: away(project.directory / "pki"),
         "trust",
         "error",
         "etcd02",

@@ -54,8 +54,8 @@ def change_address(old: str, new: str) -> Callable[[Project], object]:
 
 
 def company_ca(project: Project) -> str:
-    old_authorities(project.folder / "company")
-    return str(project.folder / "company/ca.pem")
+    old_authorities(project.directory / "company")
+    return str(project.directory / "company/ca.pem")
 
 
 def write_keys(project: Project) -> None:
@@ -89,7 +89,7 @@ def lose_two_hosts(project: Project) -> None:
 
 def hand_to_kubeadm(project: Project) -> None:
     project.hosts.bare()
-    project.folder.joinpath("pki").rename(project.folder / "old-pki")
+    project.directory.joinpath("pki").rename(project.directory / "old-pki")
     project.config["release"] = {"archive": str(project.hosts.archive(VERSION))}
     kubeadm.build(project.hosts, VERSION)
     project.hosts.each(f"rm {kubeadm.MANIFESTS}/kube-apiserver.yaml")
@@ -200,7 +200,7 @@ def state(project: Project) -> dict[str, object]:
         OPERATOR, "find /etc/systemd -name 'etcdops-upkeep-*' | sort"
     )
     for place in ("config.yaml", "pki", "backup"):
-        files = [project.folder / place, *(project.folder / place).rglob("*")]
+        files = [project.directory / place, *(project.directory / place).rglob("*")]
         found[place] = {file: file.read_bytes() for file in files if file.is_file()}
     return found
 
@@ -225,7 +225,7 @@ def first_decision(project: Project, task: str) -> list[str]:
         newest = f"cd '{HOME}/.etcdops/runs' && cat $(ls -t | head -n 1)"
         record = project.hosts.sh(OPERATOR, newest)
     else:
-        records = (project.folder / ".etcdops/runs").glob("*.jsonl")
+        records = (project.directory / ".etcdops/runs").glob("*.jsonl")
         record = max(records, key=lambda file: file.stat().st_mtime_ns).read_text()
     events = map(json.loads, record.splitlines())
     plans = (event["lines"] for event in events if event["event"] == "decided")
@@ -301,7 +301,7 @@ def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[s
 def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
     """Yield an undeployed project that accepts host keys at new addresses."""
     five.each(BARE, ["etcd05"])
-    known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
+    known_hosts = shutil.copy(five.directory / "lab/known_hosts", tmp_path)
     ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
     yield project(
         release=archives(five, OLD, VERSION, PATCH, NEW),

@@ -90,7 +90,7 @@ def type_advice(hosts: Hosts, done: Done) -> None:
 
 def firewall_of_init(project: Project) -> object:
     """Run init with working SSH access, and return the firewall section it writes."""
-    home = project.folder / "home"
+    home = project.directory / "home"
     (home / ".ssh").mkdir(parents=True)
     (home / ".ssh/config").write_text(f"IdentityFile {project.config['ssh']['key']}\n")
     project.env = {"HOME": str(home), "ETCDOPS_CONFIG": str(home / "config.yaml")}

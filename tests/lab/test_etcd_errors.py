@@ -50,9 +50,9 @@ def new_members(programs: Path, tmp_path: Path) -> Iterator[NewMembers]:
 
     def make(count: int, *flags: str) -> list[Member]:
         members.extend(Member(programs, tmp_path / f"m{n}") for n in range(count))
-        peers = ",".join(f"{one.folder.name}={one.peer_url}" for one in members)
+        peers = ",".join(f"{one.directory.name}={one.peer_url}" for one in members)
         for member in members:
-            name = f"--name={member.folder.name}"
+            name = f"--name={member.directory.name}"
             member.flags = (name, f"--initial-cluster={peers}", *flags)
         return members
 
@@ -152,22 +152,22 @@ def damaged_member(new_members: NewMembers) -> Iterator[str]:
     until("saved snapshot", lambda: member.ctl("put", "/a", "good") + member.said())
     member.ctl("put", "/a", "the last one")
     member.stop()
-    data = member.folder / "data"
+    data = member.directory / "data"
     (data / "member/snap/db").unlink()
-    yield member.last_words()
+    yield member.last_lines()
 
     (wal,) = data.glob("member/wal/*.wal")
     wal.write_bytes(wal.read_bytes().replace(b"good", b"evil"))
-    yield member.last_words()
+    yield member.last_lines()
 
     flags = member.flags
     for state in ("new", "existing"):
         shutil.rmtree(data)
         member.flags = (*flags, f"--initial-cluster-state={state}")
-        yield member.last_words()
+        yield member.last_lines()
 
     shutil.rmtree(data)
-    alone = f"--initial-cluster={member.folder.name}={member.peer_url}"
+    alone = f"--initial-cluster={member.directory.name}={member.peer_url}"
     member.flags = (*flags, alone)
     yield until("mismatch", member.start().said)
 
@@ -179,11 +179,11 @@ def with_tls(new_members: NewMembers) -> tuple[Member, Path, Path, Path]:
     day = timedelta(days=1)
     ca = CA.create("test", "ecdsa-p256", 9 * day, now - 3 * day)
     request = LeafRequest("server", "test")
-    authority = member.folder / "ca.pem"
+    authority = member.directory / "ca.pem"
     authority.write_bytes(ca.certificate_pem)
-    valid = member.folder / "valid.pem"
+    valid = member.directory / "valid.pem"
     valid.write_bytes(ca.issue(request, "ecdsa-p256", day, now).pem)
-    expired = member.folder / "expired.pem"
+    expired = member.directory / "expired.pem"
     expired.write_bytes(ca.issue(request, "ecdsa-p256", day, now - 2 * day).pem)
     member.flags += (f"--cert-file={valid}", f"--key-file={valid}")
     member.flags += (f"--trusted-ca-file={authority}", "--client-cert-auth")
@@ -197,8 +197,8 @@ def dead_single_member(new_members: NewMembers) -> Iterator[str]:
     member.ctl("put", "/last/", "value 17" * 200)
     member.process.terminate()  # flushes this key to the database
     member.process.wait(60)
-    data = member.folder / "data"
-    whole = data.rename(member.folder / "whole")
+    data = member.directory / "data"
+    whole = data.rename(member.directory / "whole")
 
     def lose_snap_files_of_an_old_member(data: Path) -> None:
         dead_folder.lose_snap_files(data)
@@ -216,7 +216,7 @@ def dead_single_member(new_members: NewMembers) -> Iterator[str]:
     ):
         shutil.copytree(whole, data)
         damage(data)
-        yield member.last_words()
+        yield member.last_lines()
         shutil.rmtree(data)
 
 
@@ -294,7 +294,7 @@ def test_api_server_prints_the_documented_errors(new_members: NewMembers) -> Non
     member, _, valid, _ = with_tls(new_members)
     said = output_of(
         download() / "kube-apiserver",
-        *(f"--etcd-servers={member.url}", f"--cert-dir={member.folder}"),
+        *(f"--etcd-servers={member.url}", f"--cert-dir={member.directory}"),
         *(f"--etcd-certfile={valid}", f"--etcd-keyfile={valid}"),
         *("--bind-address=127.0.0.1", f"--secure-port={free_port()}"),
         *("--advertise-address=192.0.2.1", "--service-account-issuer=test"),

@@ -31,7 +31,7 @@ def untouched(project: Project, before: tuple[str, dict[str, str]]) -> None:
 
 
 def state(project: Project) -> tuple[str, dict[str, str]]:
-    return (project.folder / "config.yaml").read_text(), project.hosts.each(CONFS)
+    return (project.directory / "config.yaml").read_text(), project.hosts.each(CONFS)
 
 
 @pytest.mark.slow
@@ -208,11 +208,11 @@ def test_add_is_refused_for_a_down_member_or_bad_address(
 def test_killed_add_can_be_finished_or_removed(
     ours: Project, five: Hosts, where: str, program: str, when: str, way: str
 ) -> None:
-    text = (ours.folder / "config.yaml").read_text()
+    text = (ours.directory / "config.yaml").read_text()
     with Writer(ours) as writer:
         held = five.hold(where, program, when)
         killed_at(ours, held, program, ours.start(*add("etcd04")))
-        assert (ours.folder / "config.yaml").read_text() == text
+        assert (ours.directory / "config.yaml").read_text() == text
         if way == "finish":
             ours.inv(*add("etcd04")).ok()
         else:
@@ -222,7 +222,7 @@ def test_killed_add_can_be_finished_or_removed(
         is_whole(ours, five, *NAMES, "etcd04")
     else:
         is_whole(ours, five, *NAMES)
-        assert (ours.folder / "config.yaml").read_text() == text
+        assert (ours.directory / "config.yaml").read_text() == text
 
 
 COPIED = "etc/etcd etc/systemd/system opt/etcd usr/local var/lib/etcd"

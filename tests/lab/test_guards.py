@@ -233,7 +233,7 @@ def test_deploy_refuses_to_enable_tls(project: NewProject) -> None:
 
 
 def test_deploy_is_refused_without_the_pki_directory(cluster: Project) -> None:
-    pki, away = cluster.folder / "pki", cluster.folder / "away"
+    pki, away = cluster.directory / "pki", cluster.directory / "away"
     pki.rename(away)
     try:
         refused(cluster, {"pki-of-other-cluster": NAMES})
@@ -248,7 +248,7 @@ def test_new_ca_signs_only_after_members_restart(project: NewProject) -> None:
     """A distributed CA bundle takes effect only when the members restart."""
     new = project()
     new.inv("deploy").ok()
-    pki, now = new.folder / "pki", datetime.now(UTC)
+    pki, now = new.directory / "pki", datetime.now(UTC)
     ca = CA.create("another client CA", "ecdsa-p256", timedelta(days=9), now)
     (pki / "ca.pem").write_bytes((pki / "ca.pem").read_bytes() + ca.certificate_pem)
     new.inv("distribute").ok()
@@ -271,8 +271,8 @@ def test_new_ca_after_a_failed_first_start_gets_working_advice(
         # Until etcd listens, this rule is indistinguishable from an open port.
         hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
     new.inv("deploy").failed(4, "not ready after 15 s")
-    pki = new.folder / "pki"
-    pki.rename(new.folder / "away")
+    pki = new.directory / "pki"
+    pki.rename(new.directory / "away")
     pki.mkdir(mode=0o700)
     ca = CA.create("company CA", "ecdsa-p256", timedelta(days=9), datetime.now(UTC))
     # Some editors add a byte order mark.
@@ -294,7 +294,7 @@ def test_tasks_fail_without_a_deployment_or_a_usable_ca(project: NewProject) -> 
     new.refuses(127, *advice, task=["etcdctl", "--", "member", "list"])
     for task in (["stop", "--yes"], ["restart"]):
         new.refuses(3, task=task, kind="not-deployed")
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     pki.mkdir(mode=0o700)
     ca = [
         "openssl",

@@ -30,7 +30,7 @@ def add_company_ca(project: Project, *names: str) -> None:
     now = datetime.now(UTC)
     ca = CA.create("Company", KEY, YEAR, now)
     pair = ca.issue(LeafRequest("client", "app"), KEY, YEAR, now)
-    (project.folder / "company.pem").write_bytes(ca.certificate_pem)
+    (project.directory / "company.pem").write_bytes(ca.certificate_pem)
     for name in names:
         project.hosts.put(name, "/etc/etcd/app.pem", pair.pem.decode())
         append = f"printf %s '{ca.certificate_pem.decode()}' >>{paths.CLIENT_CA}"
@@ -79,11 +79,11 @@ def test_dropped_ca_is_backed_up_and_can_be_trusted_again(
     assert phrase("next restart of etcd locks out") in new.inv("restart").ok().stderr
     assert new.hosts.sh("etcd01", CONNECT) == ""
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
-    new.as_planned("trust-ca", str(new.folder / "company.pem"))
+    new.as_planned("trust-ca", str(new.directory / "company.pem"))
     new.inv("deploy").ok()
     new.inv("rotate-ca", "--yes", "--no-canary").ok()
     assert new.hosts.sh("etcd01", CONNECT) == "OK"
-    (trusted,) = new.folder.glob("pki/trusted/*")
+    (trusted,) = new.directory.glob("pki/trusted/*")
     trusted.unlink()
     new.inv("deploy").ok()
     assert new.hosts.sh("etcd01", CONNECT) == ""
@@ -94,7 +94,7 @@ def test_edited_files_survive_upkeep_and_are_backed_up(project: NewProject) -> N
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
     new.inv("snapshot.schedule").ok()
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     ca = CA.load((pki / "ca.pem").read_bytes(), (pki / "ca-key.pem").read_bytes())
     request = LeafRequest("server", "etcd01", (members()[0]["address"], "lb.example"))
     pair = ca.issue(request, KEY, YEAR, datetime.now(UTC))

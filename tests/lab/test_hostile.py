@@ -22,15 +22,15 @@ def test_special_characters_in_paths_and_values_are_preserved(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project()
-    folder = new.folder / WORST.replace("/", "")
-    folder.mkdir()
+    directory = new.directory / WORST.replace("/", "")
+    directory.mkdir()
     for name, path in {"key": "lab/id_ed25519", "known": "lab/known_hosts"}.items():
-        (folder / f"{WORST} {name}").symlink_to(hosts.folder / path)
-    (folder / f"{WORST}.tar.gz").symlink_to(hosts.archive(VERSION))
+        (directory / f"{WORST} {name}").symlink_to(hosts.directory / path)
+    (directory / f"{WORST}.tar.gz").symlink_to(hosts.archive(VERSION))
     # A path that looks mistyped is accepted only if it exists.
-    (folder / WORST).mkdir(mode=0o700)
-    (folder / f"{WORST}.pki").mkdir(mode=0o700)
-    new.folder = folder
+    (directory / WORST).mkdir(mode=0o700)
+    (directory / f"{WORST}.pki").mkdir(mode=0o700)
+    new.directory = directory
     new.config["ssh"] |= {"key": f"{WORST} key", "known_hosts": f"{WORST} known"}
     new.config["cluster"] |= {
         "settings": {"host-whitelist": f'{WORST} "'},
@@ -54,11 +54,11 @@ def test_special_characters_in_paths_and_values_are_preserved(
     new.inv("put", f"--key={WORST}", f"--value={WORST}").ok()
     assert new.inv("get", f"--key={WORST}").ok().stdout == WORST
     name = new.inv("backup", "--json").ok().json()["name"]
-    snapshot = folder / WORST / f"{name}.db"
-    copy = folder / f"{WORST}.db"
+    snapshot = directory / WORST / f"{name}.db"
+    copy = directory / f"{WORST}.db"
     shutil.copy(snapshot, copy)
     new.inv("snapshot.verify", f"--snapshot={copy}", "--drill").ok()
     new.inv("restore", f"--snapshot={copy}", "--yes").ok()
     assert new.inv("get", f"--key={WORST}").ok().stdout == WORST
     assert set(hosts.each(PWNED).values()) == {""}
-    assert not list(new.folder.parent.rglob("pwned*"))
+    assert not list(new.directory.parent.rglob("pwned*"))

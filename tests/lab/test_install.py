@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.extras import MODULES
+from etcdops.extras import EXTRA_MODULES
 from etcdops.paths import ROOT
 from tests.hosts import install
 from tests.lab.newcomer import Newcomer, copy_project
@@ -87,7 +87,7 @@ def extras_of(user: Newcomer) -> set[str]:
     python = (user.home / ".local/bin/etcdops").resolve().with_name("python")
     return {
         extra
-        for extra, module in MODULES.items()
+        for extra, module in EXTRA_MODULES.items()
         if user.types(f"{python} -c 'import {module}'").code == 0
     }
 
@@ -108,7 +108,7 @@ def test_hints_install_the_extras_one_by_one(
 ) -> None:
     installs(user, command, clone)
     added: set[str] = set()
-    for extra in MODULES:
+    for extra in EXTRA_MODULES:
         hint = hint_for(extra, user)
         assert hint.split()[0] == command.split()[0]
         user.types(hint).ok()
@@ -122,7 +122,7 @@ def test_extras_can_be_installed_with_the_package(
 ) -> None:
     installs(user, command, clone)
     assert "deploy" in user.types("etcdops --list").ok().stdout
-    assert extras_of(user) == set(MODULES)
+    assert extras_of(user) == set(EXTRA_MODULES)
 
 
 def test_offline_installation_works(
@@ -136,7 +136,7 @@ def test_offline_installation_works(
     (online.home / "wheels").rename(user.home / "wheels")
     user.types(f"unshare --net sh -c {shlex.quote(install_from_folder)}").ok()
     assert "deploy" in user.types("etcdops --list").ok().stdout
-    assert extras_of(user) == set(MODULES)
+    assert extras_of(user) == set(EXTRA_MODULES)
 
 
 def test_hint_works_after_the_wheel_is_deleted(user: Newcomer, clone: Path) -> None:

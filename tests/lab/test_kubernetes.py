@@ -284,7 +284,7 @@ def test_documented_steps_restore_a_lost_control_plane(
     containers = set(hosts.sh(SECOND, tasks).split())
     token = cluster.kubectl("--namespace=shop create token default")
     cluster.project.inv("backup").ok()
-    (backup,) = cluster.project.folder.glob("backups/*.db")
+    (backup,) = cluster.project.directory.glob("backups/*.db")
     hosts.sh(FIRST, f"tar -cf /root/kept.tar {KEPT}")
     kept = (guide.root(hosts, FIRST) / "root/kept.tar").read_bytes()
 

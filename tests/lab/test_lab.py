@@ -36,15 +36,15 @@ class Site:
     """A lab, its project directory, and the directory that stores its hosts."""
 
     lab: Lab
-    folder: Path
+    directory: Path
     hosts: Path
 
     def ssh(
         self, name: str, command: str, user: str = "root"
     ) -> subprocess.CompletedProcess[str]:
         options = {
-            "IdentityFile": self.folder / "id_ed25519",
-            "UserKnownHostsFile": self.folder / "known_hosts",
+            "IdentityFile": self.directory / "id_ed25519",
+            "UserKnownHostsFile": self.directory / "known_hosts",
             "StrictHostKeyChecking": "yes",
             "BatchMode": "yes",
             "ConnectTimeout": 2,
@@ -71,7 +71,7 @@ class Site:
 
     def pid(self, name: str) -> int:
         """Return the PID of a host's init process, or 0 if the host is off."""
-        return ControlGroup(f"{self.hosts.name}/{name}").init()
+        return ControlGroup(f"{self.hosts.name}/{name}").init_pid()
 
 
 def eventually(check: Callable[[], bool], seconds: float = 10) -> None:
@@ -93,17 +93,17 @@ def namespaces() -> Iterator[None]:
 @pytest.fixture(scope="module")
 def place(namespaces: None) -> Iterator[Path]:
     """The host directory, on a real disk because overlays need a suitable one."""
-    folder = Path(f"/var/lib/etcdops-lab-test-{os.getpid()}")
-    yield folder
-    Lab(folder / "unused", print, Nspawn(folder)).down()
-    (folder / "lock").unlink()
-    folder.rmdir()
+    directory = Path(f"/var/lib/etcdops-lab-test-{os.getpid()}")
+    yield directory
+    Lab(directory / "unused", print, Nspawn(directory)).down()
+    (directory / "lock").unlink()
+    directory.rmdir()
 
 
 @pytest.fixture(scope="module")
 def shared(place: Path, tmp_path_factory: pytest.TempPathFactory) -> Site:
-    folder = tmp_path_factory.mktemp("project") / "lab"
-    return Site(Lab(folder, print, Nspawn(place)), folder, place)
+    directory = tmp_path_factory.mktemp("project") / "lab"
+    return Site(Lab(directory, print, Nspawn(place)), directory, place)
 
 
 @pytest.fixture
@@ -179,10 +179,10 @@ def test_hosts_reach_only_each_other(site: Site) -> None:
 
 def test_second_up_leaves_running_hosts_alone(site: Site) -> None:
     before = site.pids()
-    key = (site.folder / "id_ed25519").read_text()
+    key = (site.directory / "id_ed25519").read_text()
     site.lab.up(2)
     assert site.pids() == before
-    assert (site.folder / "id_ed25519").read_text() == key
+    assert (site.directory / "id_ed25519").read_text() == key
 
 
 def test_up_adds_hosts_and_never_removes_them(site: Site) -> None:
@@ -318,7 +318,7 @@ def test_root_can_fill_a_small_disk(site: Site) -> None:
 
 
 def test_generated_config_matches_the_hosts(site: Site, tmp_path: Path) -> None:
-    path = site.folder / "config.yaml"
+    path = site.directory / "config.yaml"
     machines = site.lab.status()[:2]
     path.write_text(config_text(machines, "3.5.16", tmp_path / "etcd.tar.gz"))
     config = load_config(path)
@@ -330,8 +330,8 @@ def test_generated_config_matches_the_hosts(site: Site, tmp_path: Path) -> None:
         "3.5.16",
         "root",
     )
-    assert config.resolve(config.ssh.key) == site.folder / "id_ed25519"
-    assert config.resolve(config.ssh.known_hosts) == site.folder / "known_hosts"
+    assert config.resolve(config.ssh.key) == site.directory / "id_ed25519"
+    assert config.resolve(config.ssh.known_hosts) == site.directory / "known_hosts"
     assert config.resolve(config.release.archive) == tmp_path / "etcd.tar.gz"
 
 
@@ -342,7 +342,7 @@ def test_second_project_can_also_log_in(site: Site, tmp_path: Path) -> None:
     before = site.pids()
     other.lab.up(2)
     assert site.pids() == before
-    assert (site.lab.other_owner, other.lab.other_owner) == (None, site.folder)
+    assert (site.lab.other_owner, other.lab.other_owner) == (None, site.directory)
     assert other.ask(ONE, "hostname") == site.ask(ONE, "hostname") == ONE
     other.lab.up(2)
     keys = site.ask(ONE, "cat /root/.ssh/authorized_keys").splitlines()
@@ -407,7 +407,7 @@ def test_another_interface_in_the_labs_network_is_refused(site: Site) -> None:
 
 def test_down_leaves_only_the_unreachable_route(site: Site) -> None:
     site.lab.off(TWO)  # one on, one off
-    known_hosts = (site.folder / "known_hosts").read_text()
+    known_hosts = (site.directory / "known_hosts").read_text()
     site.lab.down()
     assert leftovers(site) == []
     assert site.lab.status() == []
@@ -419,7 +419,7 @@ def test_down_leaves_only_the_unreachable_route(site: Site) -> None:
     assert time.monotonic() - started < 1  # rejected locally, not timed out
     site.lab.down()
     site.lab.up(2)
-    assert (site.folder / "known_hosts").read_text() != known_hosts
+    assert (site.directory / "known_hosts").read_text() != known_hosts
     assert site.ask(ONE, "hostname") == ONE
 
 
@@ -427,7 +427,7 @@ def test_concurrent_up_calls_are_serialized(site: Site) -> None:
     site.lab.down()
 
     def up(hosts: int) -> dict[str, int]:
-        machines = Lab(site.folder, print, Nspawn(site.hosts)).up(hosts)
+        machines = Lab(site.directory, print, Nspawn(site.hosts)).up(hosts)
         return {machine.name: site.pid(machine.name) for machine in machines}
 
     with ThreadPoolExecutor() as pool:

@@ -93,7 +93,9 @@ def test_overlapping_network_is_detected(
     address: str, prefix: int, expected: str
 ) -> None:
     assert (
-        network.taken({"addr_info": [{"local": address, "prefixlen": prefix}]})
+        network.overlapping_network(
+            {"addr_info": [{"local": address, "prefixlen": prefix}]}
+        )
         == expected
     )
 
@@ -122,7 +124,7 @@ def test_missing_program_is_reported() -> None:
 def test_timeout_kills_the_program_and_its_children(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process, "GRACE", 0.2)
+    monkeypatch.setattr(process, "GRACE_PERIOD", 0.2)
     pids = tmp_path / "pids"
     script = f"trap '' TERM; sleep 100 & echo $$ $! > {pids}; wait"
     with pytest.raises(OpsError, match=phrase("did not finish in ") + r"0\.3"):
@@ -162,8 +164,8 @@ def test_nothing_that_is_mounted_is_deleted(
     inside = tmp_path / "host" / "root"
     inside.mkdir(parents=True)
     (inside / "file").touch()
-    monkeypatch.setattr(overlay, "mounts_below", lambda folder: [inside])
-    monkeypatch.setattr(overlay, "SECONDS", 0.1)
+    monkeypatch.setattr(overlay, "mounts_below", lambda directory: [inside])
+    monkeypatch.setattr(overlay, "UNMOUNT_TIMEOUT", 0.1)
     with pytest.raises(OpsError, match=phrase("is still in use")):
         overlay.remove(tmp_path / "host")
     assert (inside / "file").exists()

@@ -65,12 +65,12 @@ def test_member_is_removed_without_losing_writes(
     ours.inv("snapshot.schedule").ok()
     led = leader(ours)
     name = led if who == "leader" else min(set(NAMES) - {led})
-    before, text = hosts.listing(), (ours.folder / "config.yaml").read_text()
+    before, text = hosts.listing(), (ours.directory / "config.yaml").read_text()
     pids = hosts.each("systemctl show -P MainPID etcd")
     lines = ours.inv("remove-member", name, "--dry-run").ok().lines
     assert any("etcdctl member remove" in line for line in lines)
     assert any("move-leader" in line for line in lines) == (who == "leader")
-    assert (hosts.listing(), (ours.folder / "config.yaml").read_text()) == (
+    assert (hosts.listing(), (ours.directory / "config.yaml").read_text()) == (
         before,
         text,
     )
@@ -101,11 +101,14 @@ def test_only_the_dead_member_is_removable_and_it_stays_out(
         on = NAMES[:2]
         before, text = (
             hosts.each(LISTING, on),
-            (ours.folder / "config.yaml").read_text(),
+            (ours.directory / "config.yaml").read_text(),
         )
         ours.inv("remove-member", name, "--yes").failed(3, *words)
         assert kind in ours.refusal_kinds()
-        assert (hosts.each(LISTING, on), (ours.folder / "config.yaml").read_text()) == (
+        assert (
+            hosts.each(LISTING, on),
+            (ours.directory / "config.yaml").read_text(),
+        ) == (
             before,
             text,
         )
@@ -182,10 +185,10 @@ def test_cluster_shrinks_to_one_member_and_no_further(ours: Project) -> None:
         ours.inv("remove-member", "etcd03", "--yes").ok()
     assert writer.lost(without=[address("etcd01"), address("etcd03")]) == {}
     is_gone(ours, "etcd03")
-    text = (ours.folder / "config.yaml").read_text()
+    text = (ours.directory / "config.yaml").read_text()
     ours.inv("remove-member", "etcd02", "--yes").failed(3)
     assert ours.refusal_kinds() == {"only-member": ["etcd02"]}
-    assert (ours.folder / "config.yaml").read_text() == text
+    assert (ours.directory / "config.yaml").read_text() == text
     ours.healthy()
 
 
@@ -227,7 +230,7 @@ def test_removal_resumes_after_its_host_script_is_killed(
 ) -> None:
     held = hosts.hold(where, program, when)
     killed_at(ours, held, program, ours.start("remove-member", "etcd03", "--yes"))
-    assert json.loads((ours.folder / "config.yaml").read_text()) == ours.config
+    assert json.loads((ours.directory / "config.yaml").read_text()) == ours.config
     ours.inv("remove-member", "etcd03", "--yes").ok()
     assert hosts.sh("etcd03", REMAINS) == CLEAN
     is_gone(ours, "etcd03")
@@ -240,7 +243,7 @@ def test_config_edited_during_removal_is_not_overwritten(
     held = hosts.hold("etcd03", "mv", when=ASIDE)
     run = ours.start("remove-member", "etcd03", "--yes")
     held.reached()
-    path = ours.folder / "config.yaml"
+    path = ours.directory / "config.yaml"
     text = "# note\n" + path.read_text()
     path.write_text(text)
     held.release()
@@ -264,10 +267,10 @@ def test_revoked_client_and_removed_member_lose_access(
     new = project(version=version)
     if one_ca:
         ca = CA.create("company", "ecdsa-p256", timedelta(days=365), datetime.now(UTC))
-        (new.folder / "pki").mkdir()
+        (new.directory / "pki").mkdir()
         for stem in ("ca", "peer-ca"):
-            (new.folder / f"pki/{stem}.pem").write_bytes(ca.certificate_pem)
-            (new.folder / f"pki/{stem}-key.pem").write_bytes(ca.key_pem or b"")
+            (new.directory / f"pki/{stem}.pem").write_bytes(ca.certificate_pem)
+            (new.directory / f"pki/{stem}-key.pem").write_bytes(ca.key_pem or b"")
     new.inv("deploy").ok()
     new.inv("client.add", "shop", "--prefix=/shop/").ok()
     processes = hosts.each("systemctl show -P MainPID etcd", ["etcd01", "etcd02"])

@@ -120,7 +120,7 @@ def test_certificate_without_a_user_message_matches(tmp_path: Path) -> None:
         member.ctl(*files, "user", "add", "root:secret")
         member.ctl(*files, "user", "grant-role", "root", "root")
         member.ctl(*files, "auth", "enable")
-        assert messages.CERTIFICATE_OF_NO_USER in member.ctl(*files, "defrag")
+        assert messages.CERTIFICATE_USER_NOT_FOUND in member.ctl(*files, "defrag")
     finally:
         member.stop()
 
@@ -131,7 +131,7 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
         Member(programs, tmp_path / "two"),
     )
     data, members = (
-        second.folder / "data",
+        second.directory / "data",
         f"--initial-cluster=default={first.peer_url},two={second.peer_url}",
     )
     try:
@@ -146,17 +146,17 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
             "--initial-cluster-state=existing",
             f"{members},three={free_url()}",
         )
-        assert re.search(messages.OTHER_MEMBERS, second.last_words())
+        assert re.search(messages.MEMBER_MISMATCH, second.last_lines())
         second.flags = (
             "--name=two",
             "--initial-cluster-state=existing",
             f"--initial-advertise-peer-urls={(other := free_url())}",
             members.replace(second.peer_url, other),
         )
-        assert re.search(messages.OTHER_MEMBERS, second.last_words())
+        assert re.search(messages.MEMBER_MISMATCH, second.last_lines())
         second.flags = ("--name=two", "--initial-cluster-state=existing", members)
         second.start()
-        until(messages.OF_NO_LEARNER, lambda: second.ctl("get", "/a"))
+        until(messages.UNSUPPORTED_FOR_LEARNER, lambda: second.ctl("get", "/a"))
         second.stop()
         shutil.copytree(data, tmp_path / "old")
         second.start()
@@ -172,7 +172,7 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
         second.stop()
         shutil.move(data, tmp_path / "new")
         shutil.move(tmp_path / "old", data)
-        assert re.search(messages.WAL_LACKS_ITS_END, second.last_words())
+        assert re.search(messages.WAL_TRUNCATED, second.last_lines())
         shutil.rmtree(data)
         shutil.move(tmp_path / "new", data)
         second.start()
@@ -185,8 +185,11 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
 
 
 @contextlib.contextmanager
-def two_members(programs: Path, folder: Path) -> Iterator[tuple[Member, Member]]:
-    first, second = Member(programs, folder / "one"), Member(programs, folder / "two")
+def two_members(programs: Path, directory: Path) -> Iterator[tuple[Member, Member]]:
+    first, second = (
+        Member(programs, directory / "one"),
+        Member(programs, directory / "two"),
+    )
     members = f"--initial-cluster=default={first.peer_url},two={second.peer_url}"
     first.flags, second.flags = (members,), ("--name=two", members)
     first.start()
@@ -201,19 +204,19 @@ def two_members(programs: Path, folder: Path) -> Iterator[tuple[Member, Member]]
 def test_lost_data_message_matches(programs: Path, tmp_path: Path) -> None:
     with two_members(programs, tmp_path) as (_, second):
         second.stop()
-        shutil.rmtree(second.folder / "data")
-        assert messages.MEMBER_LOST_ITS_DATA in second.last_words()
+        shutil.rmtree(second.directory / "data")
+        assert messages.MEMBER_LOST_ITS_DATA in second.last_lines()
 
 
 def test_diverged_data_message_matches(programs: Path, tmp_path: Path) -> None:
     with two_members(programs, tmp_path) as (_, second):
         second.ctl("put", "/a", "the truth")
-        database = second.folder / "data/member/snap/db"
+        database = second.directory / "data/member/snap/db"
         until("the truth", lambda: database.read_text(errors="replace"))
         second.stop()
         database.write_bytes(database.read_bytes().replace(b"the truth", b"The truth"))
         second.flags += ("--feature-gates=InitialCorruptCheck=true",)
-        assert messages.HAS_OTHER_DATA in second.last_words()
+        assert messages.DATA_INCONSISTENT in second.last_lines()
 
 
 @pytest.mark.parametrize(
@@ -263,7 +266,7 @@ def test_invalid_setting_message_matches(
     programs: Path, member: Member, tmp_path: Path, text: str
 ) -> None:
     assert (
-        text in Member(programs, tmp_path / "two", *SETTINGS[text](member)).last_words()
+        text in Member(programs, tmp_path / "two", *SETTINGS[text](member)).last_lines()
     )
 
 
@@ -274,7 +277,7 @@ def test_unknown_variable_message_matches(
     member = Member(
         programs, tmp_path / "one", "--listen-peer-urls=http://192.0.2.1:2380"
     )
-    assert "unrecognized environment variable" in member.last_words()
+    assert "unrecognized environment variable" in member.last_lines()
 
 
 def cut(path: Path, size: int) -> None:
@@ -325,8 +328,8 @@ def test_damaged_data_message_matches(
     for value in range(5):
         member.ctl("put", f"/{value}", stdin="x" * 10_000)
     member.stop()
-    DAMAGES[damage](member.folder / "data/member")
-    assert re.search(messages.DAMAGE, said := member.last_words()), said[-3000:]
+    DAMAGES[damage](member.directory / "data/member")
+    assert re.search(messages.DAMAGE, said := member.last_lines()), said[-3000:]
 
 
 def test_incompatible_data_messages_match(programs: Path, tmp_path: Path) -> None:
@@ -334,11 +337,11 @@ def test_incompatible_data_messages_match(programs: Path, tmp_path: Path) -> Non
     new = Member(programs, tmp_path / "new").start().ready()
     new.stop()
     new.programs = older
-    assert messages.DATA_IS_NEWER in new.last_words()
+    assert messages.DATA_IS_NEWER in new.last_lines()
     old = Member(older, tmp_path / "old", "--enable-v2").start().ready()
     urllib.request.urlopen(
         urllib.request.Request(f"{old.url}/v2/keys/a", b"value=1", method="PUT")
     ).close()
     old.stop()
     old.programs, old.flags = programs, ()
-    assert re.search(messages.HAS_DATA_OF_API_V2, old.last_words())
+    assert re.search(messages.HAS_V2_DATA, old.last_lines())

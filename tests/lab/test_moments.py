@@ -143,8 +143,8 @@ def test_restore_to_a_time_works_from_a_scheduled_backup(
     with_store.inv("snapshot.unschedule").ok()
     for file in hosts.sh(name, f"ls {DIR}").split():
         source = Path(f"/proc/{hosts.pid(name)}/root{DIR}/{file}")
-        (with_store.folder / file).write_bytes(source.read_bytes())
-    (backup,) = with_store.folder.glob("test-*.db")
+        (with_store.directory / file).write_bytes(source.read_bytes())
+    (backup,) = with_store.directory.glob("test-*.db")
     now = Moment.of(with_store)
     with_store.inv("restore", str(backup), f"--at={moment}", "--yes").ok()
     is_restored(with_store, then, now)

@@ -69,13 +69,13 @@ def test_prometheus_scrapes_etcd_and_the_exported_metrics(
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
     # Make a test restore due, even if an earlier test has run upkeep.
-    (cluster.folder / ".etcdops/upkeep-test.json").unlink(missing_ok=True)
+    (cluster.directory / ".etcdops/upkeep-test.json").unlink(missing_ok=True)
     cluster.inv("upkeep").ok()
     hosts.each("systemctl start etcdops-metrics.service")
 
-    folder = tmp_path / "monitoring"
-    cluster.inv("monitoring", f"--dir={folder}").ok()
-    with Prometheus(folder, tmp_path / "data", interval="1s") as prometheus:
+    directory = tmp_path / "monitoring"
+    cluster.inv("monitoring", f"--dir={directory}").ok()
+    with Prometheus(directory, tmp_path / "data", interval="1s") as prometheus:
         prometheus.check()
         prometheus.answers(
             f'count(up{{job="etcd", cluster="test"}} == 1) == {len(NAMES)}'
@@ -115,9 +115,9 @@ def test_every_dashboard_panel_has_data(
     new.inv("export-metrics").ok()
     new.inv("upkeep").ok()
     hosts.each("systemctl start etcdops-metrics.service")
-    folder = tmp_path / "monitoring"
-    new.inv("monitoring", f"--dir={folder}").ok()
-    with Prometheus(folder, tmp_path / "data", interval="1s") as prometheus:
+    directory = tmp_path / "monitoring"
+    new.inv("monitoring", f"--dir={directory}").ok()
+    with Prometheus(directory, tmp_path / "data", interval="1s") as prometheus:
         prometheus.answers(
             f"count(etcdops_backup_newest_timestamp_seconds) == {len(NAMES)}"
         )

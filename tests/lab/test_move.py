@@ -21,14 +21,14 @@ NEW = "198.18.40.113"
 @pytest.fixture
 def moving(project: NewProject, hosts: Hosts) -> Iterator[NewProject]:
     """A project factory for hosts whose SSH keys are also known at new addresses."""
-    known = (hosts.folder / "lab/known_hosts").read_text()
+    known = (hosts.directory / "lab/known_hosts").read_text()
     lines = [
         line.replace("198.18.40.10", "198.18.40.11") for line in known.splitlines()
     ]
     # Remove etcd03's extra address. No certificate covers it, so etcd must not use it
     # as a source address.
     hosts.sh("etcd03", f"ip address del {FURTHER}", check=False)
-    file = hosts.folder / "known_there"
+    file = hosts.directory / "known_there"
     file.write_text("\n".join([known, *lines, ""]))
 
     def new(**sections: object) -> Project:
@@ -99,10 +99,10 @@ def test_recover_is_required_when_all_addresses_change(
     for name in NAMES:  # as after a reboot: etcd cannot listen
         change = CHANGE.format(new=new_address(name), old=address(name))
         hosts.sh(name, f"{change}; systemctl restart --no-block etcd")
-    text = (ours.folder / "config.yaml").read_text()
+    text = (ours.directory / "config.yaml").read_text()
     for name in NAMES:
         text = text.replace(address(name), new_address(name))
-    (ours.folder / "config.yaml").write_text(text)
+    (ours.directory / "config.yaml").write_text(text)
     for task in (
         ["deploy"],
         ["start"],
@@ -124,11 +124,11 @@ def test_stopped_member_moves_to_the_address_in_config(
         "etcd03",
         f"systemctl stop etcd; {CHANGE.format(new=NEW, old=address('etcd03'))}",
     )
-    text = (ours.folder / "config.yaml").read_text().replace(address("etcd03"), NEW)
-    (ours.folder / "config.yaml").write_text(text)
+    text = (ours.directory / "config.yaml").read_text().replace(address("etcd03"), NEW)
+    (ours.directory / "config.yaml").write_text(text)
     ours.inv("deploy").failed(3, f"inv move-member etcd03 --address={NEW}")
     ours.inv("move-member", "etcd03").ok()
-    assert (ours.folder / "config.yaml").read_text() == text
+    assert (ours.directory / "config.yaml").read_text() == text
     is_whole(ours, hosts, *NAMES)
 
 

@@ -50,9 +50,9 @@ def near_rhel8(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     with hosts.more(5, ["bullseye"], [ENTERPRISE]):
         for name in BOTH:
             target = Path(f"/proc/{hosts.pid(name)}/root/opt/rhel8")
-            for folder in ("bin", "lib"):
+            for directory in ("bin", "lib"):
                 shutil.copytree(
-                    programs.parent / folder, target / folder, symlinks=True
+                    programs.parent / directory, target / directory, symlinks=True
                 )
         hosts.each(REPLACE_PROGRAMS, BOTH)
         hosts.each(START_FIREWALLD, BOTH)

@@ -144,14 +144,14 @@ def test_upkeep_reports_success_and_failure(
     title = text.splitlines()[0]
     assert all(word in title for word in ("upkeep", "test", platform.node())), title
 
-    notifying.config["notify"]["command"] = f"cat >'{notifying.folder}/mail'"
+    notifying.config["notify"]["command"] = f"cat >'{notifying.directory}/mail'"
     notifying.write()
     hosts.sh("etcd02", "systemctl stop etcd")
     notifying.inv("upkeep").failed(5)
     call, text = listener.calls[-1]
     assert call == f"/{KEY}/upkeep/fail?create=1"
     assert phrase("the cluster is not healthy: ") + "etcd02" in text
-    assert (notifying.folder / "mail").read_text() == text
+    assert (notifying.directory / "mail").read_text() == text
 
     hosts.sh("etcd02", "systemctl start etcd")
     listener.silent = True

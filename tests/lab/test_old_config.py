@@ -15,7 +15,7 @@ RESTORE, RECOVER = ("restore", "latest", "--yes"), ("recover", "--yes")
 
 @pytest.mark.slow
 def test_restore_and_recover_refuse_a_stale_config(ours: Project, five: Hosts) -> None:
-    config = ours.folder / "config.yaml"
+    config = ours.directory / "config.yaml"
     old = config.read_text()
     for name, host in NEW_HOSTS.items():
         ours.inv("replace-member", name, f"--address={address(host)}", "--yes").ok()

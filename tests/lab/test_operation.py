@@ -49,7 +49,7 @@ def followers(cluster: Project) -> list[str]:
 
 def records(cluster: Project) -> list[list[dict[str, Any]]]:
     """Return all run records, oldest first."""
-    paths = sorted((cluster.folder / ".etcdops" / "runs").iterdir())
+    paths = sorted((cluster.directory / ".etcdops" / "runs").iterdir())
     return [
         [json.loads(line) for line in path.read_text().splitlines()] for path in paths
     ]
@@ -195,7 +195,7 @@ def test_passwords_appear_in_no_record_or_journal(
         cluster.config.pop("auth", None)
         cluster.write()
     written = "".join(
-        path.read_text() for path in (cluster.folder / ".etcdops" / "runs").iterdir()
+        path.read_text() for path in (cluster.directory / ".etcdops" / "runs").iterdir()
     )
     told = cluster.inv("history", "auth-enable", "--calls").ok().stdout
     for secret in (word, SUDO_PASSWORD):
@@ -205,7 +205,7 @@ def test_passwords_appear_in_no_record_or_journal(
                 f"journalctl --quiet -t etcdops | grep -c -- {secret} || true"
             ).values()
         ) == {"0"}
-    for path in (cluster.folder / ".etcdops" / "runs").iterdir():
+    for path in (cluster.directory / ".etcdops" / "runs").iterdir():
         assert path.stat().st_mode & 0o777 == 0o600
 
 

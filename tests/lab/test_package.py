@@ -16,7 +16,7 @@ import pytest
 from etcdops import __version__
 from etcdops.errors import Refused
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import LOCKED, UV
+from etcdops.tasks.doctor.dev_packages import LOCKED_INSTALL_FLAGS, UV
 from tests import namespaces
 from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
@@ -33,11 +33,11 @@ def build(kind: str, source: Path, empty_folder: Path) -> Path:
     return built
 
 
-def files_in(top: Path, *folders: str) -> set[str]:
+def files_in(top: Path, *directories: str) -> set[str]:
     return {
         str(path.relative_to(top))
-        for folder in folders
-        for path in (top / folder).rglob("*")
+        for directory in directories
+        for path in (top / directory).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
 
@@ -45,9 +45,9 @@ def files_in(top: Path, *folders: str) -> set[str]:
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The unpacked source archive."""
-    folder = tmp_path_factory.mktemp("source")
-    shutil.unpack_archive(build("sdist", ROOT, folder), folder)
-    return folder / f"etcdops-{__version__}"
+    directory = tmp_path_factory.mktemp("source")
+    shutil.unpack_archive(build("sdist", ROOT, directory), directory)
+    return directory / f"etcdops-{__version__}"
 
 
 @pytest.fixture(scope="module")
@@ -89,7 +89,14 @@ def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     install += ["--no-deps", "--no-compile"]
     with namespaces.outside():
         subprocess.run(
-            [*UV, "install", "--python", venv, *LOCKED, ROOT / "requirements.lock"],
+            [
+                *UV,
+                "install",
+                "--python",
+                venv,
+                *LOCKED_INSTALL_FLAGS,
+                ROOT / "requirements.lock",
+            ],
             check=True,
             timeout=300,
         )
@@ -162,7 +169,7 @@ def test_installed_package_deploys_and_backs_up(
 
     def etcdops(*words: str) -> Done:
         return Process(
-            ["env", "-C", new.folder, environment / "bin/etcdops", *words], env, b""
+            ["env", "-C", new.directory, environment / "bin/etcdops", *words], env, b""
         ).end()
 
     assert "etcdops deploy" in etcdops("status").failed(5).stderr
@@ -176,7 +183,7 @@ def test_installed_package_deploys_and_backs_up(
         outside = {**os.environ, "PATH": path}
         subprocess.run(hint, shell=True, env=outside, check=True, timeout=300)
     etcdops("verify", "--", "-k", "test_service").ok()
-    names = {path.name for path in new.folder.iterdir()}
+    names = {path.name for path in new.directory.iterdir()}
     assert names == {"config.yaml", "pki", "backups", ".etcdops"}
 
 
@@ -221,7 +228,7 @@ def test_standard_inv_works_after_an_editable_install(
 
     def inv(*words: str) -> Done:
         argv = [venv / "bin/inv", *words]
-        return Process(argv, new.environment, b"", folder=str(clone)).end()
+        return Process(argv, new.environment, b"", directory=str(clone)).end()
 
     inv("deploy", "put", "/key", "before").ok()
     name = inv("backup", "--json").ok().json()["name"]

@@ -190,10 +190,10 @@ def postgres(
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
         # Use a copy, because a run may add the key of a host at a new address.
-        known_hosts = shutil.copy(hosts.folder / "lab/known_hosts", tmp_path)
+        known_hosts = shutil.copy(hosts.directory / "lab/known_hosts", tmp_path)
         new = project(ssh={"known_hosts": known_hosts, "host_keys": "accept-new"})
-        (new.folder / "early").mkdir()
-        early = f"backup {new.folder}/early/"
+        (new.directory / "early").mkdir()
+        early = f"backup {new.directory}/early/"
         for task in ("deploy", early, "client.add patroni", "auth-enable --yes"):
             new.inv(*task.split()).ok()
         new.inv("client.add", "patroni").ok()  # adds its password
@@ -221,9 +221,9 @@ def test_restore_loses_no_commit_and_fails_no_write(
     )
     since = time.time_ns()
     postgres.patronictl("pause")
-    old_password = (postgres.folder / "password").read_text()
+    old_password = (postgres.directory / "password").read_text()
     new.inv("client.renew", "patroni", "--password").ok()
-    assert (postgres.folder / "password").read_text() != old_password
+    assert (postgres.directory / "password").read_text() != old_password
     postgres.log_in()
     # This fails until Patroni has logged in with the new password.
     hosts.eventually(lambda: postgres.patronictl("resume") or not postgres.is_paused)
@@ -242,14 +242,16 @@ def test_restore_loses_no_commit_and_fails_no_write(
 @contextmanager
 def slow_start(hosts: Hosts) -> Iterator[None]:
     """Delay etcd's start by more than twice Patroni's retry_timeout."""
-    folder = "/run/systemd/system/etcd.service.d"
+    directory = "/run/systemd/system/etcd.service.d"
     delay = r"[Service]\nExecStartPre=/bin/sleep 25\n"
     reload = "systemctl daemon-reload"
-    hosts.each(f"mkdir -p {folder}; printf '{delay}' >{folder}/slow.conf; {reload}")
+    hosts.each(
+        f"mkdir -p {directory}; printf '{delay}' >{directory}/slow.conf; {reload}"
+    )
     try:
         yield
     finally:
-        hosts.each(f"rm {folder}/slow.conf; {reload}")
+        hosts.each(f"rm {directory}/slow.conf; {reload}")
 
 
 @pytest.mark.third_party
@@ -394,7 +396,7 @@ def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -
     since = time.time_ns()
     hosts.each(BARE)
     hosts.eventually(postgres.is_read_only, 90)
-    (before_patroni,) = postgres.project.folder.glob("early/*.db")
+    (before_patroni,) = postgres.project.directory.glob("early/*.db")
     postgres.project.inv("restore", str(before_patroni), "--yes").failed(3)
     assert "patroni-unknown" in postgres.project.refusal_kinds()
     done = postgres.project.start("restore", "latest", "--yes").end(LONG).ok()

@@ -39,8 +39,8 @@ def test_podman_etcd_supports_backups_but_not_restart(
     ours.inv("restore-keys", "/a", "--revision=2", "--yes").ok()
     assert ours.inv("get", "/a").ok().lines == ["precious"]
     # Without a local release archive, the test restore uses the container's binaries.
-    ours.env["XDG_CACHE_HOME"] = str(ours.folder / "empty-cache")
-    config = ours.folder / "config.yaml"
+    ours.env["XDG_CACHE_HOME"] = str(ours.directory / "empty-cache")
+    config = ours.directory / "config.yaml"
     config.write_text(config.read_text().replace("archive: ", "archive: /none #"))
     ours.inv("backup").ok()
     verified = ours.inv("snapshot.verify", "--drill", "--json").ok().json()

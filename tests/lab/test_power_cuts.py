@@ -29,21 +29,21 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180 + 90 * CUTS)]
 
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
-    folder = tmp_path_factory.mktemp("recording")
-    etcd = Etcd(unpack(VERSION, folder / "release"), folder / "data")
+    directory = tmp_path_factory.mktemp("recording")
+    etcd = Etcd(unpack(VERSION, directory / "release"), directory / "data")
     return Recording.make(etcd, FIRST_SEED, steps=90)
 
 
-def outcome(recording: Recording, folder: Path, truth: State) -> str:
-    """Rebuild ``folder``/data, and classify the result and its label."""
-    result = folder / "new.db"
+def outcome(recording: Recording, directory: Path, truth: State) -> str:
+    """Rebuild ``directory``/data, and classify the result and its label."""
+    result = directory / "new.db"
     result.unlink(missing_ok=True)
     words = "snapshot.rebuild", "data", "new.db", f"--etcd={recording.etcd.programs}"
-    done = inv(folder, *words)
+    done = inv(directory, *words)
     if done.returncode:
         assert (done.returncode, result.exists()) == (3, False)
         assert "--allow-damage" in done.stderr
-        done = inv(folder, *words, "--allow-damage")
+        done = inv(directory, *words, "--allow-damage")
         assert done.returncode == 0
         assert phrase("(incomplete)") in done.stdout
         assert NOTHING_LOST not in done.stdout
@@ -58,16 +58,16 @@ def outcome(recording: Recording, folder: Path, truth: State) -> str:
 
 
 def measure(
-    recording: Recording, folder: Path, commits: int, *, restarts: bool
+    recording: Recording, directory: Path, commits: int, *, restarts: bool
 ) -> Counter[str]:
     print(f"ETCDOPS_DAMAGE_SEED={FIRST_SEED} ETCDOPS_DAMAGE_SAMPLE={CUTS}")
     outcomes: Counter[str] = Counter()
     for seed in range(FIRST_SEED, FIRST_SEED + CUTS):
         print(f"seed {seed}")
-        truth = recording.cut_power(folder / "data", random.Random(seed), commits)
-        if restarts and recording.restart(folder / "data"):
+        truth = recording.cut_power(directory / "data", random.Random(seed), commits)
+        if restarts and recording.restart(directory / "data"):
             print("etcd has started")
-        found = outcome(recording, folder, truth)
+        found = outcome(recording, directory, truth)
         print(f"seed {seed}: {found}")
         outcomes[found] += 1
     print(f"outcomes with {commits=}, {restarts=}: {sorted(outcomes.items())}")

@@ -16,7 +16,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from etcdops.formats.etcd.releases import BUMP, NEWEST
+from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
 from tests.compatibility import stored
 from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
@@ -45,9 +45,9 @@ Histories = Callable[[str], History]
 def histories(tmp_path_factory: pytest.TempPathFactory) -> Histories:
     @cache
     def of(version: str) -> History:
-        folder = tmp_path_factory.mktemp(version)
+        directory = tmp_path_factory.mktemp(version)
         return History(
-            Etcd(unpack(version, folder / "release"), folder / "data")
+            Etcd(unpack(version, directory / "release"), directory / "data")
         ).write()
 
     return of
@@ -58,8 +58,8 @@ def history(histories: Histories) -> History:
     return histories(VERSION)
 
 
-def contents(folder: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 def raised(state: tuple[int, dead.Keys]) -> tuple[int, dead.Keys]:
@@ -113,21 +113,21 @@ CASES = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, NEWEST["3.7"]])
+@pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, LATEST_PATCHES["3.7"]])
 def test_each_kind_of_damage_is_rebuilt_and_reported(
     histories: Histories, tmp_path: Path, version: str
 ) -> None:
     history = histories(version)
     for number, (damages, start, lost, said) in enumerate(CASES):
-        folder = tmp_path / str(number)
-        data = history.copy(folder)
+        directory = tmp_path / str(number)
+        data = history.copy(directory)
         for damage in damages:
             damage(data)
-        done = history.rebuild(folder)
+        done = history.rebuild(directory)
         assert start in done.stdout.splitlines()[0]
         assert said in done.stdout + done.stderr
         assert named_revision(done) == history.last - lost
-    etcd = dead.restored(done, history.etcd.programs, folder)
+    etcd = dead.restored(done, history.etcd.programs, directory)
     with etcd.running():
         assert keys_of(etcd)[1] == history.states[history.last - lost]
 
@@ -250,10 +250,10 @@ def test_wal_of_a_restored_cluster_is_not_replayed_from_empty(
     assert UNPROVEN in later.rebuild(tmp_path, f"--base={history.base}").stderr
 
 
-def write(etcd: Etcd, folder: str, count: int) -> None:
+def write(etcd: Etcd, directory: str, count: int) -> None:
     """Create each key and update it conditionally, as Kubernetes does."""
     for number in range(count):
-        key = f"/{folder}/{number}"
+        key = f"/{directory}/{number}"
         created = etcd.ask("kv/put", put(key, "new"))["header"]["revision"]
         is_same = {"key": coded(key), "target": "MOD", "mod_revision": created}
         ready = {"request_put": put(key, "ready " * 100)}

@@ -14,11 +14,11 @@ from urllib.request import urlopen
 import pytest
 
 from dev import go_modules
-from etcdops.formats.etcd.releases import BUMP, NEWEST
+from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.data_dir.audit import audit
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from tests.hosts import OLD, VERSION
 from tests.lab import dead_folder as dead
 from tests.lab.dead_folder import DATABASE, PAGE, inv, keys_of
@@ -31,7 +31,7 @@ from tests.phrases import phrase
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-VERSIONS = ["3.4.23", OLD, VERSION, NEWEST["3.7"]]
+VERSIONS = ["3.4.23", OLD, VERSION, LATEST_PATCHES["3.7"]]
 INDEX = b"consistent_index"
 LATEST = phrase("the database's latest commit")
 PREVIOUS = phrase("the database's previous commit")
@@ -42,8 +42,8 @@ Recordings = Callable[[str], Recording]
 def recordings(tmp_path_factory: pytest.TempPathFactory) -> Recordings:
     @cache
     def of(version: str) -> Recording:
-        folder = tmp_path_factory.mktemp(version)
-        etcd = Etcd(unpack(version, folder / "release"), folder / "data")
+        directory = tmp_path_factory.mktemp(version)
+        etcd = Etcd(unpack(version, directory / "release"), directory / "data")
         return Recording.make(etcd, seed=1, steps=3, objects=300)
 
     return of
@@ -295,7 +295,7 @@ def test_database_older_than_the_wal_is_reported_as_intact(
     recording: Recording, data: Path
 ) -> None:
     shutil.copy(recording.steps[0] / DATABASE, data / DATABASE)
-    end = FolderWal.read([dead.wal_in(recording.steps[1])]).last
+    end = ScannedWal.read([dead.wal_in(recording.steps[1])]).last
     dead.zero_wal_up_to(data, end)
     said = rebuild(recording, data, code=3)
     assert phrase("the database is intact") in said and "--allow-damage" in said
@@ -342,7 +342,7 @@ def test_an_intact_database_is_never_ruled_out(tmp_path: Path, seed: int) -> Non
         for _ in range(25):
             client.send(12)
             etcd.save(tmp_path / "now.db")
-            wal = FolderWal.read([dead.wal_in(etcd.data)])
+            wal = ScannedWal.read([dead.wal_in(etcd.data)])
             findings = audit(tmp_path / "now.db", wal, wal.last)
             assert [finding for finding in findings if finding.is_certain] == []
 
@@ -361,7 +361,7 @@ def test_etcd_is_found_without_a_network(
         cache = str(tmp_path / "cache")
         return inv(tmp_path, *words, PATH=f"{path}:{tools}", XDG_CACHE_HOME=cache)
 
-    url = f"https://github.com/etcd-io/etcd/releases/download/v{NEWEST['3.6']}/etcd-v"
+    url = f"https://github.com/etcd-io/etcd/releases/download/v{LATEST_PATCHES['3.6']}/etcd-v"
     too_old = unpack(OLD, tmp_path / "old")
     done = run(path=too_old)
     assert done.returncode == 1

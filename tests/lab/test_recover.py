@@ -397,7 +397,7 @@ def test_recover_changes_nothing_until_checked_and_confirmed(
     listed = ours.inv("recover", "--dry-run").ok()
     assert {line.split()[0] for line in listed.lines} == {"here", "etcd02"}
     assert "systemctl stop etcd" in listed.stdout
-    pki, away = ours.folder / "pki", ours.folder / "away"
+    pki, away = ours.directory / "pki", ours.directory / "away"
     pki.rename(away)  # new CAs would lock out every client
     refuses(ours, "pki-of-other-cluster", "/etc/etcd/ssl/ca.pem")
     away.rename(pki)
@@ -614,7 +614,7 @@ def lost(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> LostQuorum:
     """Reset the survivor to its state right after the other hosts were lost."""
-    folder = tmp_path_factory.mktemp("lost")
+    directory = tmp_path_factory.mktemp("lost")
     if (
         not remembered
         or not hosts.pid(SURVIVOR)
@@ -624,8 +624,8 @@ def lost(
         new = deployed(
             Project(
                 hosts,
-                folder,
-                backup={"dir": str(folder / "store")},
+                directory,
+                backup={"dir": str(directory / "store")},
                 ssh={"connect_timeout": 1},
             )
         )
@@ -633,7 +633,7 @@ def lost(
         lose(new)
         hosts.sh(SURVIVOR, SAVE)
     (state,) = remembered
-    state.project.config["backup"] = {"dir": str(folder / "store")}
+    state.project.config["backup"] = {"dir": str(directory / "store")}
     state.project.write()
     hosts.sh(SURVIVOR, AGAIN)
     return state
@@ -762,20 +762,22 @@ def test_set_aside_data_is_listed_and_dropped_by_name(
         )
         name = row["name"]
         assert name in project.inv("snapshot.list", "--set-aside").ok().stdout
-        folder = f"/var/lib/etcd/aside-{name}"
-        assert {"default.etcd", "etc"} <= {*hosts.sh(SURVIVOR, f"ls {folder}").split()}
+        directory = f"/var/lib/etcd/aside-{name}"
+        assert {"default.etcd", "etc"} <= {
+            *hosts.sh(SURVIVOR, f"ls {directory}").split()
+        }
         for wrong in ("nonsense", "*", ".", f"{name}/..", "../etcd", name[:-1]):
             project.inv("snapshot.drop", wrong, "--yes").failed(
                 2, wrong, "inv snapshot.list --set-aside"
             )
         project.inv("snapshot.drop").failed(2)
         (step,) = project.inv("snapshot.drop", name, "--dry-run").ok().lines
-        assert step.startswith(SURVIVOR) and step.endswith(folder)
+        assert step.startswith(SURVIVOR) and step.endswith(directory)
         project.inv("snapshot.drop", name).failed(3, name)
         assert "no-terminal" in project.refusal_kinds()
         prompt = phrase("[yes/no]")
         project.terminal("snapshot.drop", name, answers={prompt: "no"}).failed(3)
-        assert hosts.sh(SURVIVOR, f"ls -d {folder}")
+        assert hosts.sh(SURVIVOR, f"ls -d {directory}")
         project.terminal("snapshot.drop", name, answers={prompt: "yes"}).ok()
         assert hosts.sh(SURVIVOR, "ls -d /var/lib/etcd/aside-* 2>/dev/null; true") == ""
         listing = "snapshot.list", "--set-aside"

@@ -36,7 +36,7 @@ class Reader:
     """An operator on a new machine, with an SSH key and the age identity."""
 
     home: Path
-    folder: Path
+    directory: Path
 
     def types(self, line: str) -> subprocess.CompletedProcess[str]:
         store = f"sftp://root@{address(BACKUP_HOST)}{STORE}"
@@ -44,7 +44,7 @@ class Reader:
         line = line.replace("10.0.9.11", address(SPARE))
         done = subprocess.run(
             ["bash", "-c", f"exec 2>&1; {line} && pwd >~/.folder"],
-            cwd=self.folder,
+            cwd=self.directory,
             env={
                 "HOME": str(self.home),
                 "LANG": "C.UTF-8",
@@ -56,7 +56,7 @@ class Reader:
             timeout=300,
         )
         print(f"$ {line}\n{done.stdout}", flush=True)
-        self.folder = Path((self.home / ".folder").read_text().strip())
+        self.directory = Path((self.home / ".folder").read_text().strip())
         return done
 
     def follows(self, *commands: tutorial.Command) -> None:
@@ -82,7 +82,7 @@ def production(project: NewProject, further_hosts: Hosts, tmp_path: Path) -> Pro
     """Deploy a cluster whose config.yaml leaves the SSH key to each operator."""
     hosts = further_hosts
     home = new_home(tmp_path / "owner")
-    (home / ".ssh/id_ed25519").symlink_to(hosts.folder / "lab/id_ed25519")
+    (home / ".ssh/id_ed25519").symlink_to(hosts.directory / "lab/id_ed25519")
     key = pyrage.x25519.Identity.generate()
     (home / "prod-age.txt").write_text(f"{key}\n")
     (home / "prod-age.txt").chmod(0o600)

@@ -45,11 +45,11 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
     with Writer(ours) as writer:
         five.eventually(lambda: writer.acknowledged)
-        before, text = five.listing(), (ours.folder / "config.yaml").read_text()
+        before, text = five.listing(), (ours.directory / "config.yaml").read_text()
         lines = ours.inv("replace-member", "etcd02", "--dry-run").ok().lines
         assert any(f"etcdctl member remove {old:x}" in line for line in lines)
         ours.refuses(3, task=("replace-member", "etcd02"), kind="no-terminal")
-        assert (five.listing(), (ours.folder / "config.yaml").read_text()) == (
+        assert (five.listing(), (ours.directory / "config.yaml").read_text()) == (
             before,
             text,
         )
@@ -57,7 +57,7 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     assert writer.lost() == {}
     assert members(ours, "etcd01")["etcd02"] != old
     assert let_in(ours, "etcd02") == []  # the new member has keys of its own
-    assert (ours.folder / "config.yaml").read_text() == text
+    assert (ours.directory / "config.yaml").read_text() == text
     is_whole(ours, five, *NAMES)
     assert (
         ours.inv("replace-member", "etcd02")
@@ -172,12 +172,12 @@ def test_replacement_needs_quorum_and_network_and_can_resume(
     done = ours.inv("replace-member", "etcd03", "--dry-run").ok()
     assert phrase("still has its data") in done.stderr and "inv start" in done.stderr
     five.lab.off("etcd02")
-    text = (ours.folder / "config.yaml").read_text()
+    text = (ours.directory / "config.yaml").read_text()
     task = ("replace-member", "etcd02", f"--address={address('etcd04')}", "--yes")
     ours.inv(*task).failed(3)
     assert "no-quorum" in ours.refusal_kinds()
     five.sh("etcd03", "systemctl start etcd")
-    assert (ours.folder / "config.yaml").read_text() == text
+    assert (ours.directory / "config.yaml").read_text() == text
     with cut_off(five, "etcd04"):
         ours.inv(*task).failed(3)
         assert "port-closed" in ours.refusal_kinds()
@@ -191,7 +191,7 @@ def test_replacement_needs_quorum_and_network_and_can_resume(
         held.release()
         replacing.end().failed(4, phrase("is not added yet"))
     assert listed(ours, "etcd01") == set(OTHERS)
-    assert (ours.folder / "config.yaml").read_text() == text
+    assert (ours.directory / "config.yaml").read_text() == text
     done = ours.inv(*task).ok()
     assert "systemctl disable --now etcd" in done.stderr
     five.lab.on("etcd02")
@@ -224,7 +224,7 @@ def test_replacement_resumes_after_its_host_script_is_killed(
 @pytest.mark.slow
 def test_stale_config_is_refused_before_a_member_is_removed(ours, five):
     """Another operator added a member from a different project directory."""
-    path = ours.folder / "config.yaml"
+    path = ours.directory / "config.yaml"
     old = path.read_text()
     ours.inv("add-member", "etcd04", address("etcd04")).ok()
     new = path.read_text()

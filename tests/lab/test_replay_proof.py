@@ -50,7 +50,7 @@ def archive(project: Project) -> None:
 
 
 def falsify(project: Project, right: bytes, wrong: bytes) -> None:
-    for segment in project.folder.glob("backups/log/*.gz"):
+    for segment in project.directory.glob("backups/log/*.gz"):
         content = gzip.decompress(segment.read_bytes())
         segment.write_bytes(gzip.compress(content.replace(right, wrong)))
 
@@ -87,7 +87,7 @@ def test_replay_uses_the_exact_etcd_release_locally_or_on_a_host(
     assert phrase(f"etcd {VERSION} on ") + phrase("this machine") in drill
     assert CONFIRMED in drill
 
-    archived.env["XDG_CACHE_HOME"] = str(archived.folder / "config.yaml")
+    archived.env["XDG_CACHE_HOME"] = str(archived.directory / "config.yaml")
     on_host = phrase(f"etcd {VERSION} on ") + "etcd0"
     assert on_host in archived.inv("restore", "latest", "--dry-run").ok().stderr
     assert not any(hosts.each(LEFTOVERS).values())

@@ -21,10 +21,10 @@ SIGN = (
 
 def sign(project: Project, ca: Path) -> list[str]:
     """Sign all requests of ``gen-server-cert --requests``, and return their paths."""
-    requests = sorted((project.folder / "pki").rglob("*.csr"))
+    requests = sorted((project.directory / "pki").rglob("*.csr"))
     for request in requests:
         sign_request(request, request.with_suffix(".pem"), ca)
-    return [str(request.relative_to(project.folder / "pki")) for request in requests]
+    return [str(request.relative_to(project.directory / "pki")) for request in requests]
 
 
 def sign_request(request: Path, to: Path, ca: Path) -> None:
@@ -45,7 +45,7 @@ def test_external_ca_signs_member_and_client_certificates(
         " ca-key.pem -out ca.pem"
     )
     subprocess.run(make.split(), cwd=ca, check=True, capture_output=True, timeout=60)
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     pki.mkdir()
     (pki / "ca.pem").write_bytes((ca / "ca.pem").read_bytes())
     new.refuses(2, "gen-server-cert --requests")
@@ -64,8 +64,8 @@ def test_external_ca_signs_member_and_client_certificates(
     new.healthy()
     assert new.inv("deploy").ok().lines[0].startswith(phrase("nothing to do"))
     new.inv("client.add", "shop", "--prefix=/shop/").failed(2, "ca-key.pem")
-    folder = pki / "clients/shop"
-    folder.mkdir(parents=True)
+    directory = pki / "clients/shop"
+    directory.mkdir(parents=True)
     request = (
         "req -new -newkey rsa:2048 -nodes -subj /CN=shop -addext"
         " extendedKeyUsage=clientAuth -keyout key -out csr"
@@ -77,7 +77,7 @@ def test_external_ca_signs_member_and_client_certificates(
         capture_output=True,
         timeout=60,
     )
-    sign_request(tmp_path / "csr", folder / "client.pem", ca)
+    sign_request(tmp_path / "csr", directory / "client.pem", ca)
     new.inv("client.add", "shop", "--prefix=/shop/", f"--csr={tmp_path / 'csr'}").ok()
-    (tmp_path / "key").rename(folder / "client-key.pem")
-    assert Gateway(folder).put("/shop/a") == ""
+    (tmp_path / "key").rename(directory / "client-key.pem")
+    assert Gateway(directory).put("/shop/a") == ""

@@ -292,9 +292,9 @@ def test_failed_start_on_one_host_rolls_the_restore_back(
     ours: Project, hosts: Hosts
 ) -> None:
     name, _, now = backup(ours)
-    folder = "/etc/systemd/system/etcd.service.d"
+    directory = "/etc/systemd/system/etcd.service.d"
     refusal = "ExecStartPre=+/bin/sh -c '! test -e /var/lib/etcd/restore-*/swapping'"
-    hosts.put("etcd02", f"{folder}/no.conf", f"[Service]\n{refusal}", 0o644)
+    hosts.put("etcd02", f"{directory}/no.conf", f"[Service]\n{refusal}", 0o644)
     hosts.sh("etcd02", "systemctl daemon-reload")
     try:
         done = restore(ours, name).failed(
@@ -302,7 +302,7 @@ def test_failed_start_on_one_host_rolls_the_restore_back(
         )
         assert f"{now.cluster:x}" in done.stderr.splitlines()[-1]
     finally:
-        hosts.sh("etcd02", f"rm -r {folder}; systemctl daemon-reload")
+        hosts.sh("etcd02", f"rm -r {directory}; systemctl daemon-reload")
     is_untouched(ours, now)
     # Clients may have written to the new cluster, so its data is set aside.
     (undone,) = set(hosts.each(ASIDE).values())

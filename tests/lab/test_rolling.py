@@ -103,15 +103,17 @@ def test_slow_stop_does_not_count_against_the_start_timeout(
     cluster: Project, hosts: Hosts
 ) -> None:
     """A client can keep etcd from stopping until systemd kills it."""
-    slow, folder = NAMES[1], "/run/systemd/system/etcd.service.d"
-    hosts.put(slow, f"{folder}/slow.conf", "[Service]\nExecStop=/bin/sleep 25", 0o644)
+    slow, directory = NAMES[1], "/run/systemd/system/etcd.service.d"
+    hosts.put(
+        slow, f"{directory}/slow.conf", "[Service]\nExecStop=/bin/sleep 25", 0o644
+    )
     hosts.sh(slow, "systemctl daemon-reload")
     try:
         with Writer(cluster) as writer, cluster.changed("ssh", command_timeout=20):
             cluster.inv("restart").ok()
         assert writer.lost() == {}
     finally:
-        hosts.sh(slow, f"rm -r {folder}; systemctl daemon-reload")
+        hosts.sh(slow, f"rm -r {directory}; systemctl daemon-reload")
     settled(cluster)
 
 

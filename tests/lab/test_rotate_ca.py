@@ -56,20 +56,20 @@ class Pki:
     """A copy of pki.dir at one point in time."""
 
     def __init__(self, project: Project, to: Path) -> None:
-        self.folder = to
-        shutil.copytree(project.folder / "pki", to)
+        self.directory = to
+        shutil.copytree(project.directory / "pki", to)
 
     def handshakes(self, project: Project) -> set[str]:
         """Return the results of using this copy on both ports of every member."""
         return {
-            handshake(member, port, self.folder / ca, pair)
+            handshake(member, port, self.directory / ca, pair)
             for member in project.config["members"]
             for port, ca, pair in (
-                (2379, "ca.pem", self.folder / "client"),
+                (2379, "ca.pem", self.directory / "client"),
                 (
                     2380,
                     "peer-ca.pem",
-                    self.folder / "members" / member["name"] / "peer",
+                    self.directory / "members" / member["name"] / "peer",
                 ),
             )
         }
@@ -77,7 +77,7 @@ class Pki:
 
 def assert_separate_cas(project: Project) -> None:
     """Assert that each port rejects certificates from the other port's CA."""
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     for member in project.config["members"]:
         peer, client = pki / "members" / member["name"] / "peer", pki / "client"
         for port, ca, pair in ((2380, "peer-ca.pem", client), (2379, "ca.pem", peer)):
@@ -89,7 +89,7 @@ def assert_separate_cas(project: Project) -> None:
 
 def assert_rotated(project: Project) -> None:
     """Assert that the members use and trust only the new CAs; the old are kept."""
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     assert not [path.name for path in pki.iterdir() if path.name in {"next", "old"}]
     retired, *_ = pki.glob("retired-*")
     for stem in ("ca", "peer-ca"):
@@ -99,7 +99,7 @@ def assert_rotated(project: Project) -> None:
         assert (pki / f"{stem}.pem").read_text().count("BEGIN CERTIFICATE") == 1
     assert shown(project) == issued(project)
     assert Pki(
-        project, project.folder / f"now-{len([*project.folder.iterdir()])}"
+        project, project.directory / f"now-{len([*project.directory.iterdir()])}"
     ).handshakes(project) == {""}
     assert_separate_cas(project)
     project.healthy()
@@ -167,10 +167,10 @@ def test_rotation_replaces_both_cas_without_losing_writes(
     assert before.handshakes(cluster) == {"not trusted"}
     # A client that trusts the new CA but has an old certificate is rejected, too.
     for member in cluster.config["members"]:
-        pair = before.folder / "client"
-        assert handshake(member, 2379, cluster.folder / "pki/ca.pem", pair).startswith(
-            "refused: "
-        )
+        pair = before.directory / "client"
+        assert handshake(
+            member, 2379, cluster.directory / "pki/ca.pem", pair
+        ).startswith("refused: ")
     cluster.adopt()
 
 
@@ -180,7 +180,7 @@ def test_single_imported_ca_is_replaced_by_two(
 ) -> None:
     """The CA's key is absent, and other tasks run between the stages."""
     new = project()
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     pki.mkdir()
     ca = CA.create("etcd ca", "ecdsa-p256", timedelta(days=365), datetime.now(UTC))
     for stem in ("ca", "peer-ca"):
@@ -189,7 +189,7 @@ def test_single_imported_ca_is_replaced_by_two(
     new.inv("deploy").ok()
     assert phrase("one CA signs") in new.inv("doctor").stdout
     for stem in ("ca", "peer-ca"):
-        (pki / f"{stem}-key.pem").rename(new.folder / stem)
+        (pki / f"{stem}-key.pem").rename(new.directory / stem)
     answers = {START_PROMPT: "yes", LEAVES_PROMPT: "no"}
     asked = new.terminal("rotate-ca", answers=answers)
     assert asked.code == 3
@@ -231,9 +231,9 @@ def test_stale_copy_of_the_pki_directory_is_refused(
     new = project()
     new.inv("deploy").ok()
     new.inv("backup").ok()
-    folder = tmp_path / "other"
-    shutil.copytree(new.folder, folder, ignore=shutil.ignore_patterns("other"))
-    other = Project(hosts, folder)
+    directory = tmp_path / "other"
+    shutil.copytree(new.directory, directory, ignore=shutil.ignore_patterns("other"))
+    other = Project(hosts, directory)
     answers = {START_PROMPT: "yes", LEAVES_PROMPT: "yes", RETIRE_PROMPT: "no"}
     assert new.terminal("rotate-ca", answers=answers, seconds=LONG).code == 3
     for words in CHANGES:
@@ -241,14 +241,14 @@ def test_stale_copy_of_the_pki_directory_is_refused(
     first = f"/proc/{hosts.pid(NAMES[0])}/root{SSL}"
     hosts.sh(NAMES[0], f"rm {SSL}/*-key.pem")
     for path in (
-        *folder.glob("pki/members/etcd01/*.pem"),
-        folder / "pki/ca.pem",
-        folder / "pki/peer-ca.pem",
+        *directory.glob("pki/members/etcd01/*.pem"),
+        directory / "pki/ca.pem",
+        directory / "pki/peer-ca.pem",
     ):
         shutil.copyfile(path, f"{first}/{path.name}")
     cas = zip(CA_VARIABLES.values(), ("ca", "peer-ca"), strict=True)
     read = [
-        f"{name}={','.join(fingerprints((folder / f'pki/{stem}.pem').read_text()))}"
+        f"{name}={','.join(fingerprints((directory / f'pki/{stem}.pem').read_text()))}"
         for name, stem in cas
     ]
     hosts.put(NAMES[0], f"{SSL}/trust.env", "\n".join(read), 0o644)
@@ -271,11 +271,11 @@ def test_lost_pki_directory_is_recreated_from_the_hosts(
     """Follow docs/certificates.md, in a cluster that has a revoked application."""
     new = project()
     new.inv("deploy").ok()
-    pki, shop = new.folder / "pki", ("client.add", "shop", "--prefix=/shop/")
+    pki, shop = new.directory / "pki", ("client.add", "shop", "--prefix=/shop/")
     new.inv(*shop).ok()
     new.inv("client.add", "blog", "--prefix=/blog/").ok()
     new.inv("client.revoke", "blog", "--yes").ok()
-    pki.rename(new.folder / "lost")
+    pki.rename(new.directory / "lost")
     found = findings(new.inv("doctor", "--json"), "pki", "error")
     assert any("pki/ca.pem" in text and "pki/peer-ca.pem" in text for _, text in found)
     new.refuses(3, "docs/certificates.md#if-pki-is-lost", task=["rotate-ca"])
@@ -301,7 +301,7 @@ def test_expired_cas_are_replaced_on_all_members_at_once(
     cluster: Project, hosts: Hosts
 ) -> None:
     """The cluster is down, so no stage could be verified on its own."""
-    pki, then = cluster.folder / "pki", datetime.now(UTC) - timedelta(days=2)
+    pki, then = cluster.directory / "pki", datetime.now(UTC) - timedelta(days=2)
     for stem in ("ca", "peer-ca"):
         ca = CA.create(f"etcd {stem}", "ecdsa-p256", timedelta(days=1), then)
         (pki / f"{stem}.pem").write_bytes(ca.certificate_pem)

@@ -29,14 +29,14 @@ def rotated(project: Project) -> Iterator[None]:
     The cluster can be shared again afterwards.
     """
     hosts, before, pids = project.hosts, issued(project), project.hosts.each(PID)
-    own = serial(project.folder / "pki/client.pem")
+    own = serial(project.directory / "pki/client.pem")
     yield
     after = shown(project)
     assert after == issued(project)
     assert set(after.values()).isdisjoint(before.values())
-    assert serial(project.folder / "pki/client.pem") != own
+    assert serial(project.directory / "pki/client.pem") != own
     assert hosts.each(PID) == pids
-    assert not (project.folder / "pki/rotating").exists()
+    assert not (project.directory / "pki/rotating").exists()
     project.healthy()
     assert project.inv("deploy").ok().stdout.startswith(phrase("nothing to do"))
     project.adopt()

@@ -34,7 +34,7 @@ HOST = "etcd01"
 def desk(sample: Path, project: NewProject) -> Project:
     """Unpack the sample's project directory, with bare hosts."""
     new = project()
-    put_project(sample, new.folder)
+    put_project(sample, new.directory)
     furnish(new)
     return new
 
@@ -61,9 +61,9 @@ def test_cluster_is_restored_from_the_store_alone(desk: Project, sample: Path) -
 def test_applications_regain_access_from_the_store_and_its_key(
     desk: Project, hosts: Hosts
 ) -> None:
-    (desk.folder / "config.yaml").unlink()
-    lost = (desk.folder / "pki").rename(desk.folder / "lost")
-    flags = f"--from={desk.folder}/backups", f"--identity={desk.folder}/age.txt"
+    (desk.directory / "config.yaml").unlink()
+    lost = (desk.directory / "pki").rename(desk.directory / "lost")
+    flags = f"--from={desk.directory}/backups", f"--identity={desk.directory}/age.txt"
     desk.inv("init", *flags).ok()
     desk.inv("restore", "latest", "--yes").ok()
     assert shop(desk, hosts, "get /shop/name", HOST) == "helios"
@@ -83,7 +83,7 @@ def test_applications_keep_their_access(old: Project, hosts: Hosts) -> None:
     assert shop(old, hosts, "put /shop/a 1", HOST) == "OK"
     assert DENIED in shop(old, hosts, "put /service/a 1", HOST)
     old.inv("client.add", "patroni").ok()
-    patroni = Gateway(old.folder / "pki/clients/patroni")
+    patroni = Gateway(old.directory / "pki/clients/patroni")
     patroni.log_in()
     assert patroni.put("/service/a") == ""
 

@@ -52,9 +52,9 @@ def advance_periods(hosts: Hosts, number: int) -> None:
         for key in ("EVERY", "OFFSET")
     )
     line = f"Environment=ETCDOPS_OFFSET={offset - number * every}"
-    folder = Path(DROP_IN).parent
+    directory = Path(DROP_IN).parent
     hosts.each(
-        f"mkdir -p {folder} && printf '[Service]\\n{line}\\n' >{DROP_IN} && systemctl"
+        f"mkdir -p {directory} && printf '[Service]\\n{line}\\n' >{DROP_IN} && systemctl"
         " daemon-reload"
     )
 
@@ -197,11 +197,11 @@ def test_schedule_is_refused_on_bare_hosts(project: NewProject) -> None:
 
 @pytest.mark.slow
 def test_timer_triggers_backups(scheduled: Project, hosts: Hosts) -> None:
-    folder = "/run/systemd/system/etcdops-backup.timer.d"
+    directory = "/run/systemd/system/etcdops-backup.timer.d"
     # Fire every three seconds.
     lines = "[Timer]\\nOnCalendar=\\nOnCalendar=*:*:0/3\\n"
     hosts.each(
-        f"mkdir {folder}; printf '{lines}' >{folder}/often.conf; systemctl"
+        f"mkdir {directory}; printf '{lines}' >{directory}/often.conf; systemctl"
         " daemon-reload"
     )
     try:
@@ -209,7 +209,7 @@ def test_timer_triggers_backups(scheduled: Project, hosts: Hosts) -> None:
         hosts.eventually(lambda: len(made_by_the_timer(hosts)) >= 2)
     finally:
         hosts.each(
-            f"rm -r {folder}; systemctl daemon-reload; systemctl restart"
+            f"rm -r {directory}; systemctl daemon-reload; systemctl restart"
             " etcdops-backup.timer"
         )
     hosts.eventually(

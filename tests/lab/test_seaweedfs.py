@@ -43,12 +43,12 @@ pytestmark = pytest.mark.third_party
 def bucket(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     """Start a server, and yield an empty bucket."""
     programs = conda_programs(f"seaweedfs-{RELEASE}", f"seaweedfs=={RELEASE}")
-    folder = tmp_path_factory.mktemp("seaweedfs")
-    (folder / "s3.json").write_text(json.dumps({"identities": [IDENTITY]}))
+    directory = tmp_path_factory.mktemp("seaweedfs")
+    (directory / "s3.json").write_text(json.dumps({"identities": [IDENTITY]}))
     session = boto3.Session(KEY, SECRET, region_name="us-east-1")
     bucket = session.resource("s3", endpoint_url=ENDPOINT).Bucket(BUCKET)
     command = [programs / "weed", "server", *FLAGS]
-    with subprocess.Popen(command, cwd=folder, env={"PATH": os.defpath}) as server:
+    with subprocess.Popen(command, cwd=directory, env={"PATH": os.defpath}) as server:
         try:
             hosts.eventually(lambda: is_created(bucket), 120)
             yield bucket

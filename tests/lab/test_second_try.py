@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.paths import ROOT
 from tests.chat import chat
 from tests.examples import example_with
@@ -33,10 +33,10 @@ def in_block_style(config: dict[str, object]) -> str:
 
 def type_in_shell(project: Project, lines: str) -> str:
     """Run ``lines`` in the project directory, with the etcd binaries in the PATH."""
-    path = f"{ROOT}:{project.folder}/bin:{project.environment['PATH']}"
+    path = f"{ROOT}:{project.directory}/bin:{project.environment['PATH']}"
     done = subprocess.run(
         ["sh", "-ec", lines],
-        cwd=project.folder,
+        cwd=project.directory,
         env={**project.environment, "PATH": path},
         capture_output=True,
         text=True,
@@ -91,7 +91,7 @@ def test_printed_commands_work_in_a_shell(
     cluster.inv("config", "release.archive", "etcd-{version}.tar.gz").ok()
     said = cluster.inv("upgrade", "--plan").ok().stderr
     (command,) = re.findall(r"inv upgrade [\d.]+", said)
-    assert NEWEST["3.7"] in type_in_shell(cluster, f"{command} --plan")
+    assert LATEST_PATCHES["3.7"] in type_in_shell(cluster, f"{command} --plan")
 
     # Send failures to a chat.
     with chat() as (url, messages):

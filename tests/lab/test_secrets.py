@@ -40,12 +40,12 @@ def on_host(hosts: Hosts, name: str) -> Iterator[Path]:
     """Yield the files that a host has written to its disk or holds in memory."""
     places = [
         PLACE / name / "upper",
-        *(Path(f"/proc/{hosts.pid(name)}/root/{folder}") for folder in MEMORY),
+        *(Path(f"/proc/{hosts.pid(name)}/root/{directory}") for directory in MEMORY),
     ]
     for place in places:
-        for folder, _, names in os.walk(place):
+        for directory, _, names in os.walk(place):
             for file in names:
-                path = Path(folder, file)
+                path = Path(directory, file)
                 if stat.S_ISREG(path.lstat().st_mode) and path.stat().st_size:
                     yield path
 
@@ -82,10 +82,10 @@ def test_tasks_expose_no_keys_or_passwords(
     new.env["ETCDOPS_SUDO_PASSWORD"] = SUDO_PASSWORD
     new.own_python = True  # so that /proc shows its arguments and environment
     tasks = ["deploy", "put /a b", "backup", "snapshot.verify latest --drill"]
-    with Watch([hosts.pid(name) for name in NAMES], [new.folder]) as watch:
+    with Watch([hosts.pid(name) for name in NAMES], [new.directory]) as watch:
         hosts.sh("etcd02", SLIP)
         said = [new.inv(*task.split()).ok() for task in tasks]
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     keys = key_lines(pki)
     assert len(keys) == 2 + 3 * len(NAMES) + 1
     secrets = {"password": SUDO_PASSWORD.encode(), "age": str(age).encode(), **keys}

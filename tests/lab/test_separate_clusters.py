@@ -26,7 +26,9 @@ def write_to_each(project: Project, names: Sequence[str] = NAMES) -> None:
 
 def saved(project: Project) -> set[str]:
     """Return the members whose distinct value is in a rescue backup."""
-    data = b"".join(path.read_bytes() for path in project.folder.rglob("*-rescue.db"))
+    data = b"".join(
+        path.read_bytes() for path in project.directory.rglob("*-rescue.db")
+    )
     return {name for name in NAMES if f"only-on-{name}".encode() in data}
 
 
@@ -44,7 +46,7 @@ def test_manual_restore_on_every_host_is_detected_and_resolved(
     )
     for task in ("health", "backup", "upkeep", "status", "members", "check-data"):
         new.inv(task).failed(5, SEPARATE, revisions)
-    assert not [*new.folder.rglob("*.db")]
+    assert not [*new.directory.rglob("*.db")]
     journal = new.hosts.sh(
         "etcd01",
         "systemctl start etcdops-backup || journalctl --sync;"
@@ -90,7 +92,7 @@ def test_recover_and_restore_reunite_separate_clusters(
     new.as_planned(*task.split(), "--yes")
     assert new.etcdctl("etcd03", "get /own --print-value-only") == value
     assert saved(new) == {*names}
-    assert len([*new.folder.rglob("*-rescue.db")]) == 3
+    assert len([*new.directory.rglob("*-rescue.db")]) == 3
     new.inv("status").ok()
 
 

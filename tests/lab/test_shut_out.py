@@ -47,16 +47,16 @@ def ask(tls: ssl.SSLContext | None) -> str:
     return own
 
 
-def client(folder: Path, *, with_certificate: bool = True) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=folder / "ca.pem")
+def client(directory: Path, *, with_certificate: bool = True) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=directory / "ca.pem")
     if with_certificate:
-        context.load_cert_chain(folder / "client.pem", folder / "client-key.pem")
+        context.load_cert_chain(directory / "client.pem", directory / "client-key.pem")
     return context
 
 
 def let_expire(project: Project, application: Application) -> None:
-    config = load_config(project.folder / "config.yaml")
-    pki = project.folder / "pki"
+    config = load_config(project.directory / "config.yaml")
+    pki = project.directory / "pki"
     for path in (pki / "clients" / application.name).glob("client*.pem"):
         path.unlink()
     issued = datetime.now(UTC) - timedelta(hours=3)
@@ -67,7 +67,7 @@ def test_expired_client_certificate_is_reported_until_replaced(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project(members=members()[:2], pki={"leaf_lifetime": "2h"})
-    old_authorities(ours.folder / "pki")
+    old_authorities(ours.directory / "pki")
     assert phrase("survive none") in ours.inv("deploy").ok().stderr
     for task in ("client.add shop /shop/", "monitoring", "upkeep"):
         ours.inv(*task.split()).ok()
@@ -82,8 +82,8 @@ def test_expired_client_certificate_is_reported_until_replaced(
 
     let_expire(ours, SHOP)
     let_expire(ours, CLIENT)
-    folder = ours.folder / "pki/clients/shop"
-    shop = client(folder)
+    directory = ours.directory / "pki/clients/shop"
+    shop = client(directory)
     for _ in range(2):
         ours.inv("upkeep").failed(5, LEFT + "clients, prometheus")
     advice = ours.inv("status").failed(5).stderr
@@ -95,9 +95,9 @@ def test_expired_client_certificate_is_reported_until_replaced(
     own = ask(shop)
     for _ in range(3):
         ask(None)
-    ask(client(folder, with_certificate=False))
+    ask(client(directory, with_certificate=False))
     ask(ssl.create_default_context())
-    ask(client(folder))
+    ask(client(directory))
     hosts.eventually(
         lambda: len(findings(ours.inv("doctor", "--json"), "rejected")) == 4
     )

@@ -55,7 +55,7 @@ class Trouble:
 
     @property
     def store(self) -> Path:
-        return self.cluster.folder / "backups"
+        return self.cluster.directory / "backups"
 
     def configure(self, **sections: object) -> None:
         self.cluster.config |= sections
@@ -71,7 +71,7 @@ class Trouble:
 
     def store_full(self) -> None:
         self.mount("-t", "tmpfs", "-o", "size=1M", "tmpfs")
-        shutil.copytree(self.cluster.folder / "copy", self.store, dirs_exist_ok=True)
+        shutil.copytree(self.cluster.directory / "copy", self.store, dirs_exist_ok=True)
         filler = self.store / "filler"
         filler.write_bytes(bytes(shutil.disk_usage(self.store).free))
 
@@ -100,7 +100,7 @@ class Trouble:
 
     def notifications(self) -> None:
         """Give the hosts a notification URL, then delete it on the control machine."""
-        url = self.cluster.folder / "url"
+        url = self.cluster.directory / "url"
         url.write_text(f"http://{NOBODY}/ping")
         self.configure(notify={"url": f"file:{url}"})
         self.cluster.inv("snapshot.schedule").ok()
@@ -108,7 +108,7 @@ class Trouble:
         url.unlink()
 
     def download(self) -> None:
-        self.cluster.env["XDG_CACHE_HOME"] = str(self.cluster.folder / "empty-cache")
+        self.cluster.env["XDG_CACHE_HOME"] = str(self.cluster.directory / "empty-cache")
         self.configure(release={"url": f"http://{NOBODY}/{{version}}-{{arch}}.tar.gz"})
 
 
@@ -152,7 +152,7 @@ def test_every_recovery_task_works_despite_a_secondary_fault(
     cluster = trouble.cluster
     cluster.etcdctl("etcd01", "put /balance 100")
     cluster.inv("backup").ok()
-    (file,) = shutil.copytree(trouble.store, cluster.folder / "copy").glob("*.db")
+    (file,) = shutil.copytree(trouble.store, cluster.directory / "copy").glob("*.db")
     cluster.etcdctl("etcd01", "put /balance 80")
     revision = f"--revision={kept.revision(cluster)}"
     hosts.sh("etcd01", "systemctl start etcdops-times.service")
@@ -204,17 +204,17 @@ def test_restore_works_when_the_only_local_disk_is_full(
     cluster.inv("backup").ok()
     cluster.etcdctl("etcd01", "put /balance 80")
     copy = tmp_path_factory.mktemp("copy") / "folder"
-    shutil.copytree(cluster.folder, copy, symlinks=True)
-    mount = ["mount", "-t", "tmpfs", "-o", "size=16M", "tmpfs", cluster.folder]
+    shutil.copytree(cluster.directory, copy, symlinks=True)
+    mount = ["mount", "-t", "tmpfs", "-o", "size=16M", "tmpfs", cluster.directory]
     subprocess.run(mount, check=True)
     try:
-        shutil.copytree(copy, cluster.folder, symlinks=True, dirs_exist_ok=True)
+        shutil.copytree(copy, cluster.directory, symlinks=True, dirs_exist_ok=True)
         done = cluster.inv("restore", "latest", "--yes")
         assert phrase("no rescue backup has") in left_to_do(done)
         assert kept.keys(cluster) == {"/balance": "100"}
         assert "etcd01" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
     finally:
-        subprocess.run(["umount", "-l", cluster.folder], check=True)
+        subprocess.run(["umount", "-l", cluster.directory], check=True)
 
 
 @pytest.mark.slow

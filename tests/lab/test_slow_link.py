@@ -124,13 +124,13 @@ def test_replay_on_a_host_transfers_few_bytes(
     age = {"recipients": [str(key.to_public())], "identity": "age.txt"}
     backup = {"continuous": CONTINUOUS, "age": age}
     new = project(version=version, members=members(NAME), backup=backup)
-    (new.folder / "age.txt").write_text(f"{key}\n")
+    (new.directory / "age.txt").write_text(f"{key}\n")
     new.inv("deploy").ok()
     with ArchiverProcess(new) as archiver:
         archiver.catches_up()
         put_values(new, hosts, TEXT, 20)
         archiver.catches_up()
-    new.env["XDG_CACHE_HOME"] = str(new.folder / "config.yaml")
+    new.env["XDG_CACHE_HOME"] = str(new.directory / "config.yaml")
 
     def bytes_of_test_restore() -> int:
         with (

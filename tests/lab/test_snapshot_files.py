@@ -47,19 +47,19 @@ TEXTS = [
 
 
 class Server:
-    """A Kubernetes API server that keeps its files in ``folder``."""
+    """A Kubernetes API server that keeps its files in ``directory``."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.programs = kubernetes_cluster.download()
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         self.url = f"https://127.0.0.1:{self.port}"
-        (folder / "encryption.json").write_text(json.dumps(encryption()))
+        (directory / "encryption.json").write_text(json.dumps(encryption()))
 
     @contextmanager
     def running(self, etcd: Etcd) -> Iterator[None]:
-        (self.folder / "tokens").write_text("test,admin,1,system:masters\n")
+        (self.directory / "tokens").write_text("test,admin,1,system:masters\n")
         argv = [
             self.programs / "kube-apiserver",
             f"--etcd-servers={etcd.url}",
@@ -74,9 +74,9 @@ class Server:
             "--service-account-key-file=apiserver.key",
             "--service-account-signing-key-file=apiserver.key",
         ]
-        log = self.folder / "log"
+        log = self.directory / "log"
         with log.open("w") as said:
-            process = subprocess.Popen(argv, cwd=self.folder, stderr=said)
+            process = subprocess.Popen(argv, cwd=self.directory, stderr=said)
         try:
             deadline = time.monotonic() + kubernetes_cluster.SECONDS
             while self.kubectl("get --raw=/readyz", check=False) != b"ok":
@@ -92,7 +92,7 @@ class Server:
     def proxy(self) -> Iterator[str]:
         """Run `kubectl proxy` and yield its address."""
         argv = self._kubectl("proxy --port=0")
-        home = {"HOME": str(self.folder)}
+        home = {"HOME": str(self.directory)}
         with subprocess.Popen(
             argv, env=home, stdout=subprocess.PIPE, text=True
         ) as proxy:
@@ -107,14 +107,14 @@ class Server:
             self.programs / "kubectl",
             f"--server={self.url}",
             "--token=test",
-            f"--certificate-authority={self.folder}/apiserver.crt",
+            f"--certificate-authority={self.directory}/apiserver.crt",
             "--namespace=shop",
             *words.split(),
         ]
 
     def kubectl(self, words: str, stdin: bytes = b"", check: bool = True) -> bytes:
         argv = self._kubectl(words)
-        home = {"HOME": str(self.folder)}
+        home = {"HOME": str(self.directory)}
         done = subprocess.run(
             argv, input=stdin, env=home, capture_output=True, timeout=120
         )
@@ -308,7 +308,7 @@ def test_an_api_server_serves_data_rebuilt_without_a_base(tmp_path: Path) -> Non
     data = recording.copy(last, tmp_path / "data")
     with Database(data / dead_folder.DATABASE) as db:
         records = [one for one in db.bucket(b"key") if b"/configmaps/shop/c3" in one[1]]
-        offset = db.place_of(b"key", records[0][0])
+        offset = db.value_offset(b"key", records[0][0])
     dead_folder.overwrite(data / dead_folder.DATABASE, offset, bytes(dead_folder.PAGE))
     assert contents(serve("--allow-damage")) == contents(before)
 

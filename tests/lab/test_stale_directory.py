@@ -111,10 +111,10 @@ def foreign_ca(project: Project, safe: Path, name: str) -> Path:
     other = Keystore(safe / name, PkiSection())
     keystore.make_ca(other, keystore.NOW, name)
     other.update(keystore.NOW, {"client": LeafRequest("client", "root")})
-    files = {file: other.folder / file for file in ("client.pem", "client-key.pem")}
-    for file, path in {**files, "ca.pem": project.folder / "pki/ca.pem"}.items():
+    files = {file: other.directory / file for file in ("client.pem", "client-key.pem")}
+    for file, path in {**files, "ca.pem": project.directory / "pki/ca.pem"}.items():
         project.hosts.put(HOST, f"/root/{name}/{file}", path.read_text())
-    return other.folder / "ca.pem"
+    return other.directory / "ca.pem"
 
 
 def admitted(project: Project, *names: str) -> set[str]:
@@ -155,7 +155,7 @@ def test_every_task_updates_a_stale_directory_first(
     probes = ("shop", "gone", "dropped", "added", "late")
     elsewhere(ours, safe / "snapshot", copied=True)
 
-    shutil.rmtree(ours.folder / "pki/trusted")
+    shutil.rmtree(ours.directory / "pki/trusted")
     run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'added')}", f"config {QUOTA} 3GiB")
     run_all(ours, "deploy --yes", "client.revoke gone --yes", "client.renew shop")
     run_all(ours, "client.add late /late/")
@@ -167,7 +167,7 @@ def test_every_task_updates_a_stale_directory_first(
     codes = {}
     for number, task in enumerate(HALVES[half]):
         stale = elsewhere(ours, safe / f"stale-{number}")
-        shutil.copytree(safe / "snapshot", stale.folder, dirs_exist_ok=True)
+        shutil.copytree(safe / "snapshot", stale.directory, dirs_exist_ok=True)
         done = stale.start(*task.split()).end(400)
         codes[task] = done.code
         assert phrase("updated this directory") in done.stderr, done
@@ -190,7 +190,7 @@ def test_diverged_directory_runs_only_repair_tasks(
     stale = elsewhere(ours, safe / "stale", copied=True)
     with store_away(safe):
         run_all(stale, "config backup.keep.last 3")
-    shutil.rmtree(ours.folder / "pki/trusted")
+    shutil.rmtree(ours.directory / "pki/trusted")
     run_all(ours, f"config {QUOTA} 3GiB", "deploy --yes")
     wanted = quota(ours)
 
@@ -239,7 +239,7 @@ def test_restore_honors_revocations_made_during_a_store_outage(
     keep_files(server, "gone")
     laptop = elsewhere(server, safe / "laptop", copied=True)
     with store_away(safe):
-        shutil.rmtree(laptop.folder / "pki/trusted")
+        shutil.rmtree(laptop.directory / "pki/trusted")
         if has_copies:
             laptop.refuses(3, task=["deploy"], kind="no-terminal")
         run_all(laptop, "deploy --yes")
@@ -269,7 +269,7 @@ def test_restore_to_before_client_add_recreates_its_user(
     keep_files(ours, "shop")
     ours.as_planned("restore", "latest", "--yes")
     assert gets_in(ours, "shop")
-    password = (ours.folder / "pki/clients/apisix/password").read_text().strip()
+    password = (ours.directory / "pki/clients/apisix/password").read_text().strip()
     assert ours.etcdctl(HOST, f"--user=apisix:{password} put /apisix/a 1") == "OK"
 
 
@@ -287,9 +287,9 @@ def test_interrupted_rotation_has_stored_its_cas(
     rotation.signal(9)
     rotation.end()
     held.release()
-    new_key = (ours.folder / "pki/next/ca-key.pem").read_bytes()
+    new_key = (ours.directory / "pki/next/ca-key.pem").read_bytes()
     run_all(theirs, "rotate-ca --yes")
-    assert (theirs.folder / "pki/ca-key.pem").read_bytes() == new_key
+    assert (theirs.directory / "pki/ca-key.pem").read_bytes() == new_key
 
 
 def test_archiver_never_encrypts_for_a_removed_key(
@@ -331,7 +331,7 @@ def test_archiver_never_encrypts_for_a_removed_key(
         shutil.copy(safe / "both.txt", safe / "age.txt")
         archiver.says(phrase("updated this directory"))
         archiver.catches_up()
-    assert old not in (server.folder / "config.yaml").read_text(), done
+    assert old not in (server.directory / "config.yaml").read_text(), done
 
 
 @pytest.mark.timeout(1800)
@@ -358,7 +358,7 @@ def _new_laptop(of: Project, safe: Path, name: str, command: list[str]) -> Proje
     ssh.mkdir(parents=True)
     laptop.env = {"HOME": str(ssh.parent)}
     laptop.inv(*command).failed(4, "ssh-add FILE")
-    shutil.copy(of.hosts.folder / "lab/id_ed25519", ssh)
+    shutil.copy(of.hosts.directory / "lab/id_ed25519", ssh)
     laptop.inv(*command).ok()
     return laptop
 
@@ -384,7 +384,7 @@ def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
 
     install_program(hosts, "/srv/etcdops")
     hosts.sh(OPERATOR, "mkdir -p /srv/prod /root/.ssh")
-    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], "/root/.ssh")
+    send(hosts, hosts.directory / "lab", ["id_ed25519", "known_hosts"], "/root/.ssh")
     send(hosts, safe, ["age.txt"], "/root")
     on_server(
         f"/srv/etcdops/inv -f config.yaml {shlex.join(command[:2])} --identity=/root/age.txt"
@@ -426,10 +426,10 @@ def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
     on_server("./inv upkeep.unschedule; rm -rf /srv/prod")
     hosts.sh(HOST, BARE)
     for laptop in (alice, bob):
-        shutil.rmtree(laptop.folder)
+        shutil.rmtree(laptop.directory)
     (safe / "age.txt").write_text(f"{new}\n")
     carol = _new_laptop(alice, safe, "carol", command)
-    carol.inv("config", "ssh.key", str(hosts.folder / "lab/id_ed25519")).ok()
+    carol.inv("config", "ssh.key", str(hosts.directory / "lab/id_ed25519")).ok()
     run_all(carol, "restore latest --yes")
     assert kept.keys(carol) == keys
     assert admitted(carol, "shop", "gone") == {"shop"}

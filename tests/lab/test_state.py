@@ -11,10 +11,10 @@ import pytest
 
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.wal_entries import last_entry_in, parse_request
-from etcdops.formats.etcd_state.users import Doubt
-from etcdops.recovery.replay.etcd_requests import LEFT_OUT
+from etcdops.formats.etcd_state.users import UnsupportedRequest
+from etcdops.recovery.replay.etcd_requests import SKIPPED_KINDS
 from etcdops.recovery.replay.python_replayer import PythonReplayer
-from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.replay.replay_input import LoggedRequest
 from tests.hosts import NEW, OLD, PATCH
 from tests.lab.random_requests import RandomClient, coded
 from tests.lab.recorded import Recorded, held_in, put, txn
@@ -187,7 +187,7 @@ def test_replay_onto_a_backup_whose_index_is_too_high(live: Recorded) -> None:
         assert live.base
         live.put("/a", "second")
         with Database(live.base.path) as db, live.base.path.open("r+b") as file:
-            file.seek(db.place_of(b"meta", b"consistent_index"))
+            file.seek(db.value_offset(b"meta", b"consistent_index"))
             file.write(live.look().entry.to_bytes(8))
         if not needs_witness:
             live.witnesses.clear()
@@ -207,7 +207,7 @@ def test_replayed_database_is_no_larger_than_the_original(live: Recorded) -> Non
 
 
 def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) -> int:
-    """Send up to ``count`` requests, and return how many replay without a ``Doubt``."""
+    """Send up to ``count`` requests, and return how many replay without a ``UnsupportedRequest``."""
     client.end_alarms()
     live.put("/start")
     base = live.snapshot("start")
@@ -218,13 +218,14 @@ def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) ->
             new = [entry for entry in live.etcd.entries() if entry.index > done]
             done += len(new)
             batch = [
-                Logged(entry.data, request)
+                LoggedRequest(entry.data, request)
                 for entry in new
-                if (request := parse_request(entry)) and request.kind not in LEFT_OUT
+                if (request := parse_request(entry))
+                and request.kind not in SKIPPED_KINDS
             ]
             try:
                 PythonReplayer(state).apply(batch)
-            except Doubt:
+            except UnsupportedRequest:
                 return number
             status = live.etcd.ask_as("root", "maintenance/status", {})
             assert state.revision == int(status["header"]["revision"])

@@ -42,13 +42,15 @@ def types(lines: str, project: Project, endpoint: str) -> None:
         "SECRET_ACCESS_KEY": SECRET,
     }
     env = {f"RCLONE_CONFIG_NEW_{name}": value for name, value in remote.items()}
-    env |= {"PATH": f"{sys.prefix}/bin", "HOME": str(project.folder)}
+    env |= {"PATH": f"{sys.prefix}/bin", "HOME": str(project.directory)}
     for line in lines.replace("}", f', endpoint: "{endpoint}"}}').splitlines():
         words = shlex.split(line)
         if words[0] == "./inv":
             project.inv(*words[1:]).ok()
         else:
-            subprocess.run(words, cwd=project.folder, env=env, check=True, timeout=120)
+            subprocess.run(
+                words, cwd=project.directory, env=env, check=True, timeout=120
+            )
 
 
 def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
@@ -75,7 +77,7 @@ def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
         (window,) = cluster.inv("status", "--json").ok().json()["stored_log"]
 
     types(MOVE, cluster, endpoint)
-    shutil.rmtree(cluster.folder / "backups")
+    shutil.rmtree(cluster.directory / "backups")
     kept.fill(cluster, "meanwhile")
     with ArchiverProcess(cluster, s3.bucket / "etcd/prod") as archiver:
         archiver.catches_up()
@@ -85,14 +87,14 @@ def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
         types(MIRROR.replace("/mnt", str(safe)), cluster, endpoint)
 
     keys = kept.keys(cluster)
-    ca = (cluster.folder / "pki/ca.pem").read_text()
+    ca = (cluster.directory / "pki/ca.pem").read_text()
     s3.kill()
     hosts.bare()
-    shutil.rmtree(cluster.folder)
-    cluster.folder.mkdir()
+    shutil.rmtree(cluster.directory)
+    cluster.directory.mkdir()
     mirror = safe / "mirror/prod"
     cluster.inv("init", f"--from={mirror}", f"--identity={key.identity}").ok()
     cluster.inv("restore", "latest", "--yes").ok()
     assert kept.keys(cluster) == keys
-    assert (cluster.folder / "pki/ca.pem").read_text() == ca
+    assert (cluster.directory / "pki/ca.pem").read_text() == ca
     assert cluster.inv("snapshot.list", "--json").ok().json()["store"] == str(mirror)

@@ -105,6 +105,6 @@ def test_space_and_upkeep_repair_a_full_database_without_the_store(project, host
         assert fill(hosts, "/same", size=1_000_000) < 500
         cluster.inv(task).failed(5, phrase("the repair is complete"))
         assert not cluster.etcdctl(NAMES[0], "alarm list").strip()
-        kept = sorted(cluster.folder.glob(".etcdops/rescues/*.db"))
+        kept = sorted(cluster.directory.glob(".etcdops/rescues/*.db"))
         assert len(kept) == number
     cluster.inv("restore", str(kept[-1]), "--yes").ok()

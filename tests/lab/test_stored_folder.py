@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from tests.hosts import BARE, VERSION, Hosts, Project, members
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
 from tests.lab.conftest import NewProject
@@ -32,7 +32,7 @@ from tests.lab.postgres import Postgres
 from tests.lab.releases import archives
 from tests.phrases import phrase
 
-NEWER = NEWEST["3.6"]
+NEWER = LATEST_PATCHES["3.6"]
 LOCKED_OUT = phrase("is locked out")
 CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
@@ -50,19 +50,19 @@ def test_init_and_restore_recover_from_a_total_loss(
     run_all(lost, "deploy", "backup", "client.add shop --prefix=/shop/")
     keep_files(lost, "shop")
     lost.inv("snapshot.schedule").ok()
-    with (lost.folder / "config.yaml").open("a") as file:
+    with (lost.directory / "config.yaml").open("a") as file:
         file.write("\n# by hand\n")
     assert phrase("older than this directory") in lost.inv("status").ok().stderr
     lost.inv("deploy").ok()
     assert phrase("older than this directory") not in lost.inv("status").ok().stderr
     command = way_back(lost)
-    text = (lost.folder / "config.yaml").read_text()
+    text = (lost.directory / "config.yaml").read_text()
     lost.hosts.bare()
-    shutil.rmtree(lost.folder)
+    shutil.rmtree(lost.directory)
 
     new = elsewhere(lost, safe / "laptop")
     assert "inv restore latest" in new.inv(*command).ok().stdout
-    assert (new.folder / "config.yaml").read_text() == text
+    assert (new.directory / "config.yaml").read_text() == text
     new.inv("restore", "latest", "--yes").ok()
     assert gets_in(new, "shop")
     assert new.hosts.sh(HOST, "systemctl is-active etcdops-backup.timer") == "active"
@@ -93,7 +93,7 @@ def test_outdated_directory_does_no_silent_harm(
     before = new.inv("backup", "--json").ok().json()["name"]
     run_all(new, "client.renew patroni --password", "client.revoke laptop --yes")
     run_all(new, "auth-enable --yes", "backup")
-    password = (new.folder / "pki/clients/patroni/password").read_text().strip()
+    password = (new.directory / "pki/clients/patroni/password").read_text().strip()
     log_in = f"--user=patroni:{password} put /service/a 1"
     assert phrase("old password of") + " patroni" in old.inv("status").stderr
     assert phrase("is an old copy") in old.inv("client.renew", "patroni").ok().stderr
@@ -150,7 +150,7 @@ def test_restore_from_a_directory_with_old_cas_reports_a_lockout(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "client.add shop --prefix=/shop/", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
-    (old.folder / "pki/notes").write_text("keeps it from being fast-forwarded")
+    (old.directory / "pki/notes").write_text("keeps it from being fast-forwarded")
     run_all(new, "rotate-ca --yes", "client.renew")
     keep_files(new, "shop")
     new.hosts.bare()
@@ -171,7 +171,7 @@ def test_directory_for_other_hosts_is_stored_only_after_a_restore(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "auth-enable --yes", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
-    (old.folder / "pki/notes").write_text("keeps it from being fast-forwarded")
+    (old.directory / "pki/notes").write_text("keeps it from being fast-forwarded")
     new.inv("client.add", "patroni").ok()
     records = {*safe.glob("store/folder/*")}
     other = elsewhere(new, safe / "other")
@@ -207,10 +207,10 @@ def test_dry_run_in_a_clone_shows_every_change_to_a_host(
     run_all(new, "deploy", "snapshot.schedule", "export-metrics")
     run_all(new, "client.add shop --prefix=/shop/", "client.revoke shop --yes")
     clone = elsewhere(new, safe / "clone")
-    original = (new.folder / "config.yaml").read_text()
+    original = (new.directory / "config.yaml").read_text()
 
     def plan(key: str = "", value: str = "", where: Project = clone) -> str:
-        (where.folder / "config.yaml").write_text(original)
+        (where.directory / "config.yaml").write_text(original)
         if key:
             where.inv("config", key, value).ok()
         document = where.inv("deploy", "--dry-run", "--json").ok().json()
@@ -244,13 +244,13 @@ def test_dry_run_in_a_clone_shows_every_change_to_a_host(
         ("cluster.wal_dir", "/srv/wal", "inv replace-member"),
         ("members", json.dumps(members(HOST, "etcd02")), "inv add-member"),
     ]:
-        (clone.folder / "config.yaml").write_text(original)
+        (clone.directory / "config.yaml").write_text(original)
         clone.inv("config", key, value).ok()
         clone.inv("deploy", "--dry-run", "--json").failed(3, way)
-    assert not (clone.folder / "pki").exists()
+    assert not (clone.directory / "pki").exists()
     assert paths.SERVER in plan("pki.names", "[lb.example]", new)
 
-    (new.folder / "pki/ca-key.pem").chmod(0o644)  # as after a checkout
+    (new.directory / "pki/ca-key.pem").chmod(0o644)  # as after a checkout
     assert plan(where=new) == ""
     run_all(new, "config backup.schedule.every 1h", "config notify.command date")
     new.as_planned("deploy")
@@ -318,7 +318,7 @@ def test_patroni_reconnects_with_its_existing_files_after_a_restore(
         assert {*safe.glob("store/*.json")} == backups
         since = time.time_ns()
         hosts.each(BARE)
-        shutil.rmtree(lost.folder)
+        shutil.rmtree(lost.directory)
         hosts.eventually(postgres.is_read_only, 90)
 
         new = elsewhere(lost, safe / "laptop")

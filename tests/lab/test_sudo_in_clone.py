@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     """Yield a directory that every user can enter, unlike pytest's tmp_path."""
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)
@@ -27,13 +27,13 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture
-def root(folder: Path) -> Newcomer:
-    return Newcomer(folder / "root")
+def root(directory: Path) -> Newcomer:
+    return Newcomer(directory / "root")
 
 
 @pytest.fixture
-def owner(folder: Path) -> Newcomer:
-    return Newcomer(folder / "owner", NOBODY)
+def owner(directory: Path) -> Newcomer:
+    return Newcomer(directory / "owner", NOBODY)
 
 
 @pytest.fixture

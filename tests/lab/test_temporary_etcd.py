@@ -19,9 +19,9 @@ from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.paths import ROOT
 from etcdops.recovery.execution import restored_snapshot
 from etcdops.recovery.replay import temporary_etcd
-from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdFailed
-from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.replay.rewind import rewind
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
@@ -41,12 +41,12 @@ with running(ReplaySite(*sys.argv[1:]), None, Path(sys.argv[-1])):
 """
 
 
-def processes_in(folder: Path) -> dict[str, int]:
-    """Return the PIDs, by name, of processes that run in or below ``folder``."""
+def processes_in(directory: Path) -> dict[str, int]:
+    """Return the PIDs, by name, of processes that run in or below ``directory``."""
     pids = {}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # The process may have exited since the listing.
-            if (process / "cwd").readlink().is_relative_to(folder):
+            if (process / "cwd").readlink().is_relative_to(directory):
                 pids[(process / "comm").read_text().strip()] = int(process.name)
     return pids
 
@@ -78,7 +78,7 @@ def test_replay_stops_right_after_the_target_revision(live: Recorded) -> None:
 def test_replay_switches_release_where_the_cluster_did(
     live: Recorded, other: str, capsys
 ) -> None:
-    programs = programs_of(live.sites, other)
+    programs = programs_of(live.locator, other)
     live.put("/a")
     live.back_up()
     live.put("/b")
@@ -117,9 +117,11 @@ def test_keys_are_changed_despite_users_and_alarms(live: Recorded) -> None:
     with live.full():
         later = live.snapshot("later")
     result = later.path.with_name("result.db")
-    saved, short_lived = rewind(live.sites, later, revision)
+    saved, short_lived = rewind(live.locator, later, revision)
     assert short_lived == len(held_in(saved.path)["leases"]) == 1
-    with editing(live.sites, restored_snapshot.rewritten(later, saved)) as editor:
+    with edit_snapshot(
+        live.locator, restored_snapshot.edited_snapshot(later, saved)
+    ) as editor:
         editor.replace(b"/pg/", {b"/pg/config": b"paused"})
         editor.drop_history()
         count = editor.save(result).keys
@@ -142,7 +144,7 @@ def test_rewind_restores_key_revisions_and_versions(live: Recorded) -> None:
         live.put(f"/{number % 7}", "v" * 1500)
     later = live.snapshot("later")
     for then in (*earlier, later):
-        saved, _ = rewind(live.sites, later, then.info.revision)
+        saved, _ = rewind(live.locator, later, then.info.revision)
         assert held_in(saved.path) == held_in(then.path)
         assert saved.keys == min(then.info.revision - 1, 7)
 
@@ -150,18 +152,18 @@ def test_rewind_restores_key_revisions_and_versions(live: Recorded) -> None:
     assert live.send("kv/compaction", {"revision": 2, "physical": True})
     later = live.snapshot("compacting")
     with Database(later.path) as db, later.path.open("r+b") as file:
-        file.seek(db.place_of(b"meta", b"scheduledCompactRev"))
+        file.seek(db.value_offset(b"meta", b"scheduledCompactRev"))
         file.write((200).to_bytes(8))
-    saved, _ = rewind(live.sites, later, 251)
+    saved, _ = rewind(live.locator, later, 251)
     assert held_in(saved.path)["keys"] == held_in(earlier[-1].path)["keys"]
 
 
 @pytest.mark.parametrize("version", [VERSION])
 def test_leases_do_not_expire_and_a_crash_is_reported(live: Recorded) -> None:
-    work = live.sites.work
-    with temporary_etcd.running(live.sites.find(VERSION), None, work) as etcd:
-        grant = own_request("lease grant", (1, 2), (2, 7))
-        etcd.apply([grant, own_request("put", (1, b"/a"), (3, 7))])
+    work = live.locator.work
+    with temporary_etcd.running(live.locator.find(VERSION), None, work) as etcd:
+        grant = root_request("lease grant", (1, 2), (2, 7))
+        etcd.apply([grant, root_request("put", (1, b"/a"), (3, 7))])
         assert live.send("lease/grant", {"ID": 7, "TTL": 6})
         Hosts.eventually(lambda: "leases" not in live.etcd.ask("lease/leases", {}))
         etcd.apply([b""])
@@ -173,7 +175,7 @@ def test_leases_do_not_expire_and_a_crash_is_reported(live: Recorded) -> None:
 
 @pytest.mark.parametrize("version", [VERSION])
 def test_temporary_etcd_is_removed_after_any_signal(live: Recorded) -> None:
-    work = live.sites.work
+    work = live.locator.work
     argv = [sys.executable, "-c", WAITS, VERSION, live.etcd.programs, work]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     for number in (signal.SIGINT, signal.SIGHUP, signal.SIGKILL):
@@ -190,15 +192,17 @@ def test_history_that_would_fill_the_quota_is_dropped(live: Recorded) -> None:
         live.put("/a", "v" * 1_000_000)
     full = live.snapshot("full")
     keys = held_in(full.path)["keys"]
-    run = live.sites.run
+    run = live.locator.run
     run.config = config(VERSION, settings={"quota-backend-bytes": 20 << 20})
-    executor = SimpleNamespace(backups=SimpleNamespace(run=run), sites=live.sites)
-    with editing(live.sites, full) as editor:
+    executor = SimpleNamespace(backups=SimpleNamespace(run=run), locator=live.locator)
+    with edit_snapshot(live.locator, full) as editor:
         saved = editor.save(full.path.with_name("replayed.db"))
     assert saved.info.size > 20_000_000
     smaller = restored_snapshot._within_quota(executor, saved)
     assert smaller.info.size < 2_000_000
     assert held_in(smaller.path)["keys"] == keys
     # An interrupted restore recognizes its data by this fingerprint.
-    first, second = (restored_snapshot.rewritten(full, one) for one in (saved, smaller))
+    first, second = (
+        restored_snapshot.edited_snapshot(full, one) for one in (saved, smaller)
+    )
     assert first.fingerprint == second.fingerprint

@@ -43,10 +43,10 @@ def minio(hosts: Hosts, tmp_path: Path) -> Iterator[Minio]:
 
 def machine(hosts: Hosts, minio: Minio, user: str, **backup: Any) -> Project:
     """Create a project that represents a machine with the credentials of ``user``."""
-    folder = minio.folder / user
-    folder.mkdir()
+    directory = minio.directory / user
+    directory.mkdir()
     backup["s3"] = {"bucket": BUCKET, "prefix": "etcd/prod", "endpoint": minio.url}
-    project = Project(hosts, folder, members=members("etcd01"), backup=backup)
+    project = Project(hosts, directory, members=members("etcd01"), backup=backup)
     project.env |= {
         "AWS_ACCESS_KEY_ID": user,
         "AWS_SECRET_ACCESS_KEY": SECRET,
@@ -59,7 +59,7 @@ def snapshots(bucket: Any) -> list[Any]:
     return [file for file in bucket.objects.all() if ".db" in file.key]
 
 
-def copy_as_it_was(minio: Minio, when: datetime, folder: Path) -> None:
+def copy_as_it_was(minio: Minio, when: datetime, directory: Path) -> None:
     remote = {
         "TYPE": "s3",
         "PROVIDER": "Minio",
@@ -68,9 +68,9 @@ def copy_as_it_was(minio: Minio, when: datetime, folder: Path) -> None:
         "SECRET_ACCESS_KEY": SECRET,
     }
     env = {f"RCLONE_CONFIG_ADMIN_{name}": value for name, value in remote.items()}
-    env |= {"PATH": f"{sys.prefix}/bin", "HOME": str(folder)}
+    env |= {"PATH": f"{sys.prefix}/bin", "HOME": str(directory)}
     command = re.sub(r"=\S+Z", f"={when:%FT%T.%fZ}", COPY)
-    subprocess.run(command.split(), cwd=folder, env=env, check=True, timeout=60)
+    subprocess.run(command.split(), cwd=directory, env=env, check=True, timeout=60)
 
 
 def test_locked_bucket_survives_a_compromised_control_machine(
@@ -118,7 +118,7 @@ def test_locked_bucket_survives_a_compromised_control_machine(
     assert snapshots(bucket) == []
     hosts.bare()
 
-    copy_as_it_was(minio, before, second.folder)
+    copy_as_it_was(minio, before, second.directory)
     second.config["backup"] = {"dir": "recovered", "age": keys.model_dump()}
     second.write()
     second.inv("restore", "latest", "--yes").ok()

@@ -90,10 +90,10 @@ def test_restore_after_a_total_loss_skips_a_damaged_backup(
 
     (tmp_path / "empty").mkdir()
     new = Project(hosts, tmp_path / "empty")
-    (new.folder / "config.yaml").unlink()
-    shutil.copy(key.identity, new.folder / "age.txt")
+    (new.directory / "config.yaml").unlink()
+    shutil.copy(key.identity, new.directory / "age.txt")
     init, restore = recipe_for_a_lost_folder(
-        {SFTP: str(store), "age.txt": str(new.folder / "age.txt")}
+        {SFTP: str(store), "age.txt": str(new.directory / "age.txt")}
     )
     new.inv(*init).ok()
     # The lab has its own SSH key and cannot download a release.

@@ -29,7 +29,7 @@ def let_in(project: Project, address: str, port: int) -> set[str]:
     The peer port accepts a certificate only from the address that it names, so this
     function cannot test it. The task itself verifies that peers can connect.
     """
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     trust, pair = (
         ("ca", "client")
         if port == 2379

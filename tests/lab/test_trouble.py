@@ -164,7 +164,7 @@ def test_first_deploy_changes_nothing_while_a_host_is_off(
             "ls /etc/etcd /opt/etcd/current /var/lib/etcd 2>/dev/null; true", NAMES[:2]
         ).values()
     ) == {""}
-    assert not (new.folder / "pki").exists()
+    assert not (new.directory / "pki").exists()
     hosts.lab.on("etcd03")
     new.inv("deploy").ok()
     new.healthy()
@@ -205,7 +205,7 @@ def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     new = project(ssh=ssh)
     new.env = env
     subprocess.run(
-        ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", new.folder / "other"],
+        ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", new.directory / "other"],
         check=True,
     )
     each_its_own = "port" in ssh
@@ -216,7 +216,7 @@ def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     assert len(errors) == (len(NAMES) + 1 if each_its_own else 1), errors
     assert all("; " in line for line in errors), errors
     # The password must not be shown. The test's directory name also contains "wrong".
-    assert "wrong" not in done.stderr.replace(str(new.folder), "")
+    assert "wrong" not in done.stderr.replace(str(new.directory), "")
 
 
 @pytest.mark.parametrize(
@@ -226,12 +226,12 @@ def test_changed_host_key_is_rejected(
     project: NewProject, hosts: Hosts, policy: str
 ) -> None:
     new = project(ssh={"host_keys": policy, "known_hosts": "known_hosts"})
-    text = (hosts.folder / "lab/known_hosts").read_text()
+    text = (hosts.directory / "lab/known_hosts").read_text()
     keys = [line.split()[-1] for line in text.splitlines()]
-    (new.folder / "known_hosts").write_text(text.replace(keys[1], keys[0]))
+    (new.directory / "known_hosts").write_text(text.replace(keys[1], keys[0]))
     (error,) = errors_of(new.refuses(4, phrase("host key")))
     assert error.startswith("etcd02: ")
-    assert keys[1] not in (new.folder / "known_hosts").read_text()
+    assert keys[1] not in (new.directory / "known_hosts").read_text()
 
 
 def test_unknown_host_keys_require_accept_new(
@@ -243,10 +243,10 @@ def test_unknown_host_keys_require_accept_new(
     new.config["ssh"]["host_keys"] = "accept-new"
     new.write()
     new.inv("deploy", "--dry-run").ok()
-    known = (new.folder / "known_hosts").read_text()
+    known = (new.directory / "known_hosts").read_text()
     assert all(
         line.split()[-1] in known
-        for line in (hosts.folder / "lab/known_hosts").read_text().splitlines()
+        for line in (hosts.directory / "lab/known_hosts").read_text().splitlines()
     )
 
 
@@ -255,7 +255,7 @@ def test_unknown_host_keys_require_accept_new(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("folder", "options"),
+    ("directory", "options"),
     [
         # The preflight check sees enough space, but the inodes run out.
         ("/opt/etcd", "size=1G,nr_inodes=4,mode=755"),
@@ -263,12 +263,13 @@ def test_unknown_host_keys_require_accept_new(
     ],
 )
 def test_full_disk_during_upload_leaves_no_partial_files(
-    project: NewProject, hosts: Hosts, folder: str, options: str
+    project: NewProject, hosts: Hosts, directory: str, options: str
 ) -> None:
     hosts.bare(releases=False)
     new = project()
     hosts.sh(
-        "etcd02", f"mkdir -p {folder} && mount -t tmpfs -o {options} tmpfs {folder}"
+        "etcd02",
+        f"mkdir -p {directory} && mount -t tmpfs -o {options} tmpfs {directory}",
     )
     new.inv("deploy").failed(4, "etcd02: ", "No space left on device")
     nothing_half_written(hosts)
@@ -281,7 +282,7 @@ def test_full_disk_during_upload_leaves_no_partial_files(
         == ""
     )
     assert set(hosts.each("systemctl is-active etcd; true").values()) == {"inactive"}
-    hosts.sh("etcd02", f"mount -o remount,size=2G,nr_inodes=0 {folder}")
+    hosts.sh("etcd02", f"mount -o remount,size=2G,nr_inodes=0 {directory}")
     new.inv("deploy").ok()
     settled(new)
 
@@ -324,8 +325,8 @@ def test_bad_archive_reaches_no_host(project: NewProject, hosts: Hosts) -> None:
     hosts.bare(releases=False)
     before = hosts.listing()
     for make, sha256, code, words in BAD:
-        (new.folder / "etcd.tar.gz").unlink(missing_ok=True)
-        make(hosts.archive(VERSION), new.folder / "etcd.tar.gz")
+        (new.directory / "etcd.tar.gz").unlink(missing_ok=True)
+        make(hosts.archive(VERSION), new.directory / "etcd.tar.gz")
         with new.changed("release", archive="etcd.tar.gz", sha256=sha256):
             new.inv("deploy").failed(code, words)
         assert hosts.listing() == before, words
@@ -363,18 +364,18 @@ def test_deploy_accepts_a_data_directory_without_a_wal(
     """Simulate an etcd that was killed after creating its first directories."""
     data = "/var/lib/etcd/default.etcd"
     new = project()
-    for name, folder in {"etcd01": "member", "etcd02": "member/snap"}.items():
-        folders = " ".join(
+    for name, directory in {"etcd01": "member", "etcd02": "member/snap"}.items():
+        directories = " ".join(
             (
                 "/var/lib/etcd",
                 data,
-                *(f"{data}/{path}" for path in dict.fromkeys(("member", folder))),
+                *(f"{data}/{path}" for path in dict.fromkeys(("member", directory))),
             )
         )
         hosts.sh(
             name,
             "useradd --system --user-group etcd && install -d -m 700 -o etcd -g etcd"
-            f" {folders}",
+            f" {directories}",
         )
     new.inv("deploy").ok()
     new.healthy()

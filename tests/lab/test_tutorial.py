@@ -70,7 +70,7 @@ def prepare_control_machine(hosts: Hosts) -> None:
         f" echo {address(BACKUP_HOST)} backup.example.net >>/etc/hosts",
     )
     send(hosts, Path("/usr/bin"), ["age-keygen"], "/usr/local/bin")
-    send(hosts, hosts.folder / "lab", ["id_ed25519"], "/root/.ssh")
+    send(hosts, hosts.directory / "lab", ["id_ed25519"], "/root/.ssh")
     archive = hosts.archive(PATCH)
     send(hosts, archive.parent, [archive.name], "/opt")
 

@@ -178,8 +178,8 @@ def kubernetes(
     hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Kubernetes]:
     hosts.bare()
-    folder = tmp_path_factory.mktemp("undo")
-    project = Project(hosts, folder, tls=False, members=members()[:1])
+    directory = tmp_path_factory.mktemp("undo")
+    project = Project(hosts, directory, tls=False, members=members()[:1])
     project.inv("deploy").ok()
     with control_plane.running(project) as cluster:
         yield cluster
@@ -200,8 +200,8 @@ def test_new_volume_is_kept_until_the_operator_deletes_it(
     shop.deploy()
     new = shop.contents()
     volume = shop.get("pvc/data")["spec"]["volumeName"]
-    folder = shop.get(f"pv/{volume}")["spec"]["hostPath"]["path"]
-    hosts.sh(HOST, f"echo 3 >{folder}/price")
+    directory = shop.get(f"pv/{volume}")["spec"]["hostPath"]["path"]
+    hosts.sh(HOST, f"echo 3 >{directory}/price")
 
     kept = shop.undo(shop.flag).ok().stderr
     assert "--overwrite" not in kept
@@ -218,7 +218,7 @@ def test_new_volume_is_kept_until_the_operator_deletes_it(
         assert "object-in-use" in shop.cluster.project.refusal_kinds()
     restart_controllers(shop.cluster)
     assert shop.contents() == new
-    assert hosts.sh(HOST, f"cat {folder}/price") == "3"
+    assert hosts.sh(HOST, f"cat {directory}/price") == "3"
 
     assert shop.type(way_out) == 2
     for name in ("Widget db", "Secret db-password", "PersistentVolumeClaim data"):
@@ -229,8 +229,8 @@ def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
     """The volume's old reclaim policy is Delete, and its claim has been deleted."""
     name = shop.get("pvc/data")["spec"]["volumeName"]
     volume = f"pv/{name}"
-    folder = shop.get(volume)["spec"]["hostPath"]["path"]
-    hosts.sh(HOST, f"echo 3 >{folder}/price")
+    directory = shop.get(volume)["spec"]["hostPath"]["path"]
+    hosts.sh(HOST, f"echo 3 >{directory}/price")
     before = shop.moment()
     retain = '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
     shop.kubectl(f"patch {volume} --patch='{retain}'")
@@ -246,7 +246,7 @@ def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
     printed = shop.undo(shop.flag, "--object=pvc/data", before).ok().stderr
     assert shop.type(printed) == 1
     hosts.eventually(lambda: shop.get("pvc/data")["status"]["phase"] == "Bound")
-    assert hosts.sh(HOST, f"cat {folder}/price") == "3"
+    assert hosts.sh(HOST, f"cat {directory}/price") == "3"
 
 
 def test_nothing_is_written_into_a_deleted_namespace(shop):

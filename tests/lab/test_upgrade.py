@@ -44,7 +44,7 @@ def test_upgrade_from_3_4_to_3_7_and_downgrade_to_3_5(
         "experimental-compaction-batch-limit": 500
     }
     assert left(new) == (0, 0)
-    assert len(list((new.folder / "backups").glob("*.db"))) == 6
+    assert len(list((new.directory / "backups").glob("*.db"))) == 6
 
 
 def of_3_5(project: NewProject, hosts: Hosts, old: str) -> Project:

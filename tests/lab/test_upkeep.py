@@ -77,21 +77,21 @@ def test_upkeep_collects_a_members_backup_into_the_store(
 
 def backdate_certificates(project: Project, age: timedelta) -> None:
     """Reissue the certificates in pki.dir and on the hosts as of ``age`` ago."""
-    pki = project.folder / "pki"
+    pki = project.directory / "pki"
     for path in [*pki.rglob("*.pem")]:
         if path.stem.removesuffix("-key") in {"server", "peer", "client"}:
             path.unlink()
-    config = load_config(project.folder / "config.yaml")
+    config = load_config(project.directory / "config.yaml")
     keystore = Keystore(pki, config.pki)
     issued = datetime.now(UTC) - age
     make_leaves(keystore, config.members, issued)
     certificate.issue(keystore, Application(name="shop", prefix="/shop/"), issued)
     for name in NAMES:
-        folder = pki / MEMBERS / name
+        directory = pki / MEMBERS / name
         for role, path in (("server", paths.SERVER), ("peer", paths.PEER)):
             # On a host, a certificate and its key share one file.
-            pem = (folder / f"{role}.pem").read_text()
-            pem += (folder / f"{role}-key.pem").read_text()
+            pem = (directory / f"{role}.pem").read_text()
+            pem += (directory / f"{role}-key.pem").read_text()
             write = f"printf %s '{pem}' >{path}; sha256sum {path} >>{paths.WRITTEN}"
             project.hosts.sh(name, write)
 
@@ -101,7 +101,7 @@ def test_short_lived_certificates_are_renewed_at_half_their_lifetime(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = project(pki=TWO_HOURS)
-    pki = new.folder / "pki"
+    pki = new.directory / "pki"
     old_authorities(pki)
     new.inv("deploy").ok()
     new.inv("client.add", "shop", "--prefix=/shop/").ok()

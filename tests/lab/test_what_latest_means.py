@@ -41,9 +41,9 @@ def deployed(project: NewProject, **backup: object) -> Project:
     return cluster
 
 
-def new_folder(hosts: Hosts, folder: Path, store: Path, host: str) -> Project:
-    folder.mkdir()
-    return Project(hosts, folder, members=members(host), backup={"dir": str(store)})
+def new_folder(hosts: Hosts, directory: Path, store: Path, host: str) -> Project:
+    directory.mkdir()
+    return Project(hosts, directory, members=members(host), backup={"dir": str(store)})
 
 
 def test_a_rehearsal_in_a_copy_of_the_store_does_not_become_latest(
@@ -89,7 +89,7 @@ def test_take_over_needs_the_flag_and_production_can_reverse_it(
         )
         (init,) = re.findall(r"(init --from=.*) ADDRESS\.\.\.", refused.stderr)
         staging = new_folder(hosts, tmp_path / "staging", tmp_path, SPARE)
-        (staging.folder / "config.yaml").unlink()
+        (staging.directory / "config.yaml").unlink()
         staging.inv(*shlex.split(init), address(SPARE)).ok()
         assert staging.inv("config", "cluster.name").ok().lines == ["staging"]
         other.inv(*task, "--take-over").ok()

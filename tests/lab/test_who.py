@@ -68,9 +68,9 @@ def test_every_write_has_the_right_client(
     new.inv("deploy").ok()
     for client in ("shop", "blog"):
         new.inv("client.add", client, f"--prefix=/{client}/").ok()
-        folder = new.folder / "pki/clients" / client
+        directory = new.directory / "pki/clients" / client
         for name in FILES:
-            hosts.put(NAMES[0], f"/etc/{client}/{name}", (folder / name).read_text())
+            hosts.put(NAMES[0], f"/etc/{client}/{name}", (directory / name).read_text())
     check(new, hosts)
     new.inv("remove-member", NAMES[2], "--yes").ok()
     address = new.config["members"][2]["address"]

@@ -37,5 +37,5 @@ LEFT_OUT = {
 
 def has_run(project: Project, tasks: str) -> None:
     """Assert that each of ``tasks`` has succeeded. Dry runs leave no record."""
-    runs = history.past_runs(project.folder / ".etcdops/runs")
+    runs = history.past_runs(project.directory / ".etcdops/runs")
     assert not {*tasks.split()} - {run.task for run in runs if run.exit == 0}

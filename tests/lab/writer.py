@@ -49,7 +49,7 @@ class Client(Background):
 
     def __init__(self, project: Project) -> None:
         super().__init__()
-        self._pki = project.folder / "pki"
+        self._pki = project.directory / "pki"
         self._addresses = [member["address"] for member in project.config["members"]]
 
 

@@ -13,8 +13,8 @@ SHELLCHECK = Path(sys.executable).parent / "shellcheck"
 FOLDERS = ("bench", "dev", "etcdops", "files", "tests")
 SCRIPTS = {
     str(path.relative_to(ROOT))
-    for folder in FOLDERS
-    for path in (ROOT / folder).rglob("*.sh")
+    for directory in FOLDERS
+    for path in (ROOT / directory).rglob("*.sh")
 }
 # Written before this check. Take a script out of that list when you write it anew, and
 # add none.

@@ -18,7 +18,7 @@ import pytest
 from dev import go_modules
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import image
-from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.process import run
 from tests import emulator, hosts
 from tests.emulator import SECONDS
@@ -60,10 +60,10 @@ ip link set tap0 up
 
 
 class Machine:
-    """A project in ``folder`` for a single member on the emulated machine."""
+    """A project in ``directory`` for a single member on the emulated machine."""
 
-    def __init__(self, folder: Path, key: Path, archives: str) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, key: Path, archives: str) -> None:
+        self._folder = directory
         config = {
             "cluster": {
                 "name": "test",
@@ -83,7 +83,7 @@ class Machine:
             },
             "release": {"archive": archives},
         }
-        (folder / "config.yaml").write_text(json.dumps(config, indent=2))
+        (directory / "config.yaml").write_text(json.dumps(config, indent=2))
 
     def inv(self, *words: str) -> Done:
         environment = {
@@ -124,7 +124,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
     hosts.install(TOOLS)
     digest = hashlib.sha256((PACKAGES + CUSTOMIZE).encode()).hexdigest()[:12]
     with hosts.outside():
-        built = make_once(CACHE / "selinux" / digest, SECONDS, "the disk", _build)
+        built = create_once(CACHE / "selinux" / digest, SECONDS, "the disk", _build)
         go_modules.obtain_etcd(OLD, print)
         archives = str(go_modules.obtain_etcd(NEW, print)).replace(NEW, "{version}")
     console = tmp_path / "console.log"

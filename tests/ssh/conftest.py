@@ -70,9 +70,9 @@ def passwd(home: Path, shell: str) -> str:
     return "".join(lines) + "sshd:x:64000:65534::/run/sshd:/usr/sbin/nologin\n"
 
 
-def as_root(shell: str, folder: Path) -> str:
+def as_root(shell: str, directory: Path) -> str:
     """Write a program of the same name that runs ``shell`` with the uid 0."""
-    program = folder / Path(shell).name
+    program = directory / Path(shell).name
     unshare = shutil.which("unshare")
     program.write_text(f'#!/bin/sh\nexec {unshare} --map-root-user {shell} "$@"\n')
     program.chmod(0o755)
@@ -108,9 +108,9 @@ def free_port() -> int:
 
 @dataclass
 class Sshd:
-    """One running sshd; its files are in ``folder``."""
+    """One running sshd; its files are in ``directory``."""
 
-    folder: Path
+    directory: Path
     port: int
     host_key: Path
     process: subprocess.Popen[bytes]
@@ -122,7 +122,7 @@ class Sshd:
 
     @property
     def log(self) -> str:
-        return (self.folder / "log").read_text()
+        return (self.directory / "log").read_text()
 
     def stop(self) -> None:
         self.process.terminate()
@@ -134,16 +134,16 @@ class Ground:
     """Where a test plays: a home folder of its own, the key that every sshd accepts,
     and sshds on demand."""
 
-    folder: Path
+    directory: Path
     key: Path
     started: list[Sshd] = field(default_factory=list)
 
     def keygen(self, name: str, kind: str = "ed25519", passphrase: str = "") -> Path:
-        return keygen(self.folder / name, kind, passphrase)
+        return keygen(self.directory / name, kind, passphrase)
 
     @property
     def known_hosts(self) -> Path:
-        return self.folder / "known_hosts"
+        return self.directory / "known_hosts"
 
     def sshd(
         self,
@@ -158,17 +158,17 @@ class Ground:
         ``shell`` is the login shell of all users but ghost, and ``rc`` what its
         start-up file says.
         """
-        folder = Path(tempfile.mkdtemp(dir=self.folder))
-        folder.chmod(0o755)
+        directory = Path(tempfile.mkdtemp(dir=self.directory))
+        directory.chmod(0o755)
         port = port or free_port()
-        host_keys = host_keys or (keygen(folder / "host_key"),)
-        shutil.copy(f"{self.key}.pub", folder / "authorized_keys")
+        host_keys = host_keys or (keygen(directory / "host_key"),)
+        shutil.copy(f"{self.key}.pub", directory / "authorized_keys")
         lines = [
             *options,
             f"Port {port}",
             "ListenAddress 127.0.0.1",
             *(f"HostKey {path}" for path in host_keys),
-            f"AuthorizedKeysFile {folder}/authorized_keys",
+            f"AuthorizedKeysFile {directory}/authorized_keys",
             "PidFile none",
             "StrictModes no",
             "UsePAM no",
@@ -178,20 +178,20 @@ class Ground:
             "PermitRootLogin yes",
             "LogLevel DEBUG1",
         ]
-        (folder / "config").write_text("\n".join(lines) + "\n")
+        (directory / "config").write_text("\n".join(lines) + "\n")
         for name in (".bashrc", ".zshenv", ".cshrc", ".config/fish/config.fish"):
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_text(rc)
-        (folder / "passwd").write_text(passwd(folder, shell))
-        command = with_passwd(folder / "passwd")
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(rc)
+        (directory / "passwd").write_text(passwd(directory, shell))
+        command = with_passwd(directory / "passwd")
         if IS_ROOT:
             Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
         else:  # as root, it would try to change its user
             command += ["unshare", f"--map-user={os.geteuid()}", "--map-group=0"]
-        command += ["/usr/sbin/sshd", "-D", "-f", str(folder / "config")]
-        command += ["-E", str(folder / "log")]
+        command += ["/usr/sbin/sshd", "-D", "-f", str(directory / "config")]
+        command += ["-E", str(directory / "log")]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL)
-        server = Sshd(folder, port, host_keys[0], process)
+        server = Sshd(directory, port, host_keys[0], process)
         self.started.append(server)
         deadline = time.monotonic() + 10
         while time.monotonic() < deadline:
@@ -234,18 +234,18 @@ def ground(
     # before LOGNAME changes, or all users of this machine would share one such folder
     tmp_path_factory.getbasetemp()
     # Not tmp_path: that is closed to the users which some tests log in as.
-    folder = Path(tempfile.mkdtemp(prefix="etcdops-ssh-"))
-    folder.chmod(0o755)
-    (folder / "home").mkdir()
-    monkeypatch.setenv("HOME", str(folder / "home"))
+    directory = Path(tempfile.mkdtemp(prefix="etcdops-ssh-"))
+    directory.chmod(0o755)
+    (directory / "home").mkdir()
+    monkeypatch.setenv("HOME", str(directory / "home"))
     monkeypatch.setenv("LOGNAME", "somebody")
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     monkeypatch.delenv("ETCDOPS_SUDO_PASSWORD", raising=False)
-    ground = Ground(folder, keygen(folder / "key"))
+    ground = Ground(directory, keygen(directory / "key"))
     yield ground
     for server in ground.started:
         server.stop()
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
 
 
 @pytest.fixture(params=["ssh", "files"])
@@ -254,11 +254,11 @@ def user_config(
 ) -> Callable[[str], None]:
     """Write ~/.ssh/config; KEY stands for the key that every sshd takes. Once `ssh -G`
     reads it, and once paramiko."""
-    home = ground.folder / "home"
+    home = ground.directory / "home"
     if request.param == "ssh":  # which looks for the home folder in /etc/passwd only
-        users = ground.folder / "home-passwd"
+        users = ground.directory / "home-passwd"
         users.write_text(f"root:x:0:0::{home}:/bin/sh\n")
-        program = ground.folder / "bin" / "ssh"
+        program = ground.directory / "bin" / "ssh"
         program.parent.mkdir()
         command = [*with_passwd(users), str(shutil.which("ssh"))]
         program.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
@@ -287,14 +287,14 @@ def agent(
     Before it signs with a key that was added with -c, it runs the file `confirm`, and
     notes the question in `asked`.
     """
-    sock = ground.folder / "agent"
-    helper = ground.folder / "askpass"
+    sock = ground.directory / "agent"
+    helper = ground.directory / "askpass"
     helper.write_text(
-        f'#!/bin/sh\necho "$1" >>{ground.folder}/asked\ncase $1 in *passphrase*) echo'
-        f" secret ;; *) . {ground.folder}/confirm ;; esac\n"
+        f'#!/bin/sh\necho "$1" >>{ground.directory}/asked\ncase $1 in *passphrase*) echo'
+        f" secret ;; *) . {ground.directory}/confirm ;; esac\n"
     )
     helper.chmod(0o755)
-    (ground.folder / "confirm").touch()
+    (ground.directory / "confirm").touch()
     environment = {
         **os.environ,
         "SSH_ASKPASS": str(helper),

@@ -56,7 +56,7 @@ class Sudo:
 
     def __init__(self, ground: Ground, **login: str) -> None:
         self.ground = ground
-        self.bin = ground.folder / "bin"
+        self.bin = ground.directory / "bin"
         self.bin.mkdir()
         self.bin.chmod(0o777)
         (self.bin / "sudo").write_text(SUDO)

@@ -28,8 +28,8 @@ def configure(ground, monkeypatch):
             "members": [member],
             "ssh": {**login, **ssh},
         }
-        (ground.folder / "config.yaml").write_text(json.dumps(config))
-        monkeypatch.setenv("ETCDOPS_CONFIG", str(ground.folder / "config.yaml"))
+        (ground.directory / "config.yaml").write_text(json.dumps(config))
+        monkeypatch.setenv("ETCDOPS_CONFIG", str(ground.directory / "config.yaml"))
 
     return write
 

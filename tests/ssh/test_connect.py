@@ -23,7 +23,11 @@ from paramiko import ProxyCommandFailure
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
 from etcdops.remote.ssh import Fleet
-from etcdops.remote.ssh.ssh_config import ignore_ctrl_c, proxy_command, without_wrapper
+from etcdops.remote.ssh.ssh_config import (
+    ignore_ctrl_c,
+    proxy_command,
+    strip_shell_wrapper,
+)
 from tests.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
@@ -143,9 +147,9 @@ def test_a_key_that_is_not_there(ground: Ground, sshd: Sshd) -> None:
 
 
 def test_file_that_is_no_key(ground: Ground, sshd: Sshd) -> None:
-    (ground.folder / "junk").write_text("junk")
-    error = refused(ground.fleet(sshd.port, key=str(ground.folder / "junk")))
-    tried = f"{ground.folder}/junk (is not a valid private key)"
+    (ground.directory / "junk").write_text("junk")
+    error = refused(ground.fleet(sshd.port, key=str(ground.directory / "junk")))
+    tried = f"{ground.directory}/junk (is not a valid private key)"
     assert (
         error.message == f"login as root refused, tried {tried}; there is no SSH agent"
     )
@@ -161,7 +165,7 @@ def test_key_that_the_host_refuses(ground: Ground, sshd: Sshd) -> None:
 
 
 def test_host_with_the_algorithms_of_fips(ground: Ground) -> None:
-    host_key = ground.folder / "ecdsa_host_key"
+    host_key = ground.directory / "ecdsa_host_key"
     argv = ["ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", host_key]
     subprocess.run(argv, check=True, timeout=60)
     sshd = ground.sshd(
@@ -192,7 +196,7 @@ def test_too_many_keys(ground: Ground, agent: Callable[[Path], None]) -> None:
 
 
 def test_a_login_that_hangs(ground: Ground) -> None:
-    banner = ground.folder / "banner"
+    banner = ground.directory / "banner"
     os.mkfifo(banner)  # sshd waits to read it, until its grace time is over
     server = ground.sshd(f"Banner {banner}", "LoginGraceTime 20")
     error = refused(ground.fleet(server.port, connect_timeout=0.8))
@@ -206,7 +210,7 @@ def test_a_key_with_a_passphrase_is_for_the_agent(
     ground.key = ground.keygen("locked", kind, passphrase="secret")
     server = ground.sshd()
     error = refused(ground.fleet(server.port))
-    empty = f"the agent at {ground.folder}/agent has no keys"
+    empty = f"the agent at {ground.directory}/agent has no keys"
     assert (
         error.message
         == f"login as root refused, tried {ground.key} (has a passphrase); {empty}"
@@ -223,10 +227,10 @@ def test_keys_of_every_kind(ground: Ground, kind: str) -> None:
     server = ground.sshd()
     with ground.fleet(server.port) as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"
-    (ground.folder / "home/.ssh").mkdir()
+    (ground.directory / "home/.ssh").mkdir()
     for name in ("mine", "mine.pub"):
-        (ground.folder / "home" / name).rename(
-            ground.folder / "home/.ssh" / name.replace("mine", f"id_{kind}")
+        (ground.directory / "home" / name).rename(
+            ground.directory / "home/.ssh" / name.replace("mine", f"id_{kind}")
         )
     with Fleet(one(server), no_key(ground), Path, ask=None) as fleet:
         assert fleet["m1"].run("echo in by default").stdout == "in by default\n"
@@ -252,10 +256,10 @@ def test_a_certificate_does_not_hide_its_key(
     subprocess.run(sign, check=True)
     server = ground.sshd(*[f"TrustedUserCAKeys {authority}.pub"] * trusted)
     if trusted:
-        (server.folder / "authorized_keys").write_text("")
+        (server.directory / "authorized_keys").write_text("")
     if held:
         agent(ground.key)
-        ground.key.rename(ground.folder / "moved")
+        ground.key.rename(ground.directory / "moved")
     with Fleet(
         one(server),
         no_key(ground, **({} if held else {"key": str(ground.key)})),
@@ -275,10 +279,10 @@ def test_a_certificate_that_ssh_config_names(
     authority = ground.keygen("authority")
     # enough for two keys and a certificate, which is offered with its own key only
     server = ground.sshd(f"TrustedUserCAKeys {authority}.pub", "MaxAuthTries 3")
-    (server.folder / "authorized_keys").write_text("")
+    (server.directory / "authorized_keys").write_text("")
     sign = ["ssh-keygen", "-q", "-s", authority, "-I", "me", "-n", "root", ground.key]
     subprocess.run(sign, check=True)
-    signed = ground.folder / "signed.pub"
+    signed = ground.directory / "signed.pub"
     Path(f"{ground.key}-cert.pub").rename(signed)
     keys = (ground.keygen("other"), ground.key)
     if held:
@@ -302,7 +306,7 @@ def test_identities_only_keeps_the_agents_other_keys_back(
     agent(ground.key)
     user_config(f"IdentitiesOnly yes\nIdentityFile KEY{suffix}\n")
     # leaves KEY.pub, which says which of the agent's keys is meant
-    ground.key.rename(ground.folder / "moved")
+    ground.key.rename(ground.directory / "moved")
     with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
         fleet["m1"].run("true")
     assert sshd.log.count("publickey test") == 1
@@ -317,14 +321,14 @@ def test_an_agent_that_only_ssh_config_names(
 ) -> None:
     agent(ground.key)
     monkeypatch.delenv("SSH_AUTH_SOCK")
-    (ground.folder / "agent").rename(ground.folder / "home/1Password agent.sock")
+    (ground.directory / "agent").rename(ground.directory / "home/1Password agent.sock")
     user_config('IdentityAgent "~/1Password agent.sock"')
     with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
         fleet["m1"].run("true")
     user_config("IdentityAgent ~/gone")
     message = refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message
     assert message.endswith(
-        f"the agent at {ground.folder}/home/gone does not answer (No such file or"
+        f"the agent at {ground.directory}/home/gone does not answer (No such file or"
         " directory)"
     )
     user_config("IdentityAgent none")
@@ -338,10 +342,10 @@ def test_an_agent_that_asks_has_time_and_asks_only_for_the_right_key(
 ) -> None:
     agent(ground.keygen("stranger"), "-c")
     agent(ground.key, "-c")
-    (ground.folder / "confirm").write_text("sleep 1.5")
+    (ground.directory / "confirm").write_text("sleep 1.5")
     with Fleet(one(sshd), no_key(ground, connect_timeout=0.8), Path, ask=None) as fleet:
         fleet["m1"].run("true")
-    assert (ground.folder / "asked").read_text().count("Allow use of key") == 1
+    assert (ground.directory / "asked").read_text().count("Allow use of key") == 1
 
 
 def test_an_agent_that_does_not_sign_is_named(
@@ -351,19 +355,19 @@ def test_an_agent_that_does_not_sign_is_named(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     agent(ground.key, "-c")
-    (ground.folder / "confirm").write_text("exit 1")
+    (ground.directory / "confirm").write_text("exit 1")
     message = refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message
     assert (
         message
         == "login as root refused, tried the agent's key (the agent refused to sign)"
     )
-    (ground.folder / "confirm").write_text("sleep 3")
-    monkeypatch.setattr("etcdops.remote.ssh.login.SIGNATURE", 0.5)
+    (ground.directory / "confirm").write_text("sleep 3")
+    monkeypatch.setattr("etcdops.remote.ssh.login.AGENT_SIGN_TIMEOUT", 0.5)
     message = refused(
         Fleet(one(sshd), no_key(ground, connect_timeout=0.5), Path, ask=None)
     ).message
     assert message.startswith(
-        f"login as root with the agent's key: the agent at {ground.folder}/agent did"
+        f"login as root with the agent's key: the agent at {ground.directory}/agent did"
         " not sign"
     )
 
@@ -437,9 +441,9 @@ def test_config_yaml_goes_before_ssh_config_where_it_says_something(
     user_config(config.replace("PORT", port).replace("# Host", "Host off\nHost"))
     if "Include" in config:
         user_config("Include conf.d/*\n")
-        (ground.folder / "home/.ssh/conf.d").mkdir()
+        (ground.directory / "home/.ssh/conf.d").mkdir()
         text = ALIAS.replace("PORT", port).replace("KEY", str(ground.key))
-        (ground.folder / "home/.ssh/conf.d/lab").write_text(text)
+        (ground.directory / "home/.ssh/conf.d/lab").write_text(text)
     member = {
         key: value.replace("PORT", port) if isinstance(value, str) else value
         for key, value in member.items()
@@ -472,7 +476,7 @@ def test_four_keys_with_names_like_the_usual_ones(
 ) -> None:
     names = ("id_home", "id_github", "id_work", "id_prod")
     user_config("".join(f"IdentityFile ~/.ssh/{name}\n" for name in names))
-    ground.key.rename(ground.folder / "home/.ssh/id_prod")
+    ground.key.rename(ground.directory / "home/.ssh/id_prod")
     with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
         fleet["m1"].run("true")
 
@@ -485,7 +489,7 @@ def test_tokens_in_the_name_of_a_key(
         "Host localhost\n HostKeyAlias db\n ProxyJump 127.0.0.1\n"
         " IdentityFile ~/.ssh/%k-on-%p\n"
     )
-    shutil.copy(ground.key, ground.folder / f"home/.ssh/db-on-{sshd.port}")
+    shutil.copy(ground.key, ground.directory / f"home/.ssh/db-on-{sshd.port}")
     with Fleet(one(sshd, ssh="localhost"), no_key(ground), Path, ask=None) as fleet:
         fleet["m1"].run("true")
 
@@ -732,7 +736,7 @@ def test_proxy_command_that_fails(
     failure = ProxyCommandFailure(
         " ".join(shlex.split(ignore_ctrl_c("cat -"))), "Broken pipe"
     )
-    assert without_wrapper(str(failure)) == str(
+    assert strip_shell_wrapper(str(failure)) == str(
         ProxyCommandFailure("cat -", "Broken pipe")
     )
 

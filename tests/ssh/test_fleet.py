@@ -242,7 +242,7 @@ def test_ctrl_c_ends_everything_at_once(
         speak(b"", False),
         speak(b"SSH-2.0-mute\r\n", False),
     ]
-    started = ground.folder / "started"
+    started = ground.directory / "started"
     command = [
         sys.executable,
         "-c",

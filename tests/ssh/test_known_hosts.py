@@ -13,7 +13,7 @@ import pytest
 
 from etcdops.errors import HostError
 from etcdops.remote.ssh import known_hosts
-from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_name, parse
+from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name, parse
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -122,7 +122,7 @@ def test_names_hashed_by_openssh(tmp_path: Path) -> None:
     [("Host1", 22, "host1"), ("fd00::1", 2222, "[fd00::1]:2222")],
 )
 def test_known_name(host: str, port: int, name: str) -> None:
-    assert known_name(host, port) == name
+    assert known_hosts_name(host, port) == name
 
 
 @pytest.mark.parametrize(

@@ -140,8 +140,8 @@ def test_quotes_that_every_shell_reads_the_same_way() -> None:
 def test_csh_does_not_run_lines_of_a_script(ground: Ground, shell: str) -> None:
     server = ground.sshd(shell=path_of(shell))
     with ground.fleet(server.port) as fleet, pytest.raises(HostError) as caught:
-        fleet["m1"].run(f"true\ntouch {ground.folder}/ran\ntrue")
+        fleet["m1"].run(f"true\ntouch {ground.directory}/ran\ntrue")
     assert (
         str(caught.value) == "m1: root cannot run commands here: its login shell is csh"
     )
-    assert not (ground.folder / "ran").exists()
+    assert not (ground.directory / "ran").exists()

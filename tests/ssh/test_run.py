@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from paramiko.channel import Channel
 
 from etcdops.errors import HostError
-from etcdops.remote.ssh import Fleet, Host, Limit, connection, sudo
+from etcdops.remote.ssh import Fleet, Host, TimeoutPolicy, connection, sudo
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -94,7 +94,7 @@ def test_a_script_of_many_lines_runs_as_root_in_a_clean_environment(
         "HOME=/root",
         "LC_ALL=C",
         path,
-        f"PWD={server.folder}",
+        f"PWD={server.directory}",
     ]
     assert (name, uid, done.rc) == ("etcdops", "0", 0)
     assert 0 < done.seconds < 10
@@ -274,7 +274,7 @@ def test_a_host_that_hangs_is_given_up(
 def impatient(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
     """A host whose ssh.command_timeout is a second."""
     monkeypatch.setattr(sudo, "GRACE", 0)
-    monkeypatch.setattr(connection, "LOOK_SECONDS", 0.1)
+    monkeypatch.setattr(connection, "STALL_POLL_INTERVAL", 0.1)
     with ground.fleet(ground.sshd().port, command_timeout=1.0) as fleet:
         yield fleet["m1"]
 
@@ -292,13 +292,19 @@ def test_a_transfer_goes_on_while_bytes_move(
     impatient: Host, script: str, pieces: int
 ) -> None:
     data = bytes(150_000 * pieces)
-    assert impatient.run(script, stdin=data, timeout=Limit.for_transfer()).seconds > 2
+    assert (
+        impatient.run(script, stdin=data, timeout=TimeoutPolicy.for_transfer()).seconds
+        > 2
+    )
 
 
 def test_a_transfer_ends_when_no_byte_moves(impatient: Host) -> None:
     """The time for the host's work is given only once all input is sent."""
-    with_work = Limit(extra=20, is_transfer=True)
-    for stdin, limit in ((b"", Limit.for_transfer()), (bytes(20 * MB), with_work)):
+    with_work = TimeoutPolicy(extra=20, is_transfer=True)
+    for stdin, limit in (
+        (b"", TimeoutPolicy.for_transfer()),
+        (bytes(20 * MB), with_work),
+    ):
         with pytest.raises(
             HostError, match=r"^m1: no byte has moved for 1 s$"
         ) as caught:

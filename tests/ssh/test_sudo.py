@@ -196,10 +196,10 @@ def test_refusals(sudo: Sudo, mode: str, message: str, hint: str) -> None:
 
 
 def test_no_sudo_at_all(ground: Ground) -> None:
-    (ground.folder / "bin").mkdir()
+    (ground.directory / "bin").mkdir()
     for name in ("id", "sh", "env"):
-        (ground.folder / "bin" / name).symlink_to(Path("/usr/bin") / name)
-    server = ground.sshd(f"SetEnv PATH={ground.folder}/bin")
+        (ground.directory / "bin" / name).symlink_to(Path("/usr/bin") / name)
+    server = ground.sshd(f"SetEnv PATH={ground.directory}/bin")
     with (
         ground.fleet(server.port, user="operator") as fleet,
         pytest.raises(HostError) as caught,

@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import UsageError
-from etcdops.remote.ssh.openssh import ask_ssh, split_address
+from etcdops.remote.ssh.openssh import query_ssh, split_address
 from etcdops.remote.ssh.ssh_config import FileConfig, UserConfig, read_user_config
 
 pytestmark = pytest.mark.sshd
 
 
-def write(folder: Path, files: dict[str, str]) -> tuple[Path, Path]:
+def write(directory: Path, files: dict[str, str]) -> tuple[Path, Path]:
     for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text.replace("FOLDER", str(folder)))
-    return folder / "home/config", folder / "etc/ssh_config"
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text.replace("FOLDER", str(directory)))
+    return directory / "home/config", directory / "etc/ssh_config"
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_ssh_says_itself_why_it_refuses_its_files(
 ) -> None:
     user_config("Host db1\n Port 22 # a comment\n Nonsense yes\n")
     if request.node.callspec.params["user_config"] == "files":
-        assert ask_ssh("db1") is None
+        assert query_ssh("db1") is None
         return
     config = UserConfig()
     for _ in range(2):  # the second connection gets the same answer
@@ -203,4 +203,4 @@ def test_another_program_called_ssh_is_not_asked(
     (tmp_path / "ssh").write_text("#!/bin/sh\necho 'Unknown option -G' >&2\nexit 1\n")
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert ask_ssh("db1") is None
+    assert query_ssh("db1") is None

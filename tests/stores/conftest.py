@@ -26,7 +26,7 @@ from botocore.retries.standard import ExponentialBackoff
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.encrypted import EncryptedStore
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store
@@ -41,17 +41,17 @@ SFTP_ONLY = ("Subsystem sftp internal-sftp", "ForceCommand internal-sftp")
 
 @dataclass
 class S3Server:
-    """One running `rclone serve s3`: objects are files in ``folder``, and requests need
+    """One running `rclone serve s3`: objects are files in ``directory``, and requests need
     a valid signature."""
 
-    folder: Path
+    directory: Path
     port: int
     address: str = "127.0.0.1"
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     @property
     def bucket(self) -> Path:
-        return self.folder / BUCKET
+        return self.directory / BUCKET
 
     def start(self) -> None:
         command = [
@@ -69,10 +69,10 @@ class S3Server:
             f"{self.address}:{self.port}",
             "--auth-key",
             f"{KEY},{SECRET}",
-            str(self.folder),
+            str(self.directory),
         ]
-        environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder.parent)}
-        with (self.folder.parent / "rclone.log").open("ab") as log:
+        environment = {"PATH": os.environ["PATH"], "HOME": str(self.directory.parent)}
+        with (self.directory.parent / "rclone.log").open("ab") as log:
             process = subprocess.Popen(
                 command,
                 stdin=subprocess.DEVNULL,
@@ -84,7 +84,7 @@ class S3Server:
         deadline = time.monotonic() + 20
         while time.monotonic() < deadline:
             assert process.poll() is None, (
-                self.folder.parent / "rclone.log"
+                self.directory.parent / "rclone.log"
             ).read_text()
             with (
                 contextlib.suppress(OSError),
@@ -154,7 +154,7 @@ class Place:
     """A store, and the folder that contains its files."""
 
     store: Store
-    folder: Path
+    directory: Path
 
 
 def age(tmp_path: Path) -> AgeSection:
@@ -191,27 +191,30 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
     if "s3" in words:
         server: S3Server = request.getfixturevalue("s3")
         prefix = "etcd/prod" if "prefix" in words else ""
-        store, folder = S3Store(server.section(prefix=prefix)), server.bucket / prefix
-        folder.mkdir(parents=True, exist_ok=True)
+        store, directory = (
+            S3Store(server.section(prefix=prefix)),
+            server.bucket / prefix,
+        )
+        directory.mkdir(parents=True, exist_ok=True)
     elif "sftp" in words:
         own: Ground = request.getfixturevalue("ground")
         sshd = own.sshd(*(SFTP_ONLY if "only" in words else SFTP_ONLY[:1]))
-        folder = own.folder / "backups"
+        directory = own.directory / "backups"
         store = SftpStore(
-            SftpSection(host="127.0.0.1", port=sshd.port, path=str(folder)),
+            SftpSection(host="127.0.0.1", port=sshd.port, path=str(directory)),
             own.ssh(),
             Path,
         )
     else:
-        folder = tmp_path / "backups"
-        store = FolderStore(folder)
+        directory = tmp_path / "backups"
+        store = LocalStore(directory)
     if "gzip" in words:
         keys = {"age": age(tmp_path)} if "age" in words else {}
         section = BackupSection.model_validate({"compress": True, **keys})
         store = CompressedStore(store, section, Path)
     elif "age" in words:
         store = EncryptedStore(store, age(tmp_path), Path)
-    yield Place(store, folder)
+    yield Place(store, directory)
     store.close()
 
 

@@ -18,7 +18,7 @@ from etcdops.recovery.store.archive.wal_archive import (
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.archiver.maintenance import tidy
+from etcdops.tasks.backup.archiver.maintenance import maintain_archive
 from tests.unit.snapshots import NOW, config, no_progress
 from tests.unit.stored_log import ID, base, piece
 
@@ -27,21 +27,21 @@ from tests.unit.stored_log import ID, base, piece
 class Archive:
     """``settings`` are those below ``backup``. Each segment has two entries."""
 
-    folder: Path
+    directory: Path
     settings: dict[str, Any]
     entry: int = 1
 
     @property
     def run(self) -> Run:
-        run = Run(self.folder / "config.yaml")
+        run = Run(self.directory / "config.yaml")
         run.config = config(
-            self.folder, **{"continuous": {"keep": "24h"}} | self.settings
+            self.directory, **{"continuous": {"keep": "24h"}} | self.settings
         )
         run.now = lambda: NOW
         return run
 
     def back_up(self, hours_ago: float) -> Manifest:
-        source = self.folder / "snapshot"
+        source = self.directory / "snapshot"
         source.write_bytes(b"keys")
         manifest = base(self.entry, hours_ago, data=b"keys")
         with open_store(self.run.config) as store:
@@ -54,9 +54,11 @@ class Archive:
                 add_segment(config, store, piece(self.entry + 1, self.entry + 2, age))
                 self.entry += 2
 
-    def tidy(self) -> None:
+    def maintain_archive(self) -> None:
         status = SimpleNamespace(version="3.6.16")
-        tidy(self.run, SimpleNamespace(cluster_id=ID, status=status, time=NOW))
+        maintain_archive(
+            self.run, SimpleNamespace(cluster_id=ID, status=status, time=NOW)
+        )
 
     def scrub(self) -> None:
         with open_repository(self.run) as repository:

@@ -14,10 +14,10 @@ import pytest
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import AgeSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.recovery.store.age_keys import OtherKey
+from etcdops.recovery.store.age_keys import NoMatchingKey
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.factory import open_store
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from tests.stores.conftest import age
 from tests.unit.snapshots import make, no_progress
 
@@ -33,7 +33,7 @@ def refused(work: Callable[[], object], kind: type[OpsError] = UsageError) -> Op
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / "backups"
 
 
@@ -43,17 +43,17 @@ def keys(tmp_path: Path) -> AgeSection:
 
 
 @pytest.fixture
-def store(folder: Path, keys: AgeSection) -> EncryptedStore:
-    return EncryptedStore(FolderStore(folder), keys, Path)
+def store(directory: Path, keys: AgeSection) -> EncryptedStore:
+    return EncryptedStore(LocalStore(directory), keys, Path)
 
 
 def test_stored_file_is_encrypted_and_age_can_read_it(
-    store: EncryptedStore, keys: AgeSection, folder: Path, tmp_path: Path
+    store: EncryptedStore, keys: AgeSection, directory: Path, tmp_path: Path
 ) -> None:
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     (listed,) = store.manifests()
-    data = (folder / f"{manifest.name}.db.age").read_bytes()
+    data = (directory / f"{manifest.name}.db.age").read_bytes()
     assert data.startswith(b"age-encryption.org/v1\n")
     plain = (tmp_path / "source").read_bytes()
     assert plain[1000:1100] not in data
@@ -69,25 +69,25 @@ def test_stored_file_is_encrypted_and_age_can_read_it(
 
 
 def test_without_an_identity_only_fetch_fails(
-    store: EncryptedStore, keys: AgeSection, folder: Path, tmp_path: Path
+    store: EncryptedStore, keys: AgeSection, directory: Path, tmp_path: Path
 ) -> None:
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     for section in (AgeSection(recipients=keys.recipients), None):
-        blind = EncryptedStore(FolderStore(folder), section, Path)
+        blind = EncryptedStore(LocalStore(directory), section, Path)
         (listed,) = blind.manifests()
         error = refused(lambda: blind.fetch(listed, tmp_path / "target", no_progress))  # noqa: B023
         assert "is encrypted" in error.message
         assert "backup.age.identity" in error.hint
     assert not (tmp_path / "target").exists()
     blind.remove(listed)
-    assert [path.name for path in folder.iterdir()] == [".gitignore"]
+    assert [path.name for path in directory.iterdir()] == [".gitignore"]
 
 
 def test_unencrypted_backups_stay_readable(
-    store: EncryptedStore, folder: Path, tmp_path: Path
+    store: EncryptedStore, directory: Path, tmp_path: Path
 ) -> None:
     manifest = make(tmp_path / "source")
-    EncryptedStore(FolderStore(folder), None, Path).add(
+    EncryptedStore(LocalStore(directory), None, Path).add(
         tmp_path / "source", manifest, no_progress
     )
     assert store.manifests() == [manifest]
@@ -95,17 +95,19 @@ def test_unencrypted_backups_stay_readable(
     assert (tmp_path / "target").read_bytes() == (tmp_path / "source").read_bytes()
 
 
-def test_each_of_several_recipients_can_read_it(folder: Path, tmp_path: Path) -> None:
+def test_each_of_several_recipients_can_read_it(
+    directory: Path, tmp_path: Path
+) -> None:
     sections = []
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
         sections.append(age(tmp_path / name))
     both = AgeSection(recipients=[*sections[0].recipients, *sections[1].recipients])
-    EncryptedStore(FolderStore(folder), both, Path).add(
+    EncryptedStore(LocalStore(directory), both, Path).add(
         tmp_path / "source", make(tmp_path / "source"), no_progress
     )
     for number, section in enumerate(sections):
-        store = EncryptedStore(FolderStore(folder), section, Path)
+        store = EncryptedStore(LocalStore(directory), section, Path)
         store.fetch(store.manifests()[0], tmp_path / f"target{number}", no_progress)
         assert (tmp_path / f"target{number}").read_bytes() == (
             tmp_path / "source"
@@ -123,16 +125,16 @@ def test_a_post_quantum_key_beside_the_right_one_does_no_harm(
 
 
 def test_another_key_cannot_read_it(
-    store: EncryptedStore, folder: Path, tmp_path: Path
+    store: EncryptedStore, directory: Path, tmp_path: Path
 ) -> None:
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     (tmp_path / "other").mkdir()
-    stranger = EncryptedStore(FolderStore(folder), age(tmp_path / "other"), Path)
+    stranger = EncryptedStore(LocalStore(directory), age(tmp_path / "other"), Path)
     error = refused(
         lambda: stranger.fetch(
             stranger.manifests()[0], tmp_path / "target", no_progress
         ),
-        OtherKey,
+        NoMatchingKey,
     )
     assert "No matching keys found" in error.message
     assert [path.name for path in tmp_path.iterdir() if "target" in path.name] == []
@@ -234,16 +236,16 @@ backup:
 
 
 def test_missing_pyrage_names_the_command_that_installs_it(
-    keys: AgeSection, folder: Path, monkeypatch: pytest.MonkeyPatch
+    keys: AgeSection, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "pyrage", None)
-    error = refused(lambda: EncryptedStore(FolderStore(folder), keys, Path))
+    error = refused(lambda: EncryptedStore(LocalStore(directory), keys, Path))
     assert (
         error.message
         == "backup.age needs the Python package pyrage, which is not installed"
     )
     assert "--require-hashes" in error.hint
-    EncryptedStore(FolderStore(folder), None, Path)
+    EncryptedStore(LocalStore(directory), None, Path)
 
 
 def test_open_store_follows_config_yaml(tmp_path: Path, keys: AgeSection) -> None:

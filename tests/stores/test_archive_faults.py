@@ -109,11 +109,17 @@ def test_random_faults_cost_no_entry(
                 archiver.last = archive.entry = archive.entry + dice.randrange(3)
                 until_it_works(archiver.copy_after_error)
                 with suppress(OpsError):
-                    dice.choice([archive.tidy, archive.tidy, archive.scrub])()
+                    dice.choice(
+                        [
+                            archive.maintain_archive,
+                            archive.maintain_archive,
+                            archive.scrub,
+                        ]
+                    )()
             faulty.faults = []
             assert not archive.health().damage.files
     archive.write(0)
-    archive.tidy()
+    archive.maintain_archive()
     archive.scrub()
     assert archive.findings() == ""
     assert archive.entries() == {*range(entry_at[30] + 1, archive.entry + 1)}
@@ -141,7 +147,7 @@ def test_nothing_is_deleted_while_a_manifest_cannot_be_read(
     archive.write(0)
     faulty.faults = [only(f"GET {older.document}", fault)]
     with suppress(HostError):
-        archive.tidy()
+        archive.maintain_archive()
     assert archive.entries() == {*range(2, 8)}
 
 
@@ -173,7 +179,7 @@ def test_each_hour_is_bundled_once_if_nothing_may_be_deleted(
     faulty.faults = [only("DELETE .*", Request.forward, 1), only("DELETE .*", DENIED)]
     for _ in range(2):
         with pytest.raises(DeletionRefused):
-            archive.tidy()
+            archive.maintain_archive()
     puts = [times for one, times in faulty.requests.items() if one.startswith("PUT")]
     assert puts == [1, 1]
     assert archive.findings() == ""
@@ -181,7 +187,7 @@ def test_each_hour_is_bundled_once_if_nothing_may_be_deleted(
     faulty.faults = []
     damaged, _ = sorted(s3.bucket.glob("log/*.tar"))
     damaged.write_bytes(damaged.read_bytes().replace(b"X25519", b"X00000"))
-    archive.tidy()
+    archive.maintain_archive()
     kinds = [path.suffix for path in sorted(s3.bucket.glob("log/*"))]
     assert kinds == [".tar", ".age", ".age", ".tar", ".age"]
 
@@ -202,11 +208,11 @@ def test_files_in_glacier_are_named_before_they_are_needed(
     assert "aws s3api restore-object" in archive.findings()
     assert archive.health().window[0][0] == newest.taken
     archive.scrub()
-    archive.tidy()
+    archive.maintain_archive()
     assert segment.exists()
 
     glacier.restored.add(needed.file)
-    archive.tidy()
+    archive.maintain_archive()
     assert not segment.exists()
     assert archive.findings() == ""
     assert archive.health().window[0][0] == needed.taken

@@ -32,8 +32,8 @@ def names(place: Place) -> set[str]:
     """The files in the store's folder, which rclone deletes with the last object, but
     for .gitignore."""
     return (
-        {path.name for path in place.folder.iterdir()} - {".gitignore"}
-        if place.folder.exists()
+        {path.name for path in place.directory.iterdir()} - {".gitignore"}
+        if place.directory.exists()
         else set()
     )
 
@@ -60,7 +60,7 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
         }
     assert listed.model_dump(exclude=changed) == manifest.model_dump(exclude=changed)
     assert names(place) == {f"{manifest.name}.json", listed.file}
-    assert (place.folder / listed.file).stat().st_size == listed.stored_size
+    assert (place.directory / listed.file).stat().st_size == listed.stored_size
     place.store.fetch(listed, target, no_progress)
     assert target.read_bytes() == source.read_bytes()
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
@@ -94,11 +94,11 @@ def test_newest_first_and_remove_deletes_one(place: Place, tmp_path: Path) -> No
 def test_other_files_are_neither_listed_nor_deleted(
     place: Place, tmp_path: Path
 ) -> None:
-    place.folder.mkdir(exist_ok=True, mode=0o700)
+    place.directory.mkdir(exist_ok=True, mode=0o700)
     for name in STRANGERS:
-        (place.folder / name).write_bytes(b"theirs")
-    (place.folder / "prod-20261122T200000Z-r36.db.d").mkdir()
-    (place.folder / "prod-20261122T200000Z-r36.db.d" / "file").write_bytes(b"theirs")
+        (place.directory / name).write_bytes(b"theirs")
+    (place.directory / "prod-20261122T200000Z-r36.db.d").mkdir()
+    (place.directory / "prod-20261122T200000Z-r36.db.d" / "file").write_bytes(b"theirs")
     before = names(place)
     manifest = make(tmp_path / "source", 100)
     place.store.add(tmp_path / "source", manifest, no_progress)
@@ -106,7 +106,7 @@ def test_other_files_are_neither_listed_nor_deleted(
     assert place.store.damaged == []
     place.store.remove(listed)
     assert names(place) == before
-    assert all((place.folder / name).read_bytes() == b"theirs" for name in STRANGERS)
+    assert all((place.directory / name).read_bytes() == b"theirs" for name in STRANGERS)
 
 
 @pytest.mark.parametrize("harm", ["a flipped bit", "cut short", "gone"])
@@ -115,7 +115,7 @@ def test_fetch_of_a_damaged_file_leaves_nothing(
 ) -> None:
     place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     (listed,) = place.store.manifests()
-    file = place.folder / listed.file
+    file = place.directory / listed.file
     data = bytearray(file.read_bytes())
     data[150_000] ^= 1
     if harm == "gone":

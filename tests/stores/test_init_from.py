@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory
@@ -31,7 +31,11 @@ def test_the_folder_comes_back(
     else:
         ground = request.getfixturevalue("ground")
         port = ground.sshd(*SFTP_ONLY).port
-        place = {"host": "127.0.0.1", "port": port, "path": f"{ground.folder}/backups"}
+        place = {
+            "host": "127.0.0.1",
+            "port": port,
+            "path": f"{ground.directory}/backups",
+        }
         settings["ssh"] = ground.ssh().model_dump(exclude_unset=True)
     backup = {kind: place, "age": keys.model_dump(), "include_folder": True}
     first, second = (Run(tmp_path / name / "config.yaml") for name in "ab")
@@ -46,6 +50,6 @@ def test_the_folder_comes_back(
         store.add(source, make(source, 10, cluster="prod"), no_progress)
     assert push(first)
 
-    fetch_directory(second, address_of(first.config), keys.identity, "", "")
+    fetch_directory(second, store_address(first.config), keys.identity, "", "")
     assert second.path.read_bytes() == first.path.read_bytes()
     assert keystore.files(second.keystore) == keystore.files(first.keystore)

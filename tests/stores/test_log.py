@@ -45,7 +45,7 @@ def log(place: Place, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
     backup = {"continuous": {"keep": "7d"}}
     if "age" in request.node.callspec.id:
         backup["age"] = age(tmp_path).model_dump()
-    (place.folder / "log").mkdir(parents=True)
+    (place.directory / "log").mkdir(parents=True)
     log = Log(place, config(tmp_path, **backup))
     for numbers in PIECES:
         add_segment(log.config, place.store, piece(*numbers))
@@ -81,7 +81,7 @@ def test_bundles_have_all_that_their_pieces_had(log: Log) -> None:
 @pytest.mark.parametrize("is_bundled", [False, True])
 def test_damage_takes_one_piece_only(log: Log, is_bundled: bool) -> None:
     damaged = log.files[0]
-    path = log.place.folder / damaged.path
+    path = log.place.directory / damaged.path
     content = bytearray(path.read_bytes())
     content[-10] ^= 1
     path.write_bytes(content)

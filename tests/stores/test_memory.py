@@ -72,7 +72,7 @@ def test_a_large_snapshot_needs_little_memory(
         section = SftpSection(
             host="127.0.0.1",
             port=ground.sshd(*SFTP_ONLY).port,
-            path=str(ground.folder / "backups"),
+            path=str(ground.directory / "backups"),
         )
         ssh: SshSection = ground.ssh()
         store = f"SftpStore({section!r}, {ssh!r}, Path)"

@@ -13,7 +13,7 @@ from etcdops.recovery.repository import expire
 from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.tasks.backup.prune import prune
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
@@ -28,28 +28,28 @@ def archive(tmp_path: Path) -> Archive:
 
 def change_key(archive: Archive) -> str:
     """Returns the old secret key, which is no longer in its file."""
-    old = (archive.folder / "identity.txt").read_text()
-    archive.settings["age"] = age(archive.folder).model_dump()
+    old = (archive.directory / "identity.txt").read_text()
+    archive.settings["age"] = age(archive.directory).model_dump()
     return old
 
 
 def add_key(archive: Archive, key: str) -> None:
-    with (archive.folder / "identity.txt").open("a") as identity:
+    with (archive.directory / "identity.txt").open("a") as identity:
         identity.write(key)
 
 
 def delete(archive: Archive, backup: Manifest) -> None:
     for name in (backup.file, backup.document):
-        (archive.folder / "backups" / name).unlink()
+        (archive.directory / "backups" / name).unlink()
 
 
 def is_backup_due(archive: Archive) -> bool:
-    return bool(archive.health().why_backup_is_due)
+    return bool(archive.health().backup_due_reason)
 
 
 def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
     readable = archive.back_up(2)
-    (archive.folder / "identity.txt").write_text(change_key(archive))
+    (archive.directory / "identity.txt").write_text(change_key(archive))
     archive.entry += 1
     archive.back_up(1)
     archive.write(0)
@@ -66,7 +66,7 @@ def test_the_last_backup_is_gone(archive: Archive) -> None:
     archive.write(2)
     last = archive.back_up(1)
     archive.write(0)
-    store = archive.folder / "backups"
+    store = archive.directory / "backups"
     LastBackup(store=str(store), manifest=last).write(archive.run.config)
     assert archive.findings() == ""
     (store / last.file).unlink()
@@ -88,7 +88,7 @@ def test_a_backup_ends_while_status_looks(archive: Archive) -> None:
 def test_a_machine_without_the_secret_key(archive: Archive) -> None:
     archive.back_up(1)
     archive.write(0)
-    (archive.folder / "identity.txt").unlink()
+    (archive.directory / "identity.txt").unlink()
     assert "the secret key of age cannot be read" in archive.findings()
     del archive.settings["age"]["identity"]
     assert archive.findings() == ""
@@ -117,7 +117,7 @@ def test_the_old_key_is_not_here(archive: Archive, is_lost: bool) -> None:
     key = change_key(archive)
     new = archive.back_up(1.8)
     archive.write(1.7, 0)
-    archive.tidy()
+    archive.maintain_archive()
     archive.scrub()
     (finding,) = archive.findings().splitlines()
     assert f"cannot read 1 backup, the newest {old.name}" in finding
@@ -145,7 +145,7 @@ def test_backups_for_an_old_key_expire(archive: Archive) -> None:
 def test_a_later_segment_for_another_key_is_found(archive: Archive) -> None:
     archive.back_up(2)
     ours = archive.settings["age"]
-    (archive.folder / "identity.txt").write_text(change_key(archive))
+    (archive.directory / "identity.txt").write_text(change_key(archive))
     archive.write(0)
     archive.settings["age"] = ours
     archive.scrub()
@@ -159,7 +159,7 @@ def test_backups_that_note_no_recipients(archive: Archive, for_old_key: int) -> 
     new = [archive.back_up(10 - hour) for hour in range(4 - for_old_key)]
     for backup in (*old, *new):
         as_then = backup.model_copy(update={"recipients": ()})
-        (archive.folder / "backups" / backup.document).write_bytes(as_then.dump())
+        (archive.directory / "backups" / backup.document).write_bytes(as_then.dump())
     assert archive.health().damage.files.keys() == {backup.name for backup in old}
 
 
@@ -176,10 +176,10 @@ def backups(archive: Archive) -> list[Manifest]:
 def test_somebody_else_deletes_what_keep_promises(
     archive: Archive, backups: list[Manifest]
 ) -> None:
-    archive.tidy()
+    archive.maintain_archive()
     assert archive.findings() == ""
     delete(archive, backups[1])
-    archive.tidy()
+    archive.maintain_archive()
     assert "the store no longer goes back to" in archive.findings()
 
 
@@ -188,10 +188,10 @@ def test_a_backup_that_is_put_back_still_has_its_wal(archive: Archive) -> None:
     archive.write(29, 27, 7)
     archive.back_up(6)
     archive.write(0)
-    archive.tidy()
-    manifest = archive.folder / "backups" / old.document
-    away = manifest.rename(archive.folder / "away")
-    archive.tidy()
+    archive.maintain_archive()
+    manifest = archive.directory / "backups" / old.document
+    away = manifest.rename(archive.directory / "away")
+    archive.maintain_archive()
     away.rename(manifest)
     assert archive.health().window == [(old.taken, NOW)]
 
@@ -199,7 +199,7 @@ def test_a_backup_that_is_put_back_still_has_its_wal(archive: Archive) -> None:
 def test_a_damaged_newest_manifest_makes_a_backup_due(archive: Archive) -> None:
     archive.back_up(3)
     archive.entry += 5
-    (archive.folder / "backups" / archive.back_up(2).document).write_text("{")
+    (archive.directory / "backups" / archive.back_up(2).document).write_text("{")
     assert is_backup_due(archive)
     archive.back_up(1)
     assert not is_backup_due(archive)
@@ -208,7 +208,7 @@ def test_a_damaged_newest_manifest_makes_a_backup_due(archive: Archive) -> None:
 def test_a_longer_keep_promises_nothing_that_has_expired(
     archive: Archive, backups: list[Manifest]
 ) -> None:
-    archive.tidy()
+    archive.maintain_archive()
     archive.settings["continuous"] = {"keep": "2h"}
     prune(archive.run, ID)
     archive.settings["continuous"] = {"keep": "7d"}
@@ -221,7 +221,7 @@ def test_clocks_of_hosts_that_jump_ahead_expire_nothing(
 ) -> None:
     here = SimpleNamespace(now=lambda zone: NOW - timedelta(hours=20))
     monkeypatch.setattr(expire, "datetime", here)
-    archive.tidy()
+    archive.maintain_archive()
     assert archive.health().window == [(backups[0].taken, NOW)]
 
 
@@ -240,7 +240,7 @@ def test_the_last_error_of_the_archiver(
     archive.back_up(2)
     archive.write(hours_behind)
     ended = datetime.now(UTC) - timedelta(seconds=seconds_ago)
-    LastTry(ended=ended, error="no key", has_lasted=has_lasted).write(
+    ArchiverRecord(ended=ended, error="no key", has_lasted=has_lasted).write(
         archive.run.config
     )
     assert ("ago: no key" in archive.findings()) is is_shown

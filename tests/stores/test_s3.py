@@ -17,7 +17,7 @@ from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.output.markup import plain
 from etcdops.recovery.store.s3 import S3Store
-from etcdops.recovery.store.s3_errors import refusal
+from etcdops.recovery.store.s3_errors import error_from_response
 from etcdops.recovery.store.store import NoAccess
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import KEY, SECRET
@@ -284,7 +284,7 @@ def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> 
     ],
 )
 def test_the_way_out_is_not_in_the_servers_log(code: str, hint: str) -> None:
-    assert refusal("s3://backups", {"Error": {"Code": code}}).hint == hint
+    assert error_from_response("s3://backups", {"Error": {"Code": code}}).hint == hint
 
 
 def test_boto3_prints_nothing(s3: S3Server) -> None:

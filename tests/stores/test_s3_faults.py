@@ -17,7 +17,12 @@ from etcdops.pki.ca import CA, LeafRequest
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.s3 import S3Store
-from etcdops.recovery.store.store import AT_ONCE, Archived, DeletionRefused, Store
+from etcdops.recovery.store.store import (
+    PREFETCH_BATCH_SIZE,
+    DeletionRefused,
+    InColdStorage,
+    Store,
+)
 from tests.stores.conftest import KEY, SECRET, S3Server
 from tests.stores.faulty_s3 import (
     DENIED,
@@ -84,17 +89,17 @@ def test_a_forbidden_manifest_is_named(
 def test_manifests_are_read_together(
     store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
 ) -> None:
-    for revision in range(2 * AT_ONCE):
+    for revision in range(2 * PREFETCH_BATCH_SIZE):
         manifest = make(tmp_path / "source", 10, revision=revision)
         (tmp_path / "source").rename(s3.bucket / manifest.file)
         (s3.bucket / manifest.document).write_bytes(manifest.dump())
-    together = threading.Barrier(AT_ONCE, timeout=30)
+    together = threading.Barrier(PREFETCH_BATCH_SIZE, timeout=30)
 
     def wait_for_the_others(request: Request) -> None:
         together.wait()
 
     faulty.faults = [only("GET .+", wait_for_the_others)]
-    assert len(store.manifests()) == 2 * AT_ONCE
+    assert len(store.manifests()) == 2 * PREFETCH_BATCH_SIZE
     assert set(faulty.requests.values()) == {1}
 
 
@@ -137,7 +142,7 @@ def test_archived_files_are_known_from_the_listing(
     assert store.manifests() == [backup]
     assert store.files("log") == {"a.tar": 3}
     assert store.archived.keys() == glacier.keys
-    with pytest.raises(Archived, match=backup.file) as caught:
+    with pytest.raises(InColdStorage, match=backup.file) as caught:
         store.fetch(backup, tmp_path / "target", no_progress)
     assert shlex.split(plain(caught.value.message).partition("hours: ")[2]) == [
         *("aws", "s3api", "restore-object", "--bucket=backups"),

@@ -48,25 +48,25 @@ def refused(work: Callable[[], object], kind: type[OpsError] = HostError) -> Ops
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A file system of 2 MiB. Start the sshd after it, or it does not see it."""
-    folder = tmp_path / "small"
-    folder.mkdir()
+    directory = tmp_path / "small"
+    directory.mkdir()
     subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", str(folder)], check=True
+        ["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", str(directory)], check=True
     )
-    yield folder
-    subprocess.run(["umount", "--lazy", str(folder)], check=True)
+    yield directory
+    subprocess.run(["umount", "--lazy", str(directory)], check=True)
 
 
 def test_only_the_owner_can_read_folders_and_files(
     ground: Ground, tmp_path: Path
 ) -> None:
-    folder = ground.folder / "a" / "b"
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(folder))
+    directory = ground.directory / "a" / "b"
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(directory))
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     store.close()
     assert [
         stat.S_IMODE(path.stat().st_mode)
-        for path in (folder.parent, folder, *folder.iterdir())
+        for path in (directory.parent, directory, *directory.iterdir())
     ] == [
         *(0o700, 0o700),
         *(0o600, 0o600),
@@ -80,7 +80,7 @@ def test_a_relative_path_starts_in_the_home_folder(
     store = store_on(ground, sshd)
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
-    assert (sshd.folder / "backups" / manifest.file).exists()
+    assert (sshd.directory / "backups" / manifest.file).exists()
     assert store.where == "sftp://127.0.0.1/backups"
     store.close()
 
@@ -144,9 +144,9 @@ def test_ssh_config_overrides_user_and_port_of_the_members(
     ground: Ground, tmp_path: Path
 ) -> None:
     sshd = ground.sshd(SUBSYSTEM)
-    folder = ground.folder / "home" / ".ssh"
-    folder.mkdir()
-    (folder / "config").write_text(
+    directory = ground.directory / "home" / ".ssh"
+    directory.mkdir()
+    (directory / "config").write_text(
         f"Host vault\n  HostName 127.0.0.1\n  Port {sshd.port}\n  User toor\n"
     )
     store = SftpStore(
@@ -161,9 +161,9 @@ def test_ssh_config_overrides_user_and_port_of_the_members(
 
 def test_connection_through_a_jump_host(ground: Ground, tmp_path: Path) -> None:
     jump, sshd = ground.sshd(), ground.sshd(*SFTP_ONLY)
-    folder = ground.folder / "home" / ".ssh"
-    folder.mkdir()
-    (folder / "config").write_text(
+    directory = ground.directory / "home" / ".ssh"
+    directory.mkdir()
+    (directory / "config").write_text(
         f"Host 127.0.0.1\n  ProxyJump root@localhost:{jump.port}\n"
     )
     store = store_on(ground, sshd)
@@ -183,11 +183,11 @@ def test_server_is_down_and_the_hint_names_the_section(ground: Ground) -> None:
 
 
 def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
-    (ground.folder / "locked").mkdir(mode=0o600)
+    (ground.directory / "locked").mkdir(mode=0o600)
     store = store_on(
         ground,
         ground.sshd(SUBSYSTEM),
-        str(ground.folder / "locked" / "backups"),
+        str(ground.directory / "locked" / "backups"),
         user="operator",
     )
     assert "operator has no permission" in refused(store.manifests).message
@@ -220,7 +220,7 @@ def test_connection_breaks_during_a_transfer(
     ground: Ground, tmp_path: Path, hang_up: Callable[[Sshd], None]
 ) -> None:
     sshd = ground.sshd(SUBSYSTEM)
-    store = store_on(ground, sshd, str(ground.folder / "backups"))
+    store = store_on(ground, sshd, str(ground.directory / "backups"))
     manifest = make(tmp_path / "source", 60_000_000)
 
     def cut(name: str, done: int, total: int) -> None:
@@ -241,7 +241,9 @@ def test_connection_breaks_during_a_transfer(
 
 def test_server_hangs(ground: Ground, tmp_path: Path) -> None:
     sshd = ground.sshd(SUBSYSTEM)
-    store = store_on(ground, sshd, str(ground.folder / "backups"), command_timeout=1.0)
+    store = store_on(
+        ground, sshd, str(ground.directory / "backups"), command_timeout=1.0
+    )
     stopped: list[int] = []
 
     def stop(name: str, done: int, total: int) -> None:
@@ -262,17 +264,17 @@ def test_server_hangs(ground: Ground, tmp_path: Path) -> None:
 def test_a_backup_of_a_member_is_sent_again_after_a_run_was_killed(
     ground: Ground, tmp_path: Path
 ) -> None:
-    folder = ground.folder / "sent"
+    directory = ground.directory / "sent"
     store, manifest = (
-        store_on(ground, ground.sshd(SUBSYSTEM), str(folder)),
+        store_on(ground, ground.sshd(SUBSYSTEM), str(directory)),
         make(tmp_path / "source"),
     )
-    folder.mkdir()
+    directory.mkdir()
     for name in (manifest.file, f"{manifest.name}.json.part"):
-        (folder / name).write_text("a half")
+        (directory / name).write_text("a half")
     store.add(tmp_path / "source", manifest, no_progress)
     store.close()
-    assert {path.name for path in folder.iterdir()} == {
+    assert {path.name for path in directory.iterdir()} == {
         manifest.file,
         f"{manifest.name}.json",
     }
@@ -281,8 +283,8 @@ def test_a_backup_of_a_member_is_sent_again_after_a_run_was_killed(
 def test_unfinished_files_are_deleted_after_a_day(
     ground: Ground, tmp_path: Path
 ) -> None:
-    folder = ground.folder / "backups"
-    folder.mkdir()
+    directory = ground.directory / "backups"
+    directory.mkdir()
     day = 25 * 3600
     ages = {
         "prod-20261120T194924Z-r5.db.part": day,
@@ -290,13 +292,13 @@ def test_unfinished_files_are_deleted_after_a_day(
         "their.part": day,
     }
     for name, seconds in ages.items():
-        (folder / name).touch()
-        os.utime(folder / name, (time.time() - seconds,) * 2)
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(folder))
+        (directory / name).touch()
+        os.utime(directory / name, (time.time() - seconds,) * 2)
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(directory))
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     store.close()
-    assert {path.name for path in folder.iterdir()} - {
+    assert {path.name for path in directory.iterdir()} - {
         manifest.file,
         f"{manifest.name}.json",
     } == {
@@ -316,7 +318,7 @@ def test_changed_bytes_are_found(
 ) -> None:
     from etcdops.remote.ssh.sftp import Sftp
 
-    folder = ground.folder / "backups"
+    directory = ground.directory / "backups"
     write = Sftp.write
 
     def harm(self: Sftp, path: str, chunks: Any) -> None:
@@ -325,11 +327,11 @@ def test_changed_bytes_are_found(
             stream.write(b"x")
 
     monkeypatch.setattr(Sftp, "write", harm)
-    store = store_on(ground, ground.sshd(*options), str(folder))
+    store = store_on(ground, ground.sshd(*options), str(directory))
     manifest = make(tmp_path / "source")
     error = refused(lambda: store.add(tmp_path / "source", manifest, no_progress))
     assert "other bytes were read back" in error.message
-    assert list(folder.iterdir()) == []
+    assert list(directory.iterdir()) == []
     store.close()
 
 

@@ -58,14 +58,14 @@ def slow_link(port: int) -> Iterator[int]:
             relay.shutdown()
 
 
-def there_and_back(store: Store, folder: Path) -> None:
-    manifest = make(folder / "source", SIZE)
+def there_and_back(store: Store, directory: Path) -> None:
+    manifest = make(directory / "source", SIZE)
     with closing(store):
         began = time.monotonic()
-        stored = store.add(folder / "source", manifest, no_progress)
-        store.fetch(stored, folder / "target", no_progress)
+        stored = store.add(directory / "source", manifest, no_progress)
+        store.fetch(stored, directory / "target", no_progress)
     assert time.monotonic() - began > 4 * LIMIT
-    assert (folder / "target").read_bytes() == (folder / "source").read_bytes()
+    assert (directory / "target").read_bytes() == (directory / "source").read_bytes()
 
 
 def test_s3(s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,7 +78,7 @@ def test_s3(s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.sshd
 def test_sftp(ground: Ground, tmp_path: Path) -> None:
     with slow_link(ground.sshd(*SFTP_ONLY).port) as port:
-        folder = str(ground.folder / "backups")
-        section = SftpSection(host="127.0.0.1", port=port, path=folder)
+        directory = str(ground.directory / "backups")
+        section = SftpSection(host="127.0.0.1", port=port, path=directory)
         store = SftpStore(section, ground.ssh(command_timeout=LIMIT), Path)
         there_and_back(store, tmp_path)

@@ -123,9 +123,9 @@ OPERATIONS: list[Change] = [
     lambda run: run.keystore.update(
         NOW, {"clients/a/client": LeafRequest("client", "a")}
     ),
-    lambda run: revocation.add(run.keystore.folder, [1], NOW, for_members=False),
-    lambda run: revocation.add(run.keystore.folder, [2], NOW, for_members=True),
-    lambda run: shutil.rmtree(run.keystore.folder / "members/etcd02"),
+    lambda run: revocation.add(run.keystore.directory, [1], NOW, for_members=False),
+    lambda run: revocation.add(run.keystore.directory, [2], NOW, for_members=True),
+    lambda run: shutil.rmtree(run.keystore.directory / "members/etcd02"),
     lambda run: CaRollover(run.keystore).add_new_cas(NOW),
     _rotate_ca,
 ]

@@ -14,16 +14,16 @@ from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.formats.etcd.restore_state import RestoreState
-from etcdops.formats.etcd.runtime import OWN
+from etcdops.formats.etcd.runtime import MANAGED_UNIT
 from etcdops.formats.etcd.why_down import ServiceFacts
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
-from etcdops.remote.hosts.restart_state import NextStart
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.tasks.applications.api_server import API_SERVER
-from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostCheckup
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
@@ -87,17 +87,17 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         unit_text="",
         database_size=0,
         certificates={},
-        runtime=OWN,
+        runtime=MANAGED_UNIT,
         running={},
         executable="",
         overwritten={},
         data="",
         mounted=False,
-        data_folder=paths.STATE_DIR,
-        log_folder="",
+        data_path=paths.STATE_DIR,
+        wal_path="",
         revocation_list=b"",
         misplaced_data="",
-        in_the_way="",
+        mount_obstacle="",
         free_space=ROOM,
         read_only={},
         wants_reboot="",
@@ -107,7 +107,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         resolved={},
         listeners=(),
         view=View(),
-        next_start=NextStart(),
+        next_start=RestartState(),
     )
     return replace(facts, **known)
 
@@ -122,8 +122,8 @@ def with_restore(facts: HostFacts, restore: RestoreState) -> HostFacts:
 
 
 def with_restores(
-    facts: Answers[HostFacts], restores: Mapping[str, RestoreState]
-) -> Answers[HostFacts]:
+    facts: HostResults[HostFacts], restores: Mapping[str, RestoreState]
+) -> HostResults[HostFacts]:
     """The same hosts, with what ``restores`` have left on some of them."""
     return facts.map(
         lambda fact: with_restore(fact, restores.get(fact.name, RestoreState()))
@@ -175,7 +175,7 @@ def serving(name: str = "etcd01", **known: Any) -> HostFacts:
                 Listener(port, ACTIVE.pid, "etcd") for port in (2379, 2380, 2381)
             ),
             "view": view(name),
-            "next_start": NextStart(has_seen_files=True),
+            "next_start": RestartState(has_seen_files=True),
             **known,
         },
     )
@@ -187,19 +187,21 @@ def examined(
     write_seconds: Sequence[float] = (),
     slow: SlowRequests | None = None,
     **known: Any,
-) -> HostCheckup:
+) -> HostInspection:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
     answered = asked(
         facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED, REJECTIONS
     )
     answered = replace(answered, probed={**answered.probed, **answers})
-    return HostCheckup(**vars(replace(facts, view=answered)), **known)
+    return HostInspection(**vars(replace(facts, view=answered)), **known)
 
 
-def three(make: Callable[[str], HostFacts], *others: HostFacts) -> Answers[HostFacts]:
+def three(
+    make: Callable[[str], HostFacts], *others: HostFacts
+) -> HostResults[HostFacts]:
     """Every host as ``make`` has it, but for ``others``."""
-    return Answers(
+    return HostResults(
         {name: make(name) for name in NAMES} | {other.name: other for other in others}
     )
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from etcdops.formats.etcd import known_bugs, releases
-from etcdops.host_results import Answers
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.host_results import HostResults
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.remote.firewall import ports
 from etcdops.remote.ssh import Fleet
 from tests.unit.fake_host import FakeHosts
@@ -28,8 +28,8 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
         "3.6": "3.6.16",
         "3.7": "3.7.3",
     }.items():
-        monkeypatch.setitem(releases.NEWEST, minor, version)
-    monkeypatch.setattr(known_bugs, "LESSER_BUGS", {})
+        monkeypatch.setitem(releases.LATEST_PATCHES, minor, version)
+    monkeypatch.setattr(known_bugs, "MINOR_BUGS", {})
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +48,9 @@ def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(autouse=True)
 def _no_real_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would be downloaded. tests/lab has the tests that need one."""
-    monkeypatch.setattr(Sites, "find", lambda *_: pytest.fail("it needs a real etcd"))
+    monkeypatch.setattr(
+        EtcdLocator, "find", lambda *_: pytest.fail("it needs a real etcd")
+    )
 
 
 @pytest.fixture
@@ -56,9 +58,9 @@ def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
     """Every ``Fleet`` reaches folders that stand for hosts: see fake_host.py."""
     # Not in tmp_path: root runs the commands as nobody, who cannot enter that.
     with tempfile.TemporaryDirectory(prefix="etcdops-hosts-", dir="/tmp") as name:
-        folder = Path(name).resolve()
-        folder.chmod(0o711)
-        with closing(FakeHosts(folder)) as hosts:
+        directory = Path(name).resolve()
+        directory.chmod(0o711)
+        with closing(FakeHosts(directory)) as hosts:
             monkeypatch.setattr(Fleet, "connect", staticmethod(hosts.connect))
             yield hosts
 
@@ -67,4 +69,4 @@ def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
 def open_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     """No host has a firewall, and none is asked for it."""
     monkeypatch.setattr(ports, "find_closed", lambda run, names: [])
-    monkeypatch.setattr(ports, "read_firewalls", lambda run, names: Answers({}))
+    monkeypatch.setattr(ports, "read_firewalls", lambda run, names: HostResults({}))

@@ -31,7 +31,7 @@ from typing import IO, Any
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Unreachable
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed, sudo
+from etcdops.remote.ssh import CommandResult, sudo
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.connection import OutputReader, Relay
 from tests.unit import build
@@ -70,10 +70,10 @@ FIRST_PID = 5_000_000
 class FakeHost:
     """A fresh host with systemd. All paths are given as the host has them."""
 
-    def __init__(self, folder: Path, name: str) -> None:
+    def __init__(self, directory: Path, name: str) -> None:
         self.is_reachable = True
-        self._folder = folder
-        self._root = folder / "root"
+        self._folder = directory
+        self._root = directory / "root"
         self._pids = itertools.count(FIRST_PID)
         for path in FOLDERS:
             self.path(path).mkdir(parents=True)
@@ -81,12 +81,12 @@ class FakeHost:
         self.put("/proc/sys/kernel/random/boot_id", f"boot-of-{name}\n")
         self.put("/proc/net/tcp")
         self.put("/proc/net/tcp6")
-        (folder / "active").mkdir()
-        (folder / "systemctl.log").touch()
-        (folder / "real").mkdir()
+        (directory / "active").mkdir()
+        (directory / "systemctl.log").touch()
+        (directory / "real").mkdir()
         for program in REAL.split():
-            (folder / "real" / program).symlink_to(_installed(program))
-        shutil.copytree(PROGRAMS, folder / "bin")
+            (directory / "real" / program).symlink_to(_installed(program))
+        shutil.copytree(PROGRAMS, directory / "bin")
         for program in DO_NOTHING:
             self.program(program, "")
 
@@ -155,7 +155,7 @@ class FakeHost:
         if os.geteuid() == 0:
             user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
             _give_to_nobody(self._folder)
-        folder = self._folder
+        directory = self._folder
         return subprocess.Popen(
             [self._with_root(word) for word in argv],
             stdin=subprocess.PIPE,
@@ -164,11 +164,11 @@ class FakeHost:
             bufsize=0,
             cwd=self._root,
             env={
-                "PATH": f"{self.path('/usr/local/bin')}:{folder}/bin:{folder}/real",
+                "PATH": f"{self.path('/usr/local/bin')}:{directory}/bin:{directory}/real",
                 "LC_ALL": "C",
                 "TMPDIR": str(self.path("/tmp")),
                 "ROOT": str(self._root),
-                "FAKE": str(folder),
+                "FAKE": str(directory),
             },
             start_new_session=True,
             **user,
@@ -176,12 +176,12 @@ class FakeHost:
 
 
 class FakeLink:
-    """Stands for ``ssh.link.Link``: runs the commands of a ``FakeHost``."""
+    """Stands for ``ssh.link.SshConnection``: runs the commands of a ``FakeHost``."""
 
     user = "root"
 
     def __init__(self, host: FakeHost) -> None:
-        self.alive = True
+        self.is_alive = True
         self._host = host
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -193,10 +193,10 @@ class FakeLink:
         relay: Relay | None = None,
         first_line: bytes = b"",
         password: bytes = b"",
-        stall: float | None = None,
-    ) -> Completed:
+        stall_timeout: float | None = None,
+    ) -> CommandResult:
         start = time.monotonic()
-        _exec, *words = shlex.split(os.fsdecode(command).removeprefix(sudo.NOT_CSH))
+        _exec, *words = shlex.split(os.fsdecode(command).removeprefix(sudo.CSH_GUARD))
         process = self._host._spawn(words[len(sudo.ENVIRONMENT) :])
         self._processes.append(process)
         chunks = [stdin] if isinstance(stdin, bytes) else stdin
@@ -211,11 +211,13 @@ class FakeLink:
         )
         for stream in streams:
             stream.close()
-        return Completed(process.wait(limit), stdout, stderr, time.monotonic() - start)
+        return CommandResult(
+            process.wait(limit), stdout, stderr, time.monotonic() - start
+        )
 
     def close(self) -> None:
         """End the commands that still run."""
-        self.alive = False
+        self.is_alive = False
         for process in self._processes:
             if process.poll() is None:
                 with contextlib.suppress(ProcessLookupError):
@@ -225,8 +227,8 @@ class FakeLink:
 class FakeHosts(dict[str, FakeHost]):
     """The hosts by the names of their members. Each is made when it is first named."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._folder = directory
         self._links: list[FakeLink] = []
 
     def __missing__(self, name: str) -> FakeHost:
@@ -258,9 +260,9 @@ def _installed(program: str) -> str:
     return path
 
 
-def _give_to_nobody(folder: Path) -> None:
-    for parent, folders, files in os.walk(folder):
-        for name in (".", *folders, *files):
+def _give_to_nobody(directory: Path) -> None:
+    for parent, directories, files in os.walk(directory):
+        for name in (".", *directories, *files):
             # another command may delete it at this moment
             with contextlib.suppress(FileNotFoundError):
                 os.lchown(f"{parent}/{name}", NOBODY, NOBODY)

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 from typing import Any
 
 from etcdops.errors import OpsError
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote import ssh
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from tests.unit.build import NAMES, config
 
-Answer = Completed | OpsError
+Answer = CommandResult | OpsError
 
 
 class FakeFleet(ssh.Fleet):
@@ -32,7 +32,7 @@ class FakeFleet(ssh.Fleet):
         *_: Any,
         **__: Any,
     ) -> Any:
-        return Answers(
+        return HostResults(
             {
                 name: self._result(work, name)
                 for name in (NAMES if names is None else names)
@@ -62,7 +62,7 @@ class Answering(FakeFleet):
         *_: Any,
         **__: Any,
     ) -> Any:
-        return Answers(
+        return HostResults(
             {
                 name: self.results[name]
                 for name in (self.results if names is None else names)
@@ -85,10 +85,12 @@ class Fleet(FakeFleet):
         work: Callable[..., Any],
         names: Sequence[str] | None = None,
         *_: Any,
-        enough: Any = None,
+        stop_when: Any = None,
     ) -> Any:
-        answer = self._away or (Completed(0, "", "", 0.0) if enough else self._answer)
-        return Answers(dict.fromkeys(NAMES if names is None else names, answer))
+        answer = self._away or (
+            CommandResult(0, "", "", 0.0) if stop_when else self._answer
+        )
+        return HostResults(dict.fromkeys(NAMES if names is None else names, answer))
 
 
 def run_of(fleet: Fleet) -> Run:
@@ -98,5 +100,5 @@ def run_of(fleet: Fleet) -> Run:
     return run
 
 
-def ended(stderr: str, code: int = 1) -> Completed:
-    return Completed(code, "", stderr, 0.0)
+def ended(stderr: str, code: int = 1) -> CommandResult:
+    return CommandResult(code, "", stderr, 0.0)

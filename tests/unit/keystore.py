@@ -15,9 +15,11 @@ YEAR = 365 * DAY
 ONE = [Member(name="etcd01", address="198.18.40.11")]
 
 
-def make_ca(store, now, mark="", *, is_new=False, dry_run=False):
+def make_ca(store, now, ca_name_suffix="", *, is_new=False, dry_run=False):
     cas = store.ca_stems(is_new=is_new)
-    return replace(store, mark=mark).update(now, cas=cas, dry_run=dry_run)
+    return replace(store, ca_name_suffix=ca_name_suffix).update(
+        now, cas=cas, dry_run=dry_run
+    )
 
 
 def make_leaves(store, members, now, *, dry_run=False):
@@ -29,8 +31,8 @@ plan_leaves = partial(make_leaves, dry_run=True)
 
 
 def files(store: Keystore) -> dict[str, bytes]:
-    paths = sorted(path for path in store.folder.rglob("[!.]*") if path.is_file())
-    return {str(path.relative_to(store.folder)): path.read_bytes() for path in paths}
+    paths = sorted(path for path in store.directory.rglob("[!.]*") if path.is_file())
+    return {str(path.relative_to(store.directory)): path.read_bytes() for path in paths}
 
 
 def actions(items: list[FileAction]) -> dict[str, str]:

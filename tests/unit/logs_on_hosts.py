@@ -10,7 +10,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.runs.run import Run
@@ -26,11 +26,11 @@ Record = tuple[int, bytes]
 def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
     """What the members say to those who look at the past. They have no WALs."""
 
-    def ask(run: Run, also: Probes) -> Answers[View]:
+    def ask(run: Run, also: Probes) -> HostResults[View]:
         views = [asked(member, *also) for member in members]
-        return Answers(dict(zip(NAMES, views, strict=False)))
+        return HostResults(dict(zip(NAMES, views, strict=False)))
 
-    monkeypatch.setattr(executor, "ask_members", ask)
+    monkeypatch.setattr(executor, "query_members", ask)
     monkeypatch.setattr(executor.rollback, "find", lambda *_: None)
 
 
@@ -60,7 +60,7 @@ def write(
     records: Iterable[Record],
     number: int = 0,
     first: int = 0,
-    folder: str = WAL,
+    directory: str = WAL,
     cluster: int = CLUSTER,
 ) -> None:
     """One file of a WAL. ``DAMAGED`` stands for an entry with a wrong checksum."""
@@ -70,7 +70,7 @@ def write(
     for kind, content in (*head, *records):
         checksum = crc32c(checksum, content) + (kind == wal.DAMAGED)
         data += wal.encode_record(max(kind, wal.ENTRY * (kind < 0)), content, checksum)
-    path = host.path(f"{folder}/{number:016x}-{first:016x}.wal")
+    path = host.path(f"{directory}/{number:016x}-{first:016x}.wal")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data)
     host.program("nice", 'shift 5; exec "$@"')  # and ionice

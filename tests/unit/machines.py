@@ -17,12 +17,12 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import FolderRecord
+from etcdops.recovery.project_dir.records import ProjectRecord
 from etcdops.recovery.project_dir.sync import Syncer, syncing
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory, report
 from tests.unit import keystore, snapshots
@@ -52,7 +52,7 @@ class Machines:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.store = FolderStore(root / "store")
+        self.store = LocalStore(root / "store")
         if (root / "first").exists():  # a copy of a prepared one
             self.text = (root / "first/config.yaml").read_text()
             return
@@ -134,12 +134,12 @@ class Machines:
         recipients = self.run("first").config.backup.age.recipients
         age = AgeSection(recipients=recipients, identity=key and str(self.root / key))
         keys = AgeKeys(age, Path)
-        record = FolderRecord(
+        record = ProjectRecord(
             cluster="test",
             number=number,
-            facts=PublicFacts(),
+            facts=PkiMetadata(),
             encrypted=records.encrypt(files, keys),
-            recipients=tuple(keys.own_keys) or None,
+            recipients=tuple(keys.identity_public_keys) or None,
         )
         records.add_record(self.store, record, keys)
 

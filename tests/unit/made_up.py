@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from etcdops.formats.etcd_files import bbolt
 from etcdops.formats.etcd_files.protobuf import message
-from etcdops.formats.etcd_state.keys import place_of
+from etcdops.formats.etcd_state.keys import encode_revision
 from tests.unit.snapshots import signed
 
 SIZE = 4096
@@ -50,7 +50,7 @@ def snapshot(keys: Mapping[bytes, bytes]) -> bytes:
     leaves = b""
     for revision, (key, value) in enumerate(keys.items(), 2):
         record = message((1, key), (2, revision), (3, revision), (4, 1), (5, value))
-        places.append(place_of(revision))
+        places.append(encode_revision(revision))
         leaves += _leaf(revision, [(places[-1], record)])
     branch = len(keys) + 2
     empty = bbolt.BUCKET_HEADER.pack(0, 0) + bbolt.PAGE.pack(0, bbolt.LEAF, 0, 0)

@@ -21,8 +21,8 @@ from etcdops.formats.etcd_files.protobuf import message, varint
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.kubernetes.encodings import PROTOBUF
 from etcdops.formats.kubernetes.objects import read_objects
-from etcdops.formats.kubernetes.restore_order import Relations
-from etcdops.tasks.keys.history.historical_keys import newest
+from etcdops.formats.kubernetes.restore_order import ObjectGraph
+from etcdops.tasks.keys.history.historical_keys import live_keys
 from tests.unit import snapshots
 
 AFTER_THREE_DELETIONS = 609
@@ -35,16 +35,16 @@ def content() -> bytes:
 
 @cache
 def changes() -> list[KeyValue]:
-    with TemporaryDirectory() as folder:
-        return list(read_changes(snapshots.put(Path(folder, "a.db"), content())))
+    with TemporaryDirectory() as directory:
+        return list(read_changes(snapshots.put(Path(directory, "a.db"), content())))
 
 
 def keys_at(revision: int) -> dict[bytes, KeyValue]:
-    return newest(change for change in changes() if change.changed <= revision)
+    return live_keys(change for change in changes() if change.changed <= revision)
 
 
-def relations(entries: Iterable[KeyValue]) -> Relations:
-    return Relations(read_objects(entries))
+def relations(entries: Iterable[KeyValue]) -> ObjectGraph:
+    return ObjectGraph(read_objects(entries))
 
 
 def made_up(path: str, *owners: str, uid: str = "", dying: bool = False) -> KeyValue:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from etcdops import host_scripts, paths
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 
 ALL = {
     name: program
     for name, program in vars(host_scripts).items()
-    if isinstance(program, ShellProgram)
+    if isinstance(program, HostScript)
 }
 
 
-def functions_of(program: ShellProgram) -> str:
+def functions_of(program: HostScript) -> str:
     """The program without its last script, which calls the functions of the others."""
     return replace(program, scripts=program.scripts[:-1]).text
 

@@ -82,7 +82,7 @@ def no_progress(name: str, done: int, total: int) -> None:
     """Ignores the progress of a transfer."""
 
 
-def config(folder: Path, **backup: Any) -> Config:
+def config(directory: Path, **backup: Any) -> Config:
     """The configuration of the cluster `prod`, with these settings below ``backup``."""
     return Config.model_validate(
         {
@@ -90,11 +90,11 @@ def config(folder: Path, **backup: Any) -> Config:
             "members": [{"name": "etcd01", "address": "192.0.2.1"}],
             "backup": backup,
         },
-        context=folder / "config.yaml",
+        context=directory / "config.yaml",
     )
 
 
 @cache
 def info(name: str = "3.6.16") -> SnapshotInfo:
-    with TemporaryDirectory() as folder:
-        return verify_snapshot(put(Path(folder) / "a.db", content(name)))
+    with TemporaryDirectory() as directory:
+        return verify_snapshot(put(Path(directory) / "a.db", content(name)))

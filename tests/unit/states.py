@@ -20,7 +20,7 @@ from etcdops.formats.etcd_files.wal_entries import (
 from etcdops.formats.etcd_state import snapshots, users
 from etcdops.formats.etcd_state.operations import Transaction
 from etcdops.formats.etcd_state.state import State
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_state.users import UnsupportedRequest
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "states"
 VERSIONS = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
@@ -31,9 +31,9 @@ def content(name: str) -> bytes:
     return lzma.decompress((GOLDEN / f"{name}.xz").read_bytes())
 
 
-def put(name: str, folder: Path) -> Path:
-    (folder / name).write_bytes(content(name))
-    return folder / name
+def put(name: str, directory: Path) -> Path:
+    (directory / name).write_bytes(content(name))
+    return directory / name
 
 
 @contextmanager
@@ -62,8 +62,10 @@ def _apply(state: State, request: Request) -> None:
     if request.kind != "alarm" and not _needs_room(request):
         state.alarms = set()
     with (
-        suppress(Doubt),
-        patch.multiple(users, STABLE_SORT=100, _is_backwards=lambda *_: False),
+        suppress(UnsupportedRequest),
+        patch.multiple(
+            users, MAX_STABLE_SORT_LENGTH=100, _is_empty_range=lambda *_: False
+        ),
     ):
         state.apply(request)
     state.alarms = alarms

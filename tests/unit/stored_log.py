@@ -13,7 +13,7 @@ from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.store.archive.file_names import ArchiveFile, End
+from etcdops.recovery.store.archive.file_names import ArchiveFile, WalPosition
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import RevisionTime
@@ -24,9 +24,9 @@ HERE, THERE = "192.0.2.1", "198.51.100.1"
 HOUR = timedelta(hours=1)
 
 
-def end_at(entry: int, hours_ago: float) -> End:
+def end_at(entry: int, hours_ago: float) -> WalPosition:
     """Each entry has made one revision."""
-    return End(entry, (NOW - hours_ago * HOUR).replace(microsecond=0), entry)
+    return WalPosition(entry, (NOW - hours_ago * HOUR).replace(microsecond=0), entry)
 
 
 def file(first: int, last: int, hours_ago: float, **other: Any) -> ArchiveFile:

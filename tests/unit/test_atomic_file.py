@@ -20,11 +20,11 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError
 from etcdops.recovery.store import fetch_file
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.record import RunRecord
-from etcdops.remote.ssh import Completed
-from etcdops.remote.ssh.clock import steady
+from etcdops.remote.ssh import CommandResult
+from etcdops.remote.ssh.clock import boot_time_seconds
 from etcdops.tasks.status.history import past_run
 from tests.macos import remove_what_is_missing
 from tests.unit.snapshots import manifest, no_progress, put
@@ -65,18 +65,18 @@ def test_backup_on_macos(
     monkeypatch.setattr(os, "fsync", failing(errno.EIO))
     source = tmp_path / "source"
 
-    def send(*, relay: Any, **_: Any) -> Completed:
+    def send(*, relay: Any, **_: Any) -> CommandResult:
         relay[0](b"plain 4\ndata")
         assert macos.wait(10)
-        return Completed(0, "", "", 0.1)
+        return CommandResult(0, "", "", 0.1)
 
     host: Any = SimpleNamespace(name="etcd01")
     fetch_file.fetch_file(host, send, source, no_progress)
-    stored = FolderStore(tmp_path / "backups").add(
+    stored = LocalStore(tmp_path / "backups").add(
         source, manifest(b"data"), no_progress
     )
-    assert FolderStore(tmp_path / "backups").manifests() == [stored]
-    assert steady() > 0
+    assert LocalStore(tmp_path / "backups").manifests() == [stored]
+    assert boot_time_seconds() > 0
 
 
 def test_share_on_macos_is_synced_as_far_as_possible(
@@ -106,7 +106,7 @@ def test_backup_to_a_disk_without_hard_links(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     monkeypatch.setattr(os, "link", failing(number))
-    store = FolderStore(tmp_path)
+    store = LocalStore(tmp_path)
     with workspace(tmp_path) as work:
         stored = store.add(
             put(work / "source", b"data"), manifest(b"data"), no_progress
@@ -179,10 +179,10 @@ def test_git_does_not_offer_secrets(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
     (tmp_path / "prod").mkdir()
     (tmp_path / "prod" / "config.yaml").touch()
-    for folder in ("prod/pki", "prod/pki/next", "prod"):
-        atomic_file.secret_folder(tmp_path / folder)
+    for directory in ("prod/pki", "prod/pki/next", "prod"):
+        atomic_file.create_secret_dir(tmp_path / directory)
         atomic_file.write(
-            [atomic_file.NewFile(tmp_path / folder / "key.pem", b"secret", 0o600)]
+            [atomic_file.NewFile(tmp_path / directory / "key.pem", b"secret", 0o600)]
         )
     # one is enough, and this folder is deleted again
     assert not (tmp_path / "prod/pki/next/.gitignore").exists()

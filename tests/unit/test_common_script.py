@@ -20,11 +20,11 @@ sync() {
 """
 
 
-def run(script: str, folder: Path, program: str = "") -> str:
+def run(script: str, directory: Path, program: str = "") -> str:
     """What the functions print in this folder."""
     return subprocess.run(
         ["sh", "-c", f"{host_scripts.COMMON.text}\n{script}"],
-        cwd=folder,
+        cwd=directory,
         env={"PATH": "/usr/bin:/bin", "PROGRAM": program},
         capture_output=True,
         text=True,

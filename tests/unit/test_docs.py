@@ -45,7 +45,7 @@ IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
 TASKS = set(tasks.ns.task_names)
 BASE = "cluster: {name: a, version: 3.6.14}\nmembers: [{name: a, address: 192.0.2.1}]\n"
 
-NEWEST = tuple(releases.NEWEST.values())
+LATEST_PATCHES = tuple(releases.LATEST_PATCHES.values())
 
 # something else in each message
 STANDS_FOR = r"\.\.\.|/\S+|plain http|\b(?!CA\b)[A-Z]+\b|\b\d[\d.]*|, and "
@@ -62,7 +62,7 @@ def anchors(page: Path) -> set[str]:
     }
 
 
-@pytest.mark.parametrize("version", NEWEST)
+@pytest.mark.parametrize("version", LATEST_PATCHES)
 def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
     assert version in (ROOT / "docs/limits.md").read_text()
 

@@ -30,7 +30,7 @@ PIP = "PYTHON -m pip install 'boto3<2,>=1.40'"
 
 def test_every_extra_is_known() -> None:
     project = tomllib.loads((paths.ROOT / "pyproject.toml").read_text())["project"]
-    assert extras.MODULES.keys() == project["optional-dependencies"].keys()
+    assert extras.EXTRA_MODULES.keys() == project["optional-dependencies"].keys()
 
 
 @pytest.mark.parametrize(
@@ -66,15 +66,15 @@ def test_the_command_fits_the_installation(
     monkeypatch.setenv("PATH", "")
     monkeypatch.setitem(sys.modules, "testinfra", None)  # age is there, verify is not
 
-    hint = plain(extras.extra_missing("s3", "").hint)
+    hint = plain(extras.missing_extra_error("s3", "").hint)
     assert hint == f"run: {command.replace('PYTHON', shlex.quote(sys.executable))}"
 
 
-@pytest.mark.parametrize(("extra", "module"), extras.MODULES.items())
+@pytest.mark.parametrize(("extra", "module"), extras.EXTRA_MODULES.items())
 def test_in_a_clone_only_age_needs_pyrage(extra: str, module: str) -> None:
     """It has no wheel for musl."""
     lock = Path(
-        shlex.split(plain(extras.extra_missing(extra, "").hint))[-1]
+        shlex.split(plain(extras.missing_extra_error(extra, "").hint))[-1]
     ).read_text()
     assert f"{module}==" in lock
     assert ("pyrage==" in lock) == (extra == "age")

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from etcdops import host_scripts
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from tests.unit.shell import ALL, SCRIPTS
 
 
@@ -23,7 +23,9 @@ NAMES = {
     "restore": host_scripts.RESTORE,
     "service": host_scripts.SERVICE,
     "snapshot": host_scripts.SNAPSHOT,
-    "etcd-status": host_scripts.STATUS.given(QUERIES="health").then("report ended 1"),
+    "etcd-status": host_scripts.STATUS.with_variables(QUERIES="health").then(
+        "report ended 1"
+    ),
     "host-facts+etcd-status": host_scripts.FACTS,
     "host-facts+schedule-status+etcd-status": host_scripts.FACTS.including(
         "schedule-status"
@@ -37,9 +39,9 @@ NAMES = {
     'client move-leader "$1"': host_scripts.CLIENT.then(
         '\n  client move-leader "$1"\n:'
     ),
-    "systemctl reboot": ShellProgram().then("# a comment\nsystemctl reboot"),
-    "x" * 80: ShellProgram().then("x" * 81),
-    "": ShellProgram(),
+    "systemctl reboot": HostScript().then("# a comment\nsystemctl reboot"),
+    "x" * 80: HostScript().then("x" * 81),
+    "": HostScript(),
 }
 
 
@@ -50,7 +52,7 @@ def test_the_name_in_the_record_of_a_run(name: str) -> None:
 
 @pytest.mark.parametrize("text", ["", "a  b", "it's", "$(echo x) `echo y`", "a\nb"])
 def test_a_variable_reaches_the_program_as_text(text: str) -> None:
-    program = host_scripts.COMMON.given(TEXT=text).then('printf %s "$TEXT"')
+    program = host_scripts.COMMON.with_variables(TEXT=text).then('printf %s "$TEXT"')
     assert subprocess.check_output(["sh", "-c", program.text], text=True) == text
 
 

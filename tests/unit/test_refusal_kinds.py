@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.errors import HostError, HostsFailed, Refused, refusal_kinds
 from etcdops.paths import ROOT
-from etcdops.remote.runs.record import folder_of
+from etcdops.remote.runs.record import records_dir
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status import history
 
@@ -72,10 +72,10 @@ def test_kinds_are_in_the_record_and_history_does_not_show_them(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(tmp_path / "config.yaml")
-    with pytest.raises(Refused), run.changing("deploy"):
+    with pytest.raises(Refused), run.locked_operation("deploy"):
         run.record_plan([])
         raise TWO_REASONS
-    (record,) = folder_of(run.path).glob("*.jsonl")
+    (record,) = records_dir(run.path).glob("*.jsonl")
     assert json.loads(record.read_text().splitlines()[-1])["refused"] == THEIR_KINDS
     for as_json in (False, True):
         history.history(Run(run.path, json=as_json), record.stem, 1, calls=False)

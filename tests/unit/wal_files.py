@@ -45,7 +45,7 @@ def requests(name: str) -> list[Request]:
     return [request for entry in read(name) if (request := parse_request(entry))]
 
 
-def snapshot(folder: Path, name: str) -> Path:
-    path = folder / f"{name}.db"
+def snapshot(directory: Path, name: str) -> Path:
+    path = directory / f"{name}.db"
     path.write_bytes(lzma.decompress((GOLDEN / f"{name}.db.xz").read_bytes()))
     return path

@@ -46,22 +46,22 @@ HEALTHY_SECONDS = 900.0
 class Machines:
     """Copies of the Vagrantfile and config.yaml, with a private home directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder / "project"
-        self.folder.mkdir()
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory / "project"
+        self.directory.mkdir()
         for name in ("Vagrantfile", "config.yaml"):
-            shutil.copy(ROOT / name, self.folder)
-        self.config: Config = load_config(self.folder / "config.yaml")
+            shutil.copy(ROOT / name, self.directory)
+        self.config: Config = load_config(self.directory / "config.yaml")
         self.names = [member.name for member in self.config.members]
-        self._home = folder / "home"
+        self._home = directory / "home"
         self._home.mkdir()
         self.environment = {
             "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin",
             "HOME": str(self._home),
             "LANG": "C.UTF-8",
-            "ETCDOPS_CONFIG": str(self.folder / "config.yaml"),
+            "ETCDOPS_CONFIG": str(self.directory / "config.yaml"),
             "ETCD_LAB_DRIVER": os.environ.get("ETCD_LAB_DRIVER", "qemu"),
-            "VAGRANT_CWD": str(self.folder),
+            "VAGRANT_CWD": str(self.directory),
             "VAGRANT_DEFAULT_PROVIDER": "libvirt",
             "VAGRANT_CHECKPOINT_DISABLE": "1",
             "VAGRANT_BOX_UPDATE_CHECK_DISABLE": "1",
@@ -69,7 +69,7 @@ class Machines:
 
     def take_release_from(self, archive: Path) -> None:
         """Configure a local release archive, because the test network is offline."""
-        with (self.folder / "config.yaml").open("a") as file:
+        with (self.directory / "config.yaml").open("a") as file:
             file.write(f"release:\n  archive: {archive}\n")
 
     def prepare_for_emulation(self) -> None:
@@ -92,7 +92,7 @@ class Machines:
             "-i",
             *(f"{key}={value}" for key, value in self.environment.items()),
         ]
-        log = self.folder.parent / "vagrant.log"
+        log = self.directory.parent / "vagrant.log"
         try:
             return run(
                 [*clean, "vagrant", *words, "--no-tty"], log=log, seconds=UP_SECONDS
@@ -106,7 +106,7 @@ class Machines:
     def inv(self, *words: str) -> Done:
         """Run ./inv to completion."""
         argv = [ROOT / "inv", *words]
-        process = Process(argv, self.environment, b"", folder=str(self.folder))
+        process = Process(argv, self.environment, b"", directory=str(self.directory))
         return process.end(TASK_SECONDS)
 
     def healthy(self) -> None:
@@ -117,7 +117,7 @@ class Machines:
 
     def host(self, name: str) -> Host:
         """Return a testinfra host that uses Vagrant's SSH configuration and sudo."""
-        path = self.folder / "ssh_config"
+        path = self.directory / "ssh_config"
         if not path.exists():
             path.write_text(self.vagrant("ssh-config"))
         return testinfra.get_host(f"ssh://{name}", ssh_config=str(path), sudo=True)
@@ -147,10 +147,10 @@ def machines() -> Iterator[Machines]:
             shutil.rmtree(PLACE)
 
 
-def brought_up(folder: Path) -> Iterator[Machines]:
+def brought_up(directory: Path) -> Iterator[Machines]:
     """Obtain packages, box and release, then boot in an isolated network."""
     hosts.install(PACKAGES)
-    machines = Machines(folder)
+    machines = Machines(directory)
     with outside():
         machines.inv("lab.box").ok()
         machines.take_release_from(
@@ -160,7 +160,7 @@ def brought_up(folder: Path) -> Iterator[Machines]:
         machines.prepare_for_emulation()
     namespaces = Namespaces()
     try:
-        libvirt = Libvirt(folder / "libvirt")
+        libvirt = Libvirt(directory / "libvirt")
         try:
             try:
                 machines.vagrant("up", "--provider=libvirt")

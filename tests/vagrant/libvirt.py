@@ -52,24 +52,24 @@ _CONTAINED = (
 
 
 class Libvirt:
-    """The daemon, with its state in ``folder``.
+    """The daemon, with its state in ``directory``.
 
     Its bind mounts disappear with the mount namespace in which it was started.
     """
 
-    def __init__(self, folder: Path, seconds: float = 60) -> None:
+    def __init__(self, directory: Path, seconds: float = 60) -> None:
         for path in FOLDERS:
-            ours = folder / path.replace("/", "-").strip("-")
+            ours = directory / path.replace("/", "-").strip("-")
             ours.mkdir(parents=True)
             Path(path).mkdir(parents=True, exist_ok=True)
             subprocess.run(["mount", "--bind", ours, path], check=True)
         for path, line in ACCOUNT.items():
-            copy = folder / Path(path).name
+            copy = directory / Path(path).name
             copy.write_text(f"{Path(path).read_text()}{line}\n")
             subprocess.run(["mount", "--bind", copy, path], check=True)
         for name, text in CONF.items():
             (Path("/etc/libvirt") / name).write_text(text)
-        self._log = folder / "libvirtd.log"
+        self._log = directory / "libvirtd.log"
         with self._log.open("w") as log:
             self._process = subprocess.Popen(
                 [*_CONTAINED, "libvirtd", "--config", "/etc/libvirt/libvirtd.conf"],

@@ -6,7 +6,7 @@ import re
 
 from etcdops.cli import did_you_mean
 from etcdops.cli.task import Run, synced, task
-from etcdops.errors import NeedsCare, UsageError
+from etcdops.errors import NeedsAttention, UsageError
 from etcdops.recovery.project_dir.policy import Sync
 
 
@@ -42,7 +42,7 @@ def backup(
     if file and not re.search(r"[/.]", file):
         raise UsageError(
             f"unknown word '{file}'",
-            hint=did_you_mean.task_for(f"backup {file}") or f"a file is ./{file}",
+            hint=did_you_mean.hint_for_task(f"backup {file}") or f"a file is ./{file}",
         )
     if not follow:
         from etcdops.tasks.backup.backup import backup
@@ -51,7 +51,7 @@ def backup(
             backup(run, file, new_store=new_store, new_timeline=new_timeline)
             if stale := run.sync.stale:
                 message = f"the backup is complete, but {stale.message}"
-                raise NeedsCare(message, hint=stale.hint)
+                raise NeedsAttention(message, hint=stale.hint)
     elif file or new_store or new_timeline or run.json:
         raise UsageError(
             "--follow takes neither a file nor another flag",

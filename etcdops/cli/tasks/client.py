@@ -43,8 +43,8 @@ def add(
     """
     from etcdops.tasks.clients.add import add
 
-    rights = read_only if read_only or read_write else None
-    add(run, name, prefix, for_, csr, read_only=rights)
+    is_read_only = read_only if read_only or read_write else None
+    add(run, name, prefix, for_, csr, read_only=is_read_only)
 
 
 @task("json", read_only=True)

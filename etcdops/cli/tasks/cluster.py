@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from etcdops import paths, program_name
-from etcdops.cli.task import FLAGS, Run, end, synced, task
+from etcdops.cli.task import FLAGS, Run, exit_on_failure, synced, task
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir.policy import Sync
 
@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
 
 @task(
-    takes_several=True,
-    makes_config=True,
+    variadic=True,
+    creates_config=True,
     help={
         "hosts": (
             "Addresses of the members, such as 10.0.0.11,10.0.0.12,10.0.0.13, or with"
@@ -68,7 +68,7 @@ def init(
         run.yes = yes  # not a flag of the task: it would take the lock of the cluster
         source = fetch_directory(run, from_, identity, hosts, name)
         if is_new:
-            program_name.recommend(script)
+            program_name.use_wrapper_script(script)
         report(run, source)
         return
     if of_cluster:
@@ -80,7 +80,7 @@ def init(
     else:
         result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
     if is_new:
-        program_name.recommend(script)
+        program_name.use_wrapper_script(script)
     if hosts.replace(",", "").strip():  # otherwise the addresses are examples
         add_firewall(run)
     run.ui.result(result)
@@ -89,7 +89,7 @@ def init(
 @task(
     "json",
     positional="value",
-    works_alone=True,
+    positionals_optional=True,
     help={
         "key": "Which setting or section, such as backup.dir [list all]",
         "value": "Its new value [show the present one]",
@@ -122,7 +122,7 @@ def config(
     one, whose backups stay behind. docs/config.md explains all settings.
     """
     from etcdops.tasks.config import get_set
-    from etcdops.tasks.config.suggestions import WrongSetting
+    from etcdops.tasks.config.suggestions import InvalidSetting
 
     try:
         if key is None and (unset or value is not None):
@@ -138,20 +138,20 @@ def config(
                 if unset or value is None:
                     get_set.unset(run, key, value, dry_run=dry_run)
                 else:
-                    get_set.change(run, key, value, dry_run=dry_run)
-    except WrongSetting as error:
+                    get_set.set_value(run, key, value, dry_run=dry_run)
+    except InvalidSetting as error:
         run.ui.error(error)
         for suggestion in error.suggestions:
             run.ui.line(suggestion)
-        end(error.exit_code)
+        exit_on_failure(error.exit_code)
 
 
 def _policy_for_setting(key: str) -> Sync:
     """A stale directory may need a change of these settings before it can sync."""
-    from etcdops.config.keys import whole_key
+    from etcdops.config.keys import full_key
     from etcdops.recovery.project_dir.settings import is_per_machine
 
-    key = whole_key(key)
+    key = full_key(key)
     is_for_sync = is_per_machine(key) or key == "backup.include_folder"
     return Sync.LOCAL | Sync.NEVER_BLOCKED if is_for_sync else Sync.LOCAL
 
@@ -205,7 +205,7 @@ def configure(run: Run) -> None:
 
 @task(
     "dry_run",
-    takes_several=True,
+    variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
 )
@@ -219,13 +219,13 @@ def start(run: Run, member: str = "") -> None:
     """
     from etcdops.tasks.deploy.start_stop_restart import start
 
-    start(run, run.config.chosen(member))
+    start(run, run.config.selected_names(member))
 
 
 @task(
     "dry_run",
     "yes",
-    takes_several=True,
+    variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
 )
@@ -239,14 +239,14 @@ def stop(run: Run, member: str = "") -> None:
     """
     from etcdops.tasks.deploy.start_stop_restart import stop
 
-    stop(run, run.config.chosen(member))
+    stop(run, run.config.selected_names(member))
 
 
 @task(
     "dry_run",
     "json",
     "without",
-    takes_several=True,
+    variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only this member, or these [all]"},
@@ -268,7 +268,7 @@ def restart(run: Run, member: str = "") -> None:
 @task(
     "dry_run",
     "json",
-    takes_several=True,
+    variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
     help={
@@ -325,10 +325,10 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     }
     run.ui.details = details
     if from_kubeadm:
-        from etcdops.tasks.adopt.migrate_from_kubeadm import leave_kubeadm
+        from etcdops.tasks.adopt.migrate_from_kubeadm import migrate_from_kubeadm
 
         run.task = "deploy --from-kubeadm"
-        leave_kubeadm(run)
+        migrate_from_kubeadm(run)
     elif deploy(run, before_first=_confirm_empty_cluster, timers=timers):
         from etcdops.tasks.deploy.new_cluster import record_timeline
 
@@ -356,8 +356,8 @@ def _confirm_empty_cluster(run: Run) -> None:
 @task(
     "dry_run",
     "json",
-    takes_several=True,
-    makes_config=True,
+    variadic=True,
+    creates_config=True,
     help={
         "hosts": (
             "Addresses of its hosts, one or all, such as 10.0.0.11,10.0.0.12 [those in"

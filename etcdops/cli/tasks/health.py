@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.cli.task import Run, end, task
+from etcdops.cli.task import Run, exit_on_failure, task
 
 
 @task("json", read_only=True)
@@ -74,11 +74,11 @@ def ssh(run: Run) -> None:
     """
     from etcdops.tasks.status.ssh_task import log_in
 
-    end(log_in(run))
+    exit_on_failure(log_in(run))
 
 
 @task(
-    takes_several=True,
+    variadic=True,
     read_only=True,
     help={
         "member": "Only this member, or these [all]",
@@ -106,7 +106,7 @@ def logs(
     """
     from etcdops.tasks.status.logs import logs
 
-    names = run.config.chosen(member)
+    names = run.config.selected_names(member)
     logs(run, names, lines, since, errors=errors, follow=follow)
 
 
@@ -190,7 +190,7 @@ def verify(run: Run) -> None:
     """
     from etcdops.tasks.doctor.start_verify import verify
 
-    end(verify(run))
+    exit_on_failure(verify(run))
 
 
 @task(
@@ -216,5 +216,5 @@ def history(
     from etcdops.remote.runs import time_args
     from etcdops.tasks.status.history import history
 
-    begin = time_args.take_time(run, since, "--since") if since else None
-    history(run, which, limit, begin, calls=calls)
+    start_time = time_args.parse_and_report(run, since, "--since") if since else None
+    history(run, which, limit, start_time, calls=calls)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.cli.task import FLAGS, Run, end, task
+from etcdops.cli.task import FLAGS, Run, exit_on_failure, task
 from etcdops.errors import UsageError
 
 HEX = "Read and print keys in hexadecimal; with --json also values."
@@ -14,11 +14,11 @@ FROM_SNAPSHOT = {
 }
 
 
-def _refuse_flags(why: str, **flags: object) -> None:
+def _refuse_flags(reason: str, **flags: object) -> None:
     """``UsageError`` if one of these flags was given."""
     for name, value in flags.items():
         if value or value == "":
-            raise UsageError(f"--{name.replace('_', '-')} {why}")
+            raise UsageError(f"--{name.replace('_', '-')} {reason}")
 
 
 @task(
@@ -232,7 +232,7 @@ def watch(run: Run, prefix: str = "") -> None:
     """
     from etcdops.tasks.keys.etcdctl_task import watch
 
-    end(watch(run, prefix))
+    exit_on_failure(watch(run, prefix))
 
 
 @task(words=True)
@@ -257,4 +257,4 @@ def etcdctl(run: Run) -> None:
     """
     from etcdops.tasks.keys.etcdctl_task import etcdctl
 
-    end(etcdctl(run))
+    exit_on_failure(etcdctl(run))

@@ -85,7 +85,7 @@ def remove_member(run: Run, name: str) -> None:
 @task(
     "dry_run",
     "yes",
-    takes_several=True,
+    variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={
         "old": "The name of the lost member",

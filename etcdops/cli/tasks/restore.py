@@ -146,10 +146,10 @@ def restore_keys(
                 "--namespace and --object go without a prefix, --to, --exact and --hex",
                 hint="`inv restore-keys --help`",
             )
-        from etcdops.formats.kubernetes.object_selector import parse_target
+        from etcdops.formats.kubernetes.object_selector import parse_selector
         from etcdops.tasks.restore.restore_objects import restore_objects
 
-        target = parse_target(namespace, object)
+        target = parse_selector(namespace, object)
         restore_objects(
             run,
             target,

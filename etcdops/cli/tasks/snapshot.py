@@ -15,10 +15,10 @@ def _is_key_prefix(word: str) -> bool:
     """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
     if not word.startswith("/") or word.endswith((".db", ".db.gz", ".age")):
         return False
-    from etcdops.recovery.data_dir.files import members_in
+    from etcdops.recovery.data_dir.files import find_member_dirs
 
     try:
-        return not (Path(word).is_file() or members_in(Path(word)))
+        return not (Path(word).is_file() or find_member_dirs(Path(word)))
     except OSError:  # it is too long for a path
         return True
 
@@ -197,10 +197,10 @@ def rebuild(
     Replays the WAL, and reports whether the result is confirmed, unconfirmed or
     incomplete. Needs no config.yaml and no host, and does not change the directory.
     """
-    from etcdops.recovery.data_dir.source import FolderFlags
+    from etcdops.recovery.data_dir.source import DataDirFlags
     from etcdops.tasks.backup.rebuild_snapshot import rebuild_snapshot
 
-    flags = FolderFlags(data, base, etcd)
+    flags = DataDirFlags(data, base, etcd)
     rebuild_snapshot(run, flags, to, revision, allow_damage=allow_damage)
 
 

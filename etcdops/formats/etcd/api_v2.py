@@ -8,7 +8,7 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd.flags import FlagValue, is_true
 
 
-def not_in_backups(settings: Mapping[str, FlagValue]) -> Reason | None:
+def v2_backup_warning(settings: Mapping[str, FlagValue]) -> Reason | None:
     """What to tell the operator if clients can write such keys."""
     # with experimental-enable-v2v3, etcd keeps them among the other keys
     if not is_true(settings.get("enable-v2", "")) or settings.get(

@@ -17,13 +17,15 @@ from etcdops.formats.etcd.quorum_and_leader import (
     member_list,
     statuses_of,
 )
-from etcdops.formats.etcd.releases import NEWEST, minor
-from etcdops.formats.etcd.split_brain import find_split
-from etcdops.formats.etcd.why_unhealthy import OLDER, unhealthy_members
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
+from etcdops.formats.etcd.split_brain import find_split_brain
+from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, unhealthy_members
 
 LAG_LIMIT = 1000  # Raft entries that a follower may be behind
 
-RAISED = 10**15  # only a restore or recovery gives a cluster such revisions
+MIN_BUMPED_REVISION = (
+    10**15
+)  # only a restore or recovery gives a cluster such revisions
 
 
 @dataclass(frozen=True)
@@ -38,11 +40,13 @@ class ClusterHealth:
     def __str__(self) -> str:
         return join_reasons(self.reasons)
 
-    def hint(self, *ways: str) -> str:
+    def hint(self, *remedies: str) -> str:
         """A hint with these ways to go on, without commands if a reason names one."""
         names_command = any("`inv " in reason.hint for reason in self.reasons)
         return "; ".join(
-            way for way in ways if not (names_command and way.startswith("`inv "))
+            remedy
+            for remedy in remedies
+            if not (names_command and remedy.startswith("`inv "))
         )
 
 
@@ -51,18 +55,18 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
 
     A host that did not answer makes the cluster unhealthy.
     """
-    split = find_split(views)
-    if split and not any(view.error == OLDER for view in views.values()):
+    split = find_split_brain(views)
+    if split and not any(view.error == IN_OLD_CLUSTER for view in views.values()):
         return ClusterHealth((split.reason,))
     reasons = [
         *unhealthy_members(views),
-        *without_one_leader(views),
+        *leader_problems(views),
         *lagging_members(views),
     ]
     for name, status in statuses_of(views).items():
-        said = " ".join(reason.message for reason in reasons)
+        reported = " ".join(reason.message for reason in reasons)
         reasons += [
-            Reason(error, host=name) for error in status.errors if error not in said
+            Reason(error, host=name) for error in status.errors if error not in reported
         ]
     reasons += [
         *member_list_differences(views),
@@ -72,7 +76,7 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
     return ClusterHealth(tuple(dict.fromkeys(reasons)))
 
 
-def different_clusters(views: Mapping[str, View]) -> str:
+def cluster_id_mismatch(views: Mapping[str, View]) -> str:
     """The cluster ID of each member if they are not all in the same cluster, else
     ''."""
     statuses = statuses_of(views)
@@ -93,13 +97,13 @@ def has_missed_election(name: str, views: Mapping[str, View]) -> bool:
     )
 
 
-def without_one_leader(views: Mapping[str, View]) -> Iterator[Reason]:
+def leader_problems(views: Mapping[str, View]) -> Iterator[Reason]:
     leaders = {
         status.leader
         for name, status in statuses_of(views).items()
         if not has_missed_election(name, views)
     }
-    if different_clusters(views):
+    if cluster_id_mismatch(views):
         yield Reason("the members are in different clusters")
     if leaders == {0}:
         yield Reason("no leader")
@@ -127,7 +131,7 @@ def _differences_from_config(
     members = member_list(views)
     if not members:
         return
-    older = {name for name, view in views.items() if view.error == OLDER}
+    older = {name for name, view in views.items() if view.error == IN_OLD_CLUSTER}
     expected = set(names) - older
     started = {member.name for member in members if member.started}
     for name in sorted(expected - started):
@@ -146,7 +150,7 @@ def unfinished_members(
         if member.learner:
             yield Reason(
                 f"{member.name_or_id} is still a learner",
-                way_to_finish(names, member),
+                finish_learner_hint(names, member),
             )
         elif not member.started and not missing:
             urls = ", ".join(member.peer_urls)
@@ -159,7 +163,7 @@ def unfinished_members(
             )
 
 
-def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
+def finish_learner_hint(names: Collection[str], learner: ClusterMember) -> str:
     """What ends an `inv add-member` that was interrupted."""
     if not learner.name:
         return f"to remove it, which loses no data: `inv remove-member {learner.id:x}`"
@@ -192,7 +196,7 @@ def unfinished_downgrade(views: Mapping[str, View]) -> Reason | None:
     if not enabled or not newer:
         return None
     older = [version for version in versions if minor(version) in enabled]
-    finish = (older or [NEWEST[enabled[0]]])[0]
+    finish = (older or [LATEST_PATCHES[enabled[0]]])[0]
     return Reason(
         f"the downgrade to {enabled[0]} is not finished",
         f"to finish it: `inv downgrade --to={finish}`; to cancel it:"

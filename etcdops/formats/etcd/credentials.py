@@ -19,8 +19,8 @@ from etcdops.formats.etcd import messages
 ROOT = "root"  # authentication cannot be enabled without this user
 # the CN of its certificate, which can only read metrics as long as no user is called so
 PROMETHEUS = "prometheus"
-PASSWORD = "ETCDOPS_ETCD_PASSWORD"  # the name of the variable  # noqa: S105
-BY_CERTIFICATE = (
+PASSWORD_ENV_VAR = "ETCDOPS_ETCD_PASSWORD"  # the name of the variable  # noqa: S105
+CERTIFICATE_HINT = (
     "to give the hosts a certificate for the user root: `inv distribute`; or set"
     " auth.user in config.yaml"
 )
@@ -33,7 +33,7 @@ DENIALS = {
     messages.WRONG_PASSWORD: (
         "etcd does not accept the password of {user}",
         (
-            f"run the same command again with the right one; if {PASSWORD} is set,"
+            f"run the same command again with the right one; if {PASSWORD_ENV_VAR} is set,"
             " correct it"
         ),
     ),
@@ -41,8 +41,8 @@ DENIALS = {
         "authentication is on, and no user is set",
         "set auth.user in config.yaml",
     ),
-    messages.USER_NOT_FOUND: (UNKNOWN_USER, BY_CERTIFICATE),
-    messages.CERTIFICATE_OF_NO_USER: (UNKNOWN_USER, BY_CERTIFICATE),
+    messages.USER_NOT_FOUND: (UNKNOWN_USER, CERTIFICATE_HINT),
+    messages.CERTIFICATE_USER_NOT_FOUND: (UNKNOWN_USER, CERTIFICATE_HINT),
     messages.PERMISSION_DENIED: (
         "authentication is on, and {user} has no permission for this",
         "etcdops needs a user with the role root",
@@ -69,10 +69,10 @@ class Credentials:
             else itertools.chain((lines,), stdin)
         )
 
-    def denial(self, complaint: str) -> Denied | None:
-        """The error if ``complaint`` says that etcd refuses the login, else None."""
-        for said, (message, hint) in DENIALS.items():
-            if said in complaint:
+    def denial(self, error_text: str) -> Denied | None:
+        """The error if ``error_text`` says that etcd refuses the login, else None."""
+        for fragment, (message, hint) in DENIALS.items():
+            if fragment in error_text:
                 return Denied(message.format(user=self.user or ROOT), hint=hint)
         return None
 
@@ -93,31 +93,38 @@ def get_credentials(user: str, ask: Callable[[str], str] | None) -> Credentials:
         return Credentials()
     # A file from Windows may begin with a byte-order mark, and $(cat FILE) removes only
     # half of its line end.
-    given = os.environ.get(PASSWORD, "").removeprefix("\ufeff").removesuffix("\r")
+    given = (
+        os.environ.get(PASSWORD_ENV_VAR, "").removeprefix("\ufeff").removesuffix("\r")
+    )
     password = given or (ask(f"[etcd] password for {user}: ") if ask else "")
     if not password:
         raise UsageError(
             f"etcd wants a password for {user}",
-            hint=f"run this in a terminal, or set {PASSWORD}",
+            hint=f"run this in a terminal, or set {PASSWORD_ENV_VAR}",
         )
     if "\n" in password:
         raise UsageError(
-            f"the password for {user} has a line break", hint=f"correct {PASSWORD}"
+            f"the password for {user} has a line break",
+            hint=f"correct {PASSWORD_ENV_VAR}",
         )
     return Credentials(user, password)
 
 
-def confirm_password(who: Credentials, ask: Callable[[str], str] | None) -> None:
+def confirm_password(
+    credentials: Credentials, ask: Callable[[str], str] | None
+) -> None:
     """Ask once more for a password that is about to be set.
 
     ``UsageError`` if the two differ.
     """
     if (
-        who.user
+        credentials.user
         and ask
-        and not os.environ.get(PASSWORD)
-        and ask(f"[etcd] repeat the password for {who.user}: ") != who.password
+        and not os.environ.get(PASSWORD_ENV_VAR)
+        and ask(f"[etcd] repeat the password for {credentials.user}: ")
+        != credentials.password
     ):
         raise UsageError(
-            f"the two passwords for {who.user} differ", hint="nothing was changed"
+            f"the two passwords for {credentials.user} differ",
+            hint="nothing was changed",
         )

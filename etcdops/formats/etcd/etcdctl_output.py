@@ -124,7 +124,7 @@ class ClusterMember:
     def peer_addresses(self) -> tuple[str, ...]:
         """Where the others reach it, without the scheme, which `inv enable-tls`
         changes."""
-        return tuple(map(address_in, self.peer_urls))
+        return tuple(map(url_address, self.peer_urls))
 
 
 @dataclass(frozen=True)
@@ -175,7 +175,7 @@ class View:
         """Whether etcd does not start because it lacks a part of its data."""
         return (
             re.search(
-                f"{messages.WAL_LACKS_ITS_END}|{messages.MEMBER_LOST_ITS_DATA}",
+                f"{messages.WAL_TRUNCATED}|{messages.MEMBER_LOST_ITS_DATA}",
                 self.failure,
             )
             is not None
@@ -202,7 +202,7 @@ class View:
         return self.service is not None and self.service.waits_for_disk
 
     @property
-    def lacks_data(self) -> bool:
+    def is_missing_data(self) -> bool:
         """Whether its data is damaged, or is not there although it has been a
         member."""
         is_lost = self.service is not None and self.service.lost_data
@@ -266,14 +266,14 @@ class View:
         return self if self.corrupt else self.without_alarms()
 
 
-def address_in(url: str) -> str:
+def url_address(url: str) -> str:
     """Host and port of a URL. DNS names in capitals are the same."""
     return urlsplit(url).netloc.lower()
 
 
 def parse_view(
     answers: Mapping[str, str],
-    complaints: Mapping[str, str],
+    errors: Mapping[str, str],
     service: ServiceFacts | None = None,
 ) -> View:
     """A ``View`` from the answers of etcd-status.sh to each query, and the errors
@@ -285,18 +285,18 @@ def parse_view(
     listed = [_member(entry) for entry in members.get("members") or ()]
     pins = [member for member in listed if member.peer_urls == (VERSION_PIN_URL,)]
     known = tuple(member for member in listed if member not in pins) or None
-    complaint = str(health.get("error", "")).strip()
+    error_text = str(health.get("error", "")).strip()
     for query in ("health", "status", "members"):
-        complaint = complaint or reason(complaints.get(query, ""))
-    if complaint == messages.TIMED_OUT:  # the cause of the wait is in the log
-        complaint = _cause(complaints.get("health", "")) or complaint
+        error_text = error_text or reason(errors.get(query, ""))
+    if error_text == messages.TIMED_OUT:  # the cause of the wait is in the log
+        error_text = _connection_error(errors.get("health", "")) or error_text
     return View(
         healthy=health.get("health"),
         took=milliseconds(str(health.get("took", ""))),
         status=_status(status["Status"], known) if "Status" in status else None,
         members=known,
         version_pin=pins[0].id if pins else 0,
-        error="" if health.get("health") and not health.get("error") else complaint,
+        error="" if health.get("health") and not health.get("error") else error_text,
         service=service,
     )
 
@@ -316,7 +316,7 @@ def parse_object(text: str) -> dict[str, Any]:
 
 
 def _status(
-    value: Mapping[str, Any], known: tuple[ClusterMember, ...] | None
+    value: Mapping[str, Any], members: tuple[ClusterMember, ...] | None
 ) -> EndpointStatus:
     header = value.get("header", {})
     return EndpointStatus(
@@ -331,7 +331,9 @@ def _status(
         applied=value.get("raftAppliedIndex", value.get("raftIndex", 0)),
         revision=header.get("revision", 0),
         learner=value.get("isLearner", False),
-        errors=tuple(_named(error, known) for error in value.get("errors", ())),
+        errors=tuple(
+            _name_alarm_member(error, members) for error in value.get("errors", ())
+        ),
         storage=value.get("storageVersion", ""),
         downgrade=value.get("downgradeInfo", {}).get("targetVersion", ""),
     )
@@ -347,10 +349,10 @@ def _member(value: Mapping[str, Any]) -> ClusterMember:
     )
 
 
-_ALARM = re.compile(r"alarm (\w+)(?: on (\S+))?")  # as ``_named`` words it
+_ALARM = re.compile(r"alarm (\w+)(?: on (\S+))?")  # as ``_name_alarm_member`` words it
 
 
-def _named(error: str, known: tuple[ClusterMember, ...] | None) -> str:
+def _name_alarm_member(error: str, members: tuple[ClusterMember, ...] | None) -> str:
     """An error of the status, with the name of the member that has raised an alarm.
 
     etcd writes its decimal ID, or none: ``memberID:7208004362352919315 alarm:NOSPACE``.
@@ -362,12 +364,12 @@ def _named(error: str, known: tuple[ClusterMember, ...] | None) -> str:
     if not number:
         return f"alarm {kind}"
     id_ = int(number)
-    names = {member.id: member.name for member in known or ()}
+    names = {member.id: member.name for member in members or ()}
     where = names.get(id_) or f"{id_:x}"
     return f"alarm {kind} on {where}"
 
 
-def _cause(text: str) -> str:
+def _connection_error(text: str) -> str:
     """Why no connection was made: the last gRPC error in etcdctl's log."""
     causes: list[str] = re.findall(r'desc = ((?:[^"\\]|\\.)+)"', text)
     if not causes:

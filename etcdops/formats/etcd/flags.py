@@ -3,14 +3,14 @@
 The list finds misspelt settings before any host is asked. It is recorded from ``etcd
 --help`` of real releases (tests/golden/etcd/*.flags), without the flags that
 config.yaml must not set, and with three that the help leaves out. Patch releases newer
-than ``NEWEST`` may have new flags. For these, each host asks its own etcd.
+than ``LATEST_PATCHES`` may have new flags. For these, each host asks its own etcd.
 """
 
 from __future__ import annotations
 
 from functools import cache
 
-from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, parse_version
 
 # the values of log-outputs that are no files
 LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
@@ -18,7 +18,7 @@ LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
 # Minor releases whose flags were recorded from an older patch release than NEWEST
 _RECORDED_FROM = {"3.4": "3.4.23"}
 
-_KNOWN_TO = {
+_FLAGS_BY_MINOR = {
     "3.4 3.5 3.6 3.7": """
         auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
         backend-batch-interval backend-batch-limit bcrypt-cost cipher-suites
@@ -79,51 +79,54 @@ _KNOWN_TO = {
 def known(version: str) -> frozenset[str]:
     """The flags of this release. Empty if it is newer than the list."""
     line = minor(version)
-    recorded = (NEWEST | _RECORDED_FROM).get(line)
+    recorded = (LATEST_PATCHES | _RECORDED_FROM).get(line)
     if not recorded or parse_version(version) > parse_version(recorded):
         return frozenset()
-    return of_minor(line)
+    return flags_of_minor(line)
 
 
 def was_removed(name: str, version: str) -> bool:
     """Whether only older minor releases have this flag. No patch brings it back."""
-    having = [line for line in NEWEST if name in of_minor(line)]
-    return bool(having) and parse_version(having[-1]) < parse_version(version)[:2]
+    minors_with_flag = [line for line in LATEST_PATCHES if name in flags_of_minor(line)]
+    return (
+        bool(minors_with_flag)
+        and parse_version(minors_with_flag[-1]) < parse_version(version)[:2]
+    )
 
 
 def is_setting(name: str) -> bool:
     """Whether any release of etcd has a flag of this name."""
-    return any(name in of_minor(line) for line in NEWEST)
+    return any(name in flags_of_minor(line) for line in LATEST_PATCHES)
 
 
 @cache
-def of_minor(line: str) -> frozenset[str]:
+def flags_of_minor(line: str) -> frozenset[str]:
     return frozenset(
-        word
-        for minors, words in _KNOWN_TO.items()
+        flag
+        for minors, flag_names in _FLAGS_BY_MINOR.items()
         if line in minors.split()
-        for word in words.split()
+        for flag in flag_names.split()
     )
 
 
 FlagValue = str | int | float | bool
 
 
-def shown(value: FlagValue) -> str:
+def format_flag_value(value: FlagValue) -> str:
     """A value as etcd and YAML write it."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def is_true(value: FlagValue) -> bool:
     """Whether a value is true, in one of Go's spellings."""
-    return shown(value).lower() in {"true", "1", "t"}
+    return format_flag_value(value).lower() in {"true", "1", "t"}
 
 
-def flag_of(variable: str) -> str:
+def flag_for_variable(variable: str) -> str:
     """The name of the flag for an environment variable such as ETCD_LOG_LEVEL."""
     return variable.removeprefix("ETCD_").lower().replace("_", "-")
 
 
-def variable_of(flag: str) -> str:
+def variable_for_flag(flag: str) -> str:
     """The name of the environment variable for a flag such as log-level."""
     return f"ETCD_{flag.upper().replace('-', '_')}"

@@ -85,12 +85,12 @@ def as_argument(key: bytes) -> str:
     )
 
 
-def that_begins_with(prefix: bytes, in_hex: bool) -> str:
+def prefix_clause(prefix: bytes, in_hex: bool) -> str:
     """The words behind 'no key' in a message; '' if ``prefix`` is empty, which means
     all keys."""
-    return f" that begins with {on_one_line(prefix, in_hex)}" if prefix else ""
+    return f" that begins with {to_single_line(prefix, in_hex)}" if prefix else ""
 
 
-def on_one_line(name: bytes, in_hex: bool) -> str:
+def to_single_line(name: bytes, in_hex: bool) -> str:
     """``to_text``, with line breaks and control characters escaped."""
     return one_line(to_text(name, in_hex))

@@ -19,7 +19,7 @@ class KnownBug:
     fixed_in: str
 
     @property
-    def when_adding_members(self) -> bool:
+    def affects_adding_members(self) -> bool:
         """Whether it shows only after a learner was promoted."""
         return self.what in {PROMOTION_IS_LOST, STOPS_AFTER_PROMOTION}
 
@@ -73,14 +73,14 @@ BUGS = {
 }
 # Bugs that are worth a note, but no warning: etcd has published no advisory for them.
 _UNTIL_DECEMBER_2026 = {"3.5.0": "3.5.37", "3.6.0": "3.6.18", "3.7.0": "3.7.5"}
-LESSER_BUGS = {
+MINOR_BUGS = {
     "can get its old database back in a power cut right after a defragmentation by"
     " another tool than etcdops": _UNTIL_DECEMBER_2026,
     "takes a request for one key with an empty range_end for all keys from there on": (
         _UNTIL_DECEMBER_2026
     ),
 }
-ENDED = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
+END_OF_LIFE = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
 
 
 def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, ...]:
@@ -90,16 +90,18 @@ def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, 
     """
     return tuple(
         bug
-        for bug in _of_release(BUGS, version)
+        for bug in _bugs_in_release(BUGS, version)
         if bug.what != ACCEPTS_REVOKED or HTTP_PORT in settings
     )
 
 
-def lesser_bugs(version: str) -> list[KnownBug]:
-    return _of_release(LESSER_BUGS, version)
+def minor_bugs(version: str) -> list[KnownBug]:
+    return _bugs_in_release(MINOR_BUGS, version)
 
 
-def _of_release(bugs: Mapping[str, Mapping[str, str]], version: str) -> list[KnownBug]:
+def _bugs_in_release(
+    bugs: Mapping[str, Mapping[str, str]], version: str
+) -> list[KnownBug]:
     number = parse_version(version)
     return [
         KnownBug(what, fixed)

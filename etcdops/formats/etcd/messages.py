@@ -18,7 +18,7 @@ UNCERTAIN = (
 # the answer to a change of the members that may succeed a little later
 IS_NOT_READY = "unhealthy cluster|no leader"
 # a learner's answer to most requests, such as the check of a password
-OF_NO_LEARNER = "rpc not supported for learner"
+UNSUPPORTED_FOR_LEARNER = "rpc not supported for learner"
 IS_COMPACTED = "has been compacted"
 IS_FUTURE_REVISION = "future revision"
 IS_NOT_IN_SYNC = "in sync"  # the answer to the promotion of a learner that still lags
@@ -28,7 +28,7 @@ MESSAGE_IS_TOO_LARGE = "message larger than max"
 WRONG_PASSWORD = "authentication failed, invalid user ID or password"  # noqa: S105 - no password
 NO_USER = "user name is empty"
 USER_NOT_FOUND = "user name not found"
-CERTIFICATE_OF_NO_USER = "auth: user not found"
+CERTIFICATE_USER_NOT_FOUND = "auth: user not found"
 # a file that etcd may not read has the last two words, too
 PERMISSION_DENIED = "etcdserver: permission denied"
 
@@ -42,17 +42,17 @@ DAMAGE = (
     "|wal: file not found"
 )
 # Other errors with which it ends
-WAL_LACKS_ITS_END = r"tocommit\(\d+\) is out of range"
-HAS_OTHER_DATA = "data inconsistency with peers"
+WAL_TRUNCATED = r"tocommit\(\d+\) is out of range"
+DATA_INCONSISTENT = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
 V2_REQUEST_IN_WAL = "disallowed v2 WAL"
 V2_KEYS = "disallowed custom content in v2"
-HAS_DATA_OF_API_V2 = f"{V2_REQUEST_IN_WAL}|{V2_KEYS}"
+HAS_V2_DATA = f"{V2_REQUEST_IN_WAL}|{V2_KEYS}"
 DISK_IS_FULL = "no space left on device"
 # The kernel says these, and etcd or systemd repeats them.
 DISK_ERROR = "input/output error|structure needs cleaning"
-MAY_NOT_RUN = "Failed at step EXEC .*: (Operation not permitted|Permission denied)"
-WRONG_SETTING = (
+EXEC_DENIED = "Failed at step EXEC .*: (Operation not permitted|Permission denied)"
+INVALID_SETTING = (
     "failed to verify flags|error verifying flags|is shadowed by corresponding"
 )
 # or etcd may not read it
@@ -61,7 +61,7 @@ FILE_IS_MISSING = (
     r" (EXEC|USER)|Failed to load environment files|another tool has replaced"
 )
 DATA_IS_NEWER = "server version is lower than determined"
-OTHER_MEMBERS = "member count is unequal|no match found for existing member"
+MEMBER_MISMATCH = "member count is unequal|no match found for existing member"
 
 # What the scripts in files/ match. They have these texts in their own lines.
 IN_SCRIPTS = {
@@ -80,26 +80,26 @@ IN_SCRIPTS = {
 }
 
 DELETE_V2_KEYS = "copy and delete them under etcd 3.5: docs/upgrade.md#the-v2-api"
-OTHER_HOST = "use another host: `inv replace-member {name} ADDRESS`"
-REPAIR_DISK = (
+REPLACE_HOST_HINT = "use another host: `inv replace-member {name} ADDRESS`"
+REPAIR_DISK_HINT = (
     "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
-    f" disk, then `inv start`; or {OTHER_HOST}"
+    f" disk, then `inv start`; or {REPLACE_HOST_HINT}"
 )
 
 # Errors with which etcd ends, and what to do about each.
 HINTS = {
-    DISK_ERROR: REPAIR_DISK,
-    MAY_NOT_RUN: (
+    DISK_ERROR: REPAIR_DISK_HINT,
+    EXEC_DENIED: (
         "security software on the host forbids it; for fapolicyd, after each upgrade:"
         " `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
         " --update`; for SELinux: `restorecon -R"
         " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then `inv start`"
     ),
     DAMAGE: "its data is damaged: `inv replace-member {name}`",
-    WAL_LACKS_ITS_END: (
+    WAL_TRUNCATED: (
         "this member has lost a part of its WAL: `inv replace-member {name}`"
     ),
-    HAS_OTHER_DATA: (
+    DATA_INCONSISTENT: (
         "to find the member whose data differs: `inv check-data`; see"
         " docs/night.md#check-data"
     ),
@@ -118,11 +118,11 @@ HINTS = {
         " `inv start`"
     ),
     DATA_IS_NEWER: "its data is from a newer etcd: set cluster.version back to that",
-    OTHER_MEMBERS: (
+    MEMBER_MISMATCH: (
         "config.yaml does not have the same members as the cluster; to list those:"
         " `inv members`"
     ),
-    WRONG_SETTING: (
+    INVALID_SETTING: (
         "correct it under cluster.settings in config.yaml, unless somebody has changed"
         " it on the host; then `inv deploy`"
     ),
@@ -139,31 +139,33 @@ HINTS = {
 }
 
 
-def is_damage(why: str) -> bool:
-    """Whether etcd ended with the error ``why`` because this member's data is damaged.
+def is_damage(error: str) -> bool:
+    """Whether etcd ended with the error ``error`` because this member's data is damaged.
 
     No new start helps then.
     """
-    return re.search(DAMAGE, why) is not None
+    return re.search(DAMAGE, error) is not None
 
 
-def find_hint(why: str, name: str) -> str:
+def find_hint(error: str, name: str) -> str:
     """What to do about a member that did not start; '' if the error is unknown."""
-    known = (
-        do.format(name=name) for words, do in HINTS.items() if re.search(words, why)
+    hints = (
+        hint.format(name=name)
+        for pattern, hint in HINTS.items()
+        if re.search(pattern, error)
     )
-    return next(known, "")
+    return next(hints, "")
 
 
 # What systemd says of each start. Other lines of its own say why one has failed.
-STARTS = "Starting "
-IS_UP = "Started "
-OF_SYSTEMD = re.compile(
-    rf"{IS_UP}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
+SYSTEMD_STARTING = "Starting "
+SYSTEMD_STARTED = "Started "
+SYSTEMD_LINE = re.compile(
+    rf"{SYSTEMD_STARTED}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
     r"|\S+\.service: .*, ignoring: "
 )
 # in a line that is no JSON
-TELLING = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
+ERROR_KEYWORDS = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
 
 
 def explain_journal(journal: str) -> str:
@@ -171,12 +173,12 @@ def explain_journal(journal: str) -> str:
 
     systemd may have begun another start since, which has not said anything yet.
     """
-    for start in reversed(re.split(f"(?m)^{STARTS}.*$", journal)):
+    for start in reversed(re.split(f"(?m)^{SYSTEMD_STARTING}.*$", journal)):
         lines = start.splitlines()
-        said = [line for line in lines if not OF_SYSTEMD.match(line)]
-        if failure := explain_failure("\n".join(said)):
+        etcd_lines = [line for line in lines if not SYSTEMD_LINE.match(line)]
+        if failure := explain_failure("\n".join(etcd_lines)):
             return failure
-        if any(line.startswith(IS_UP) for line in lines):
+        if any(line.startswith(SYSTEMD_STARTED) for line in lines):
             break
         if "Control process exited" in start:
             return "a command that its unit runs before etcd has failed"
@@ -185,12 +187,12 @@ def explain_journal(journal: str) -> str:
 
 def explain_failure(output: str) -> str:
     """Why etcd did not start, in one line, from what it has logged."""
-    said = {0: ""}  # the last line of each kind; 3 is the worst
+    last_by_severity = {0: ""}  # the last line of each kind; 3 is the worst
     for line in output.splitlines():
         try:
             entry = json.loads(line)
         except ValueError:
-            said[1 if TELLING.search(line) else 0] = line.strip()
+            last_by_severity[1 if ERROR_KEYWORDS.search(line) else 0] = line.strip()
             continue
         # some lines of level info have an error, such as that of a missing route
         if not isinstance(entry, dict) or entry.get("level") in {"info", "debug"}:
@@ -198,8 +200,8 @@ def explain_failure(output: str) -> str:
         keys = ("msg", "environment-variable", "panic", "error")
         text = ": ".join(str(entry[key]) for key in keys if entry.get(key))
         if entry.get("level") in {"fatal", "panic"}:
-            said[3] = text
+            last_by_severity[3] = text
         # etcd logs a flag that it cannot parse as a warning
         elif entry.get("level") == "error" or entry.get("error"):
-            said[2] = text
-    return said[max(said)]
+            last_by_severity[2] = text
+    return last_by_severity[max(last_by_severity)]

@@ -11,9 +11,9 @@ from etcdops.formats.etcd.etcdctl_output import (
     EndpointStatus,
     View,
 )
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 
-Views = Answers[View]
+Views = HostResults[View]
 
 
 def has_quorum(views: Mapping[str, View]) -> bool:
@@ -54,13 +54,13 @@ def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:
     }
 
 
-def without_quorum(views: Views) -> list[str]:
+def members_without_quorum(views: Views) -> list[str]:
     """The members that do not reach a quorum, or whose hosts do not answer."""
     serving = [name for name, view in views.items() if view.has_quorum]
     return [name for name in views.names if name not in serving]
 
 
-def is_without_quorum(views: Views) -> bool:
+def has_lost_quorum(views: Views) -> bool:
     """Whether nobody can write for certain: all hosts have answered, or a member that
     runs says so."""
     if views.errors and not any(view.status for view in views.values()):
@@ -92,13 +92,13 @@ def leader_last(names: Iterable[str], views: Mapping[str, View]) -> list[str]:
     return sorted(names, key=lambda name: views[name].is_leader)
 
 
-def quorum_lost_without(
+def quorum_loss_reason(
     names: Collection[str], views: Mapping[str, View], name: str
 ) -> str:
     """Why ``name`` must not be stopped now, '' if the others are a quorum."""
     voters = len(names)
     healthy = [other for other, view in views.items() if view.healthy]
-    if name not in healthy or voters == 1 or may_stop_one(voters, len(healthy)):
+    if name not in healthy or voters == 1 or can_stop_one(voters, len(healthy)):
         return ""
     return (
         f"{len(healthy)} of {voters} members are healthy, and {quorum(voters)} are"
@@ -111,12 +111,12 @@ def quorum(voters: int) -> int:
     return voters // 2 + 1
 
 
-def may_stop_one(voters: int, healthy: int) -> bool:
+def can_stop_one(voters: int, healthy: int) -> bool:
     """Whether a quorum remains if one of the ``healthy`` voters is stopped."""
     return healthy - 1 >= quorum(voters)
 
 
-def even_number(members: int) -> str:
+def even_size_warning(members: int) -> str:
     """What is wrong with a cluster of so many members; '' for an odd number."""
     if members % 2:
         return ""

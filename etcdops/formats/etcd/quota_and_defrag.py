@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from etcdops.output import MIB, format_size
 
 # for less, a defragmentation is not worth the time in which the member does not answer
-LEAST_GAIN = 100 * MIB
+MIN_DEFRAG_GAIN = 100 * MIB
 RESERVE = 64 * MIB  # must stay free on the host's disk
 DEFAULT_QUOTA = 2 << 30  # etcd's default
 FULL = 0.95  # of the quota. etcd's own alert calls this critical
 NEARLY_FULL = 0.8  # of the quota, with keys alone: the alarm will be back soon
 # of a quota that is nearly full: to get so much of it back is worth a defragmentation
-LEAST_SHARE = 0.1
+MIN_DEFRAG_SHARE = 0.1
 
 
 @dataclass(frozen=True)
@@ -44,9 +44,9 @@ class DatabaseSize:
     def is_worth_defragmenting(self) -> bool:
         """Whether less than half is in use, as in etcd's own alert, or the quota needs
         what is not in use."""
-        if self.share > NEARLY_FULL and self.unused > LEAST_SHARE * self.quota:
+        if self.share > NEARLY_FULL and self.unused > MIN_DEFRAG_SHARE * self.quota:
             return True
-        return self.used < self.size / 2 and self.unused > LEAST_GAIN
+        return self.used < self.size / 2 and self.unused > MIN_DEFRAG_GAIN
 
     @property
     def disk_needed(self) -> int:
@@ -58,11 +58,11 @@ class DatabaseSize:
         return f"{format_size(self.size)}, {format_size(self.unused)} of it unused"
 
 
-def quota(started_with: str) -> int:
+def quota(flag_value: str) -> int:
     """The quota that follows from quota-backend-bytes: etcd's default if it is 0 or not
     set, none if it is negative."""
-    base = 16 if "x" in started_with.lower() else 10
-    return max(0, int(started_with or "0", base) or DEFAULT_QUOTA)
+    base = 16 if "x" in flag_value.lower() else 10
+    return max(0, int(flag_value or "0", base) or DEFAULT_QUOTA)
 
 
 def quota_in_config(settings: Mapping[str, object]) -> int:
@@ -74,7 +74,7 @@ def quota_in_config(settings: Mapping[str, object]) -> int:
         return 0
 
 
-def too_full(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
+def members_near_quota(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
     """The members whose quota is nearly used up, each with the sizes in words."""
     return {
         name: f"takes {format_size(database.size)} of its quota of"
@@ -84,7 +84,7 @@ def too_full(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
     }
 
 
-def filled_by_keys(databases: Mapping[str, DatabaseSize]) -> str:
+def full_keyspace_hint(databases: Mapping[str, DatabaseSize]) -> str:
     """What to do if the keys nearly fill the quota, '' if they do not.
 
     Only after their history was dropped.

@@ -12,8 +12,8 @@ from etcdops.errors import Reason
 # The releases that we know; for a new one, record its flags, too (flags.py).
 # 3.8 will have neither max-snapshots nor v2-deprecation, and will write no *.snap,
 # on which raft-snapshot.sh and the raise_index of restore.sh depend.
-NEWEST = {"3.4": "3.4.45", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
-SUPPORTED_MINORS = tuple(NEWEST)
+LATEST_PATCHES = {"3.4": "3.4.45", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
+SUPPORTED_MINORS = tuple(LATEST_PATCHES)
 # How far a restore raises the revision, because clients remember those that they have
 # seen. The manuals of etcd and Kubernetes advise this number: a week of 1500 writes a
 # second.
@@ -42,7 +42,7 @@ def is_newer_minor(version: str, other: str) -> bool:
     return parse_version(version)[:2] > parse_version(other)[:2]
 
 
-def too_new(version: str) -> Reason | None:
+def unsupported_release_reason(version: str) -> Reason | None:
     """Why the backups of this release cannot be restored, if it is newer than all that
     we know. kubeadm or a person may have upgraded to it."""
     newest = SUPPORTED_MINORS[-1]
@@ -67,8 +67,8 @@ class Archive:
 
     @property
     def members(self) -> tuple[str, ...]:
-        top = top_folder(self.version, self.arch)
-        return tuple(f"{top}/{name}" for name in programs(self.version))
+        top = archive_root_dir(self.version, self.arch)
+        return tuple(f"{top}/{name}" for name in binary_names(self.version))
 
 
 def architecture(machine: str) -> str | None:
@@ -77,7 +77,7 @@ def architecture(machine: str) -> str | None:
     return _MACHINES.get(machine)
 
 
-def programs(version: str) -> tuple[str, ...]:
+def binary_names(version: str) -> tuple[str, ...]:
     """The binaries of a release; 3.4 has no etcdutl."""
     return (
         ("etcd", "etcdctl")
@@ -86,7 +86,7 @@ def programs(version: str) -> tuple[str, ...]:
     )
 
 
-def top_folder(version: str, arch: str) -> str:
+def archive_root_dir(version: str, arch: str) -> str:
     """The only folder in the official archive.
 
     The name of the archive is the same, with ``.tar.gz``.
@@ -94,7 +94,7 @@ def top_folder(version: str, arch: str) -> str:
     return f"etcd-v{version}-linux-{arch}"
 
 
-def adds_members_only_if_all_run(version: str) -> bool:
+def needs_all_voters_to_add_member(version: str) -> bool:
     """Whether etcd refuses a new member while any voter is down.
 
     Newer releases only need a quorum.

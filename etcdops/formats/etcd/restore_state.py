@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-WAY_TO_END = (
+UNFINISHED_RESTORE_HINT = (
     "run the same restore again, or put the old data back: `inv restore-undo`; if it"
     " was a recovery, or a host is lost for good, repeat: `inv recover`"
 )

@@ -36,14 +36,14 @@ class Runtime:
     # how a plan says what stop_member and start_member of member.sh do
     stop = "systemctl stop etcd  (on all hosts at once)"
     start = "systemctl start etcd"
-    way_to_change = ""  # what to do where a task is refused
+    change_hint = ""  # what to do where a task is refused
 
     @property
     def advice(self) -> str:
-        """A short ``way_to_change``, for a line among others."""
+        """A short ``change_hint``, for a line among others."""
         return f"{self.manager} runs this etcd, so change it there: docs/kubernetes.md"
 
-    def programs(self, version: str) -> str:
+    def bin_dir(self, version: str) -> str:
         """The folder with the binaries that work on its data while it is stopped.
 
         Those of a container are gone then, so a task installs ``version`` first.
@@ -51,7 +51,7 @@ class Runtime:
         return f"{paths.RELEASES}/{version}" if self.in_container else paths.CURRENT
 
 
-class OwnUnit(Runtime):
+class ManagedUnit(Runtime):
     """etcd.service as `inv deploy` writes it. A new host counts as this kind, too."""
 
     is_adopted = False
@@ -60,9 +60,7 @@ class OwnUnit(Runtime):
 class AdoptedUnit(Runtime):
     """A unit that somebody else has set up, until `inv deploy` replaces it."""
 
-    way_to_change = (
-        "first run `inv deploy`; if a member has lost its data: docs/adopt.md"
-    )
+    change_hint = "first run `inv deploy`; if a member has lost its data: docs/adopt.md"
 
 
 class Container(Runtime):
@@ -71,7 +69,7 @@ class Container(Runtime):
     in_container = True
 
     @property
-    def way_to_change(self) -> str:  # type: ignore[override]
+    def change_hint(self) -> str:  # type: ignore[override]
         return f"on its hosts, change and restart its container with {self.manager}"
 
 
@@ -81,20 +79,20 @@ class KubeadmPods(Runtime):
     in_container = True
     stop = "move the manifests of etcd and the API server away"
     start = "move the manifests of etcd and the API server back"
-    way_to_change = (
+    change_hint = (
         "on its hosts, kubeadm upgrade changes the release and renews the"
         " certificates, and kubeadm join and reset change the members; to run etcd"
         " with systemd instead: `inv deploy --from-kubeadm`"
     )
 
 
-OWN = OwnUnit(paths.SERVICE, user=paths.USER, data_dir=paths.DATA_DIR)
+MANAGED_UNIT = ManagedUnit(paths.SERVICE, user=paths.USER, data_dir=paths.DATA_DIR)
 
 
 def parse(record: Mapping[str, str]) -> Runtime:
     """Who runs the member, by the variables of its adopted.conf; ours has none."""
     if not record:
-        return OWN
+        return MANAGED_UNIT
     kinds = {"": AdoptedUnit, "kubeadm": KubeadmPods}
     kind = kinds.get(record.get("MANAGER", ""), Container)
     return kind(*(record.get(field.name.upper(), "") for field in fields(kind)))

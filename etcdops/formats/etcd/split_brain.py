@@ -17,7 +17,7 @@ from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 
 
 @dataclass(frozen=True)
-class Part:
+class Subcluster:
     """Members that are a cluster together, the one with the newest data first."""
 
     names: tuple[str, ...]
@@ -28,13 +28,13 @@ class Part:
 
 
 @dataclass(frozen=True)
-class Split:
+class SplitBrain:
     """The members run in several clusters."""
 
-    parts: tuple[Part, ...]
+    parts: tuple[Subcluster, ...]
 
     @property
-    def largest(self) -> Part:
+    def largest(self) -> Subcluster:
         """The part with most members; of several, that with the highest revision."""
         return max(self.parts, key=lambda part: (len(part.names), part.revision))
 
@@ -47,27 +47,27 @@ class Split:
         return f"the hosts are separate clusters, each with its own writes ({parts})"
 
 
-def find_split(views: Mapping[str, View]) -> Split | None:
+def find_split_brain(views: Mapping[str, View]) -> SplitBrain | None:
     """None if the members that answer are one cluster."""
-    parts = parts_of(views)
-    return Split(parts) if len(parts) > 1 else None
+    parts = find_subclusters(views)
+    return SplitBrain(parts) if len(parts) > 1 else None
 
 
-def parts_of(views: Mapping[str, View]) -> tuple[Part, ...]:
+def find_subclusters(views: Mapping[str, View]) -> tuple[Subcluster, ...]:
     """The clusters in which the members run that have told their status."""
     members = [
         _Member(name, view, view.status) for name, view in views.items() if view.status
     ]
-    is_split = any(_are_apart(*pair) for pair in combinations(members, 2))
+    is_split = any(_in_different_clusters(*pair) for pair in combinations(members, 2))
     groups: list[list[_Member]] = []
     for member in members:
         for group in groups:
-            if not is_split or _are_together(group[0], member):
+            if not is_split or _in_same_cluster(group[0], member):
                 group.append(member)
                 break
         else:
             groups.append([member])
-    return tuple(map(_part, groups))
+    return tuple(map(_subcluster, groups))
 
 
 @dataclass(frozen=True)
@@ -87,31 +87,35 @@ class _Member:
         return any(listed.id == other.status.member_id for listed in own)
 
     @property
-    def serves(self) -> bool:
+    def is_serving(self) -> bool:
         return self.view.has_quorum and bool(self.status.leader)
 
 
-def _are_apart(one: _Member, other: _Member) -> bool:
+def _in_different_clusters(first: _Member, second: _Member) -> bool:
     """Whether they are certainly in different clusters.
 
     They have not answered in the same instant, so an election or a new member may lie
     between their answers.
     """
-    if one.status.cluster_id != other.status.cluster_id:
+    if first.status.cluster_id != second.status.cluster_id:
         return True
-    if not (one.serves and other.serves):
+    if not (first.is_serving and second.is_serving):
         return False
-    are_strangers = not (one.knows(other) and other.knows(one))
-    if one.status.leader == other.status.leader:
-        return are_strangers and one.status.is_leader and other.status.is_leader
-    return are_strangers or one.status.term == other.status.term
+    are_strangers = not (first.knows(second) and second.knows(first))
+    if first.status.leader == second.status.leader:
+        return are_strangers and first.status.is_leader and second.status.is_leader
+    return are_strangers or first.status.term == second.status.term
 
 
-def _are_together(one: _Member, other: _Member) -> bool:
-    return one.knows(other) and other.knows(one) and not _are_apart(one, other)
+def _in_same_cluster(first: _Member, second: _Member) -> bool:
+    return (
+        first.knows(second)
+        and second.knows(first)
+        and not _in_different_clusters(first, second)
+    )
 
 
-def _part(members: list[_Member]) -> Part:
+def _subcluster(members: list[_Member]) -> Subcluster:
     newest_first = sorted(members, key=lambda member: -member.status.revision)
     names = tuple(member.name for member in newest_first)
-    return Part(names, newest_first[0].status.revision)
+    return Subcluster(names, newest_first[0].status.revision)

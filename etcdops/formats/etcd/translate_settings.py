@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flags import (
     FlagValue,
+    flags_of_minor,
+    format_flag_value,
     is_true,
     known,
-    of_minor,
-    shown,
     was_removed,
 )
 from etcdops.formats.etcd.releases import minor
@@ -60,7 +60,7 @@ class Translation:
         return [
             (
                 f"cluster.settings.{old} becomes"
-                f" {', '.join(f'{name}: {shown(value)}' for name, value in pairs)}"
+                f" {', '.join(f'{name}: {format_flag_value(value)}' for name, value in pairs)}"
                 if pairs
                 else f"cluster.settings.{old} is removed"
             )
@@ -70,7 +70,7 @@ class Translation:
 
 def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translation:
     """Say the same as ``settings`` with the flags of another minor release."""
-    names = of_minor(minor(version))
+    names = flags_of_minor(minor(version))
     switches = [name for name in settings if name in GATES and "feature-gates" in names]
     replaced: dict[str, Pairs] = {}
     reasons = []
@@ -80,7 +80,7 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
         if new is None and (known(version) or was_removed(name, version)):
             reasons.append(
                 f"etcd {version} has no setting that replaces cluster.settings.{name}:"
-                f" {shown(value)}"
+                f" {format_flag_value(value)}"
             )
         elif new is not None and new != ((name, value),):
             replaced[name] = new
@@ -89,10 +89,12 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
             settings.get("feature-gates") or default_settings(version)["feature-gates"]
         )
         gates = _parse_gates(before)
-        gates |= {GATES[name]: shown(is_true(settings[name])) for name in switches}
+        gates |= {
+            GATES[name]: format_flag_value(is_true(settings[name])) for name in switches
+        }
         merged = ",".join(f"{gate}={state}" for gate, state in sorted(gates.items()))
-        place = "feature-gates" if "feature-gates" in settings else switches[0]
-        replaced[place] = (("feature-gates", merged),)
+        position = "feature-gates" if "feature-gates" in settings else switches[0]
+        replaced[position] = (("feature-gates", merged),)
     translated = dict(
         pair
         for name, value in settings.items()
@@ -106,7 +108,7 @@ def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | N
 
     None if it has none that does.
     """
-    if (name, shown(value).lower()) in HARMLESS:
+    if (name, format_flag_value(value).lower()) in HARMLESS:
         return ()
     if name == "debug":
         return (("log-level", "debug"),)
@@ -117,8 +119,8 @@ def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | N
             return None
         return tuple((flags[gate], is_true(state)) for gate, state in gates.items())
     stem = name.removeprefix(PREFIX)
-    present = [new for new in (stem, PREFIX + stem) if new in names]
-    return ((present[0], value),) if present else None
+    candidates = [new for new in (stem, PREFIX + stem) if new in names]
+    return ((candidates[0], value),) if candidates else None
 
 
 def _parse_gates(value: FlagValue) -> dict[str, str]:

@@ -12,17 +12,22 @@ from itertools import pairwise
 
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.known_bugs import data_loss_bug
-from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
+from etcdops.formats.etcd.releases import (
+    LATEST_PATCHES,
+    SUPPORTED_MINORS,
+    minor,
+    parse_version,
+)
 
 # The oldest patch release from which a rolling upgrade to this minor release works.
 # From older ones to 3.6, removed members come back and voters become learners. From
 # older ones to 3.7, the members do not understand each other.
-OLDEST_START = {"3.6": "3.5.26", "3.7": "3.6.11"}
+MIN_UPGRADE_SOURCE = {"3.6": "3.5.26", "3.7": "3.6.11"}
 # the first release that takes removed members out of its data when it starts
 REMOVES_OLD_MEMBERS = (3, 5, 26)
 # from this 3.7 on, etcd skips the entries in its WAL that 3.5 has written
 SKIPS_ENTRIES_OF_3_5 = (3, 7, 4)
-NO_WAY_BACK = "3.4"  # etcd cannot be downgraded to this minor release
+UNSUPPORTED_DOWNGRADE_TARGET = "3.4"  # etcd cannot be downgraded to this minor release
 
 
 @dataclass(frozen=True)
@@ -66,13 +71,13 @@ class VersionStep:
         return self.raises_minor and minor(self.end) == "3.6"
 
     @property
-    def how_to_return(self) -> str:
+    def rollback_hint(self) -> str:
         """How to return once every member runs the new release."""
         if data_loss_bug(self.start):
             return "none that is safe"
         if self.is_downgrade:
             return f"inv upgrade --to={self.start}"
-        if self.changes_minor and minor(self.start) == NO_WAY_BACK:
+        if self.changes_minor and minor(self.start) == UNSUPPORTED_DOWNGRADE_TARGET:
             return "only the backup from before: inv restore"
         return f"inv downgrade --to={self.start}"
 
@@ -93,10 +98,10 @@ def upgrade_path(start: str, to: str) -> list[VersionStep]:
     first = SUPPORTED_MINORS.index(minor(start)) + 1
     last = SUPPORTED_MINORS.index(minor(to))
     for next_minor in SUPPORTED_MINORS[first : last + 1]:
-        least = OLDEST_START.get(next_minor, start)
-        if parse_version(stops[-1]) < parse_version(least):
-            stops.append(NEWEST[minor(stops[-1])])
-        stops.append(to if next_minor == minor(to) else NEWEST[next_minor])
+        minimum = MIN_UPGRADE_SOURCE.get(next_minor, start)
+        if parse_version(stops[-1]) < parse_version(minimum):
+            stops.append(LATEST_PATCHES[minor(stops[-1])])
+        stops.append(to if next_minor == minor(to) else LATEST_PATCHES[next_minor])
     return _steps([*stops, to])
 
 
@@ -109,9 +114,9 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
             f"{to} is newer than {start}, the running version",
             hint=f"`inv upgrade --to={to}`",
         )
-    if minor(to) == NO_WAY_BACK != minor(start):
+    if minor(to) == UNSUPPORTED_DOWNGRADE_TARGET != minor(start):
         raise Refused(
-            f"etcdops does not go back from 3.5 to {NO_WAY_BACK}",
+            f"etcdops does not go back from 3.5 to {UNSUPPORTED_DOWNGRADE_TARGET}",
             hint=(
                 "set cluster.version to that release, then restore a backup from"
                 " before the upgrade, which loses all later writes:"
@@ -121,7 +126,7 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
         )
     first = SUPPORTED_MINORS.index(minor(to)) + 1
     last = SUPPORTED_MINORS.index(minor(start))
-    between = [NEWEST[line] for line in reversed(SUPPORTED_MINORS[first:last])]
+    between = [LATEST_PATCHES[line] for line in reversed(SUPPORTED_MINORS[first:last])]
     return _steps([start, *between, to])
 
 
@@ -130,9 +135,9 @@ def _steps(stops: Sequence[str]) -> list[VersionStep]:
 
 
 def _refuse_data_loss_bug(version: str) -> None:
-    if bad := data_loss_bug(version):
+    if bug := data_loss_bug(version):
         raise Refused(
-            f"etcd {version} {bad}",
-            hint=f"--to={NEWEST[minor(version)]}",
+            f"etcd {version} {bug}",
+            hint=f"--to={LATEST_PATCHES[minor(version)]}",
             kind="bad-release",
         )

@@ -13,18 +13,22 @@ from dataclasses import dataclass
 from etcdops import paths
 from etcdops.errors import Reason
 from etcdops.formats.etcd import messages
-from etcdops.formats.etcd.restore_state import NO_RESTORE, WAY_TO_END, RestoreState
+from etcdops.formats.etcd.restore_state import (
+    NO_RESTORE,
+    UNFINISHED_RESTORE_HINT,
+    RestoreState,
+)
 from etcdops.output import format_size
 
 START = "`inv start`"
 DEPLOY = "`inv deploy`"
 # With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
-LOG_FILE = 64_000_000
+WAL_FILE_SIZE = 64_000_000
 CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
 LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
 KILLED = "9"  # the signal that a process cannot catch
 # what shows the container of etcd, by the tool that runs it
-CONTAINERS = {
+CONTAINER_COMMANDS = {
     "kubeadm": "`crictl ps --all --name etcd`; `journalctl -u kubelet`",
     "Docker": "`docker ps --all`",
     "Podman": "`podman ps --all`",
@@ -51,7 +55,7 @@ class ServiceFacts:
     drop_ins: tuple[str, ...] = ()  # files that change the unit
     foreign_file: str = ""  # one in its data that belongs to another account
     read_only: bool = False  # of the disk with its data
-    free_bytes: int = LOG_FILE
+    free_bytes: int = WAL_FILE_SIZE
     has_old_wal: bool = False  # files on that disk that only our links keep
     port: str = ""  # one that it needs, and that another program has
     port_owner: str = ""  # that program, or its unit
@@ -90,7 +94,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         ),
         foreign_file=known.get("foreign", ""),
         read_only="read_only" in known,
-        free_bytes=free * size if size else LOG_FILE,
+        free_bytes=free * size if size else WAL_FILE_SIZE,
         has_old_wal="old_wal" in known,
         port=port,
         port_owner=owner,
@@ -108,18 +112,18 @@ def find_cause(
     name: str,
     restore: RestoreState = NO_RESTORE,
     *,
-    before_failure: str = "etcd does not start: ",
+    failure_prefix: str = "etcd does not start: ",
 ) -> Reason:
     """Why etcd does not serve on the host of the member ``name``.
 
     What is wrong on the host now comes before what etcd has said: it may have been
-    corrected since. ``before_failure``: the words before what etcd has said.
+    corrected since. ``failure_prefix``: the words before what etcd has said.
     """
     for message, hint in _causes(service, name, restore):
         return Reason(message, hint, name)
     if service.failure:
-        message, hint = _failed(service, name)
-        return Reason(before_failure + message, hint, name)
+        message, hint = _failure_cause(service, name)
+        return Reason(failure_prefix + message, hint, name)
     return Reason("etcd does not run", START, name)
 
 
@@ -135,18 +139,21 @@ def _causes(
         )
     # the kubelet starts a pod whose manifest is back, however far the restore is
     if service.pods_stopped or (restore.unfinished and not service.manager):
-        yield "a restore was interrupted, so etcd does not start", WAY_TO_END
+        yield (
+            "a restore was interrupted, so etcd does not start",
+            UNFINISHED_RESTORE_HINT,
+        )
     if service.manager and service.failure and not service.runs:
         what = f"its etcd, which {service.manager} runs, does not start"
         yield f"{what}: {service.failure}", f"`inv logs {name} --errors`"
     if service.manager:
-        way = CONTAINERS.get(service.manager, "look at its container")
+        remedy = CONTAINER_COMMANDS.get(service.manager, "look at its container")
         yield (
             f"its etcd, which {service.manager} runs, does not answer",
-            f"on the host: {way}",
+            f"on the host: {remedy}",
         )
-    if trouble := disk_trouble(service, name):
-        yield trouble
+    if problem := disk_problem(service, name):
+        yield problem
     if service.is_new:
         yield "nothing is deployed here", DEPLOY
     if service.lost_data:
@@ -160,39 +167,39 @@ def _causes(
         mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
         yield (
             f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
-            f"take that out of /etc/fstab; {on_host(mount, START)}",
+            f"take that out of /etc/fstab; {host_command_hint(mount, START)}",
         )
     if service.missing:
         state = "etcd runs, but" if service.runs else "etcd does not run, and"
         yield f"{state} {service.missing[-1]} is missing", DEPLOY
     if service.runs:
-        yield _hanging(service, name)
+        yield _unresponsive_cause(service, name)
     if service.replaced_conf:
         yield f"etcd does not start: another tool has replaced {paths.CONF}", DEPLOY
-    folder = paths.STATE_DIR
+    directory = paths.STATE_DIR
     if service.read_only:
-        mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {folder})"
-        way = f"{on_host(mount, START)}; if its disk has failed, {other_host(name)}"
-        yield f"etcd does not run, and {folder} is read-only", way
-    if service.free_bytes < LOG_FILE:
+        mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})"
+        remedy = f"{host_command_hint(mount, START)}; if its disk has failed, {replace_host_hint(name)}"
+        yield f"etcd does not run, and {directory} is read-only", remedy
+    if service.free_bytes < WAL_FILE_SIZE:
         left = f"only {format_size(service.free_bytes)} left"
-        way = f"free some space, then {START}"
+        remedy = f"free some space, then {START}"
         if service.has_old_wal:
-            way = f"to delete the old WAL files that etcd does not need: {START}"
-        yield f"etcd does not run, and {folder} has {left}", way
+            remedy = f"to delete the old WAL files that etcd does not need: {START}"
+        yield f"etcd does not run, and {directory} has {left}", remedy
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
         if process := re.search(r"\(pid (\d+)\)", service.port_owner):
             stop = f"kill {process[1]}"
         what = f"port {service.port}, which etcd needs, is taken by"
-        yield f"{what} {service.port_owner}", on_host(stop, START)
+        yield f"{what} {service.port_owner}", host_command_hint(stop, START)
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield (
             f"etcd does not run, and {service.foreign_file} is not its file",
             f"to give it back to etcd: {START}",
         )
     if service.denial:
-        yield _denied(service.denial)
+        yield _selinux_denial(service.denial)
     if service.assertion:
         yield (
             "etcd does not run, because an assertion of its unit failed at its last"
@@ -203,15 +210,15 @@ def _causes(
         if service.exit_status == KILLED:
             yield (
                 "etcd was killed, probably because the host has too little memory",
-                on_host("journalctl -k -g 'out of memory'", START),
+                host_command_hint("journalctl -k -g 'out of memory'", START),
             )
         yield (
             f"etcd was ended by signal {service.exit_status}",
-            on_host("journalctl -u etcd -e", START),
+            host_command_hint("journalctl -u etcd -e", START),
         )
 
 
-def _denied(line: str) -> tuple[str, str]:
+def _selinux_denial(line: str) -> tuple[str, str]:
     """``line``: avc:  denied  { read } for  comm="systemd" name="wal" tcontext=..."""
     fields = dict(re.findall(r'(\w+)="?([^"\s]+)', line))
     access = line.partition("{")[2].partition("}")[0].strip()
@@ -224,36 +231,39 @@ def _denied(line: str) -> tuple[str, str]:
     if program == "systemd" and target in {"wal", "log"}:
         return message, f"to write a unit in which systemd follows no link: {DEPLOY}"
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
-    return message, f"{on_host(relabel, START)}; to list all denials: `ausearch -m avc`"
+    return (
+        message,
+        f"{host_command_hint(relabel, START)}; to list all denials: `ausearch -m avc`",
+    )
 
 
-def disk_trouble(service: ServiceFacts, name: str) -> tuple[str, str] | None:
+def disk_problem(service: ServiceFacts, name: str) -> tuple[str, str] | None:
     """What is wrong with the disk itself, and the way around it."""
     if service.waits_for_disk:
         return (
             "etcd waits for its disk, which hangs, is frozen or is far too slow",
-            f"a restart does not help: repair the disk, or {other_host(name)}",
+            f"a restart does not help: repair the disk, or {replace_host_hint(name)}",
         )
     if service.disk_error:
-        return "its disk has failed", messages.REPAIR_DISK.format(name=name)
+        return "its disk has failed", messages.REPAIR_DISK_HINT.format(name=name)
     return None
 
 
-def other_host(name: str) -> str:
-    return messages.OTHER_HOST.format(name=name)
+def replace_host_hint(name: str) -> str:
+    return messages.REPLACE_HOST_HINT.format(name=name)
 
 
-def on_host(command: str, then: str) -> str:
+def host_command_hint(command: str, then: str) -> str:
     """A hint with a command for the host itself, and the task that comes after it."""
     return f"on the host: `{command}`; then {then}"
 
 
-def changed_unit(path: str, name: str) -> Reason:
+def drop_in_reason(path: str, name: str) -> Reason:
     """The drop-in ``path`` changes the unit of a member that runs."""
     return Reason(
         f"{path} changes the unit of etcd; what you need of it belongs in cluster.unit"
         " or cluster.settings",
-        on_host(_remove_drop_in(path), "`inv restart`"),
+        host_command_hint(_remove_drop_in(path), "`inv restart`"),
         name,
     )
 
@@ -264,11 +274,11 @@ def _remove_drop_in(path: str) -> str:
     return f"mv {path} {path}.off && systemctl daemon-reload"
 
 
-def _hanging(service: ServiceFacts, name: str) -> tuple[str, str]:
+def _unresponsive_cause(service: ServiceFacts, name: str) -> tuple[str, str]:
     if service.active != "active":
         last = f"; its last message: {service.failure}" if service.failure else ""
-        way = messages.find_hint(service.failure, name) or START
-        return f"etcd has started, and is not ready yet{last}", way
+        remedy = messages.find_hint(service.failure, name) or START
+        return f"etcd has started, and is not ready yet{last}", remedy
     if service.files:
         return (
             f"etcd runs, but does not answer: it has {service.files} files open, and"
@@ -279,13 +289,13 @@ def _hanging(service: ServiceFacts, name: str) -> tuple[str, str]:
     return "etcd runs, but does not answer", f"to restart it: {START}"
 
 
-def _failed(service: ServiceFacts, name: str) -> tuple[str, str]:
-    what = service.failure
+def _failure_cause(service: ServiceFacts, name: str) -> tuple[str, str]:
+    message = service.failure
     hint = messages.find_hint(service.failure, name)
-    is_setting = re.search(messages.WRONG_SETTING, service.failure)
-    is_forbidden = re.search(messages.MAY_NOT_RUN, service.failure)
+    is_setting = re.search(messages.INVALID_SETTING, service.failure)
+    is_forbidden = re.search(messages.EXEC_DENIED, service.failure)
     if service.drop_ins and (is_setting or is_forbidden or not hint):
         path = service.drop_ins[-1]
-        way = on_host(_remove_drop_in(path), START)
-        return f"{what}; {path} changes its unit", way
-    return what, hint or START
+        remedy = host_command_hint(_remove_drop_in(path), START)
+        return f"{message}; {path} changes its unit", remedy
+    return message, hint or START

@@ -21,24 +21,26 @@ from etcdops.formats.etcd.why_down import (
     DEPLOY,
     START,
     ServiceFacts,
-    disk_trouble,
+    disk_problem,
     find_cause,
-    on_host,
+    host_command_hint,
 )
 from etcdops.output.markup import first_remedy
 
-OLDER = (
+IN_OLD_CLUSTER = (
     "is still in the cluster from before a restore or recovery, and clients may write"
     " there"
 )
 
 
-def no_member(does: str, views: Views, error: type[OpsError] = Unhealthy) -> OpsError:
-    """The ``error`` that no member ``does`` something, with the reasons and one next
+def no_member_error(
+    predicate: str, views: Views, error: type[OpsError] = Unhealthy
+) -> OpsError:
+    """The ``error`` that no member ``predicate`` something, with the reasons and one next
     step."""
     reasons = unhealthy_members(views)
     hint = "" if any(reason.hint for reason in reasons) else "`inv status`"
-    return error(f"no member {does}: {join_reasons(reasons)}", hint=hint)
+    return error(f"no member {predicate}: {join_reasons(reasons)}", hint=hint)
 
 
 def unhealthy_members(views: Views) -> list[Reason]:
@@ -70,16 +72,18 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
         return Reason(
             "healthy, but does not show its status and member list", host=name
         )
-    if view.error == OLDER:
-        return Reason(OLDER, f"`inv add-member {name}`", name)
+    if view.error == IN_OLD_CLUSTER:
+        return Reason(IN_OLD_CLUSTER, f"`inv add-member {name}`", name)
     if view.is_damaged:
         return Reason(
-            f"its data is damaged ({view.failure})", _way_to_new_data(name, views), name
+            f"its data is damaged ({view.failure})",
+            _replace_data_hint(name, views),
+            name,
         )
     service = view.service
     # what a running etcd says itself is more exact, unless it is only a timeout
-    is_silent = view.hangs or view.waits_for_disk
-    if not service or (service.runs and view.error and not is_silent):
+    is_unresponsive = view.hangs or view.waits_for_disk
+    if not service or (service.runs and view.error and not is_unresponsive):
         return Reason(view.error or "etcd does not answer", host=name)
     return _why_service_is_down(name, service, views)
 
@@ -91,29 +95,29 @@ def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reas
     hint = reason.hint
     members = member_list(views)
     # in the middle of a restore, its data may be away for a moment
-    if disk_trouble(service, name) or view.restore.blocked_by:
+    if disk_problem(service, name) or view.restore.blocked_by:
         return reason
     if service.lost_data:
-        hint = f"mount its disk; if the data is lost: {_way_to_new_data(name, views)}"
+        hint = f"mount its disk; if the data is lost: {_replace_data_hint(name, views)}"
     elif service.lost_log:
-        hint = _way_to_new_data(name, views)
-    elif service.is_new and (way := way_without_majority(views)):
-        hint = way
+        hint = _replace_data_hint(name, views)
+    elif service.is_new and (recovery_hint := lost_majority_hint(views)):
+        hint = recovery_hint
     elif view.hangs and not has_quorum(views):
         # `inv stop` needs all hosts
-        one_host = on_host("systemctl stop etcd", START)
+        one_host = host_command_hint("systemctl stop etcd", START)
         hint = one_host if views.errors else "`inv stop`; then `inv start`"
     elif service.is_new and members:
         is_listed = any(member.name == name for member in members)
         hint = f"`inv {'replace' if is_listed else 'add'}-member {name}`"
-    elif is_no_member(name, views):
+    elif is_non_member(name, views):
         return Reason(
             "is not a member of the cluster", f"`inv add-member {name}`", name
         )
     return replace(reason, hint=hint)
 
 
-def is_no_member(name: str, views: Mapping[str, View]) -> bool:
+def is_non_member(name: str, views: Mapping[str, View]) -> bool:
     """Whether the member list certainly lacks ``name``: one that has never started has
     no name there."""
     names = {member.name for member in member_list(views)}
@@ -128,35 +132,37 @@ def hanging_members(views: Mapping[str, View]) -> list[str]:
     return [name for name, view in views.items() if view.hangs and has_quorum(views)]
 
 
-def _way_to_new_data(name: str, views: Views) -> str:
+def _replace_data_hint(name: str, views: Views) -> str:
     """What gives data to a member that has none, or none that etcd can read."""
     if views[name].manager == "kubeadm":
         return "docs/kubernetes.md#a-member-is-down says what to do"
     if has_quorum(views):
         return f"`inv replace-member {name}`"
-    return way_without_majority(views) or f"to start the other members: {START}"
+    return lost_majority_hint(views) or f"to start the other members: {START}"
 
 
-def way_without_majority(views: Views) -> str:
+def lost_majority_hint(views: Views) -> str:
     """What helps if the cluster is down and most members have lost their data; else ''.
 
     A host where nothing is deployed may be a new one, unless another host has lost the
     data of a member.
     """
-    lacking = [name for name, view in views.items() if view.lacks_data]
-    lost = [name for name, view in views.items() if view.lacks_data or view.is_new]
+    missing_data = [name for name, view in views.items() if view.is_missing_data]
+    lost = [name for name, view in views.items() if view.is_missing_data or view.is_new]
     others = len(views.names) - len(lost)
-    if has_quorum(views) or not lacking or others >= quorum(len(views.names)):
+    if has_quorum(views) or not missing_data or others >= quorum(len(views.names)):
         return ""
     # one with a damaged database still has its WAL, and the other way round
-    has_half = any(view.is_damaged or view.has_lost_wal for view in views.values())
-    has_data = len(lost) < len(views) or has_half
+    has_partial_data = any(
+        view.is_damaged or view.has_lost_wal for view in views.values()
+    )
+    has_data = len(lost) < len(views) or has_partial_data
     if has_data:
         return "`inv recover`; writes that only the lost copies had are gone"
     return "`inv restore latest`; writes that the store lacks are gone"
 
 
-def too_many_lack_data(total: int, answers: Iterable[View]) -> bool:
+def has_lost_data_quorum(total: int, views: Iterable[View]) -> bool:
     """Whether the members with good data are no quorum of ``total``, even if all of
     them are started."""
-    return total - sum(view.lacks_data for view in answers) < quorum(total)
+    return total - sum(view.is_missing_data for view in views) < quorum(total)

@@ -94,7 +94,7 @@ class Meta:
         return b"".join(page.ljust(self.page_size, b"\0") for page in pages)
 
 
-class NoDatabase(DamagedData):
+class NotADatabase(DamagedData):
     """The file is something else, or nothing of it can be read."""
 
 
@@ -122,10 +122,10 @@ class Database:
         self._check_tree(self.meta.root, used)
         for page in free:
             if used[page]:
-                self._damaged(page)
+                self._raise_damaged(page)
             used[page] = 1
         if self.meta.freelist != NO_FREELIST and (lost := used.find(0)) >= 0:
-            self._damaged(lost)
+            self._raise_damaged(lost)
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The keys and values of a bucket, in order; none if it does not exist. Keeps
@@ -138,7 +138,7 @@ class Database:
         leaf = next(self._bucket_leaves(name, backwards=True), None)
         return leaf.keys[-1] if leaf and leaf.keys else None
 
-    def place_of(self, name: bytes, key: bytes) -> int:
+    def value_offset(self, name: bytes, key: bytes) -> int:
         """Where in the file the value of a key of this bucket begins."""
         for leaf in self._bucket_leaves(name):
             for other, start, _ in leaf.values:
@@ -146,7 +146,7 @@ class Database:
                     return leaf.offset + start
         raise DamagedData(f"{self.path}: has no {key.decode()}", hint=DamagedData.HINT)
 
-    def headers_to_cut(self, name: bytes, end: bytes) -> list[tuple[int, bytes]]:
+    def truncation_headers(self, name: bytes, end: bytes) -> list[tuple[int, bytes]]:
         """What to write where, so that a bucket ends before the key ``end``.
 
         bbolt can then read it, but it must be defragmented before any key is deleted:
@@ -195,7 +195,7 @@ class Database:
                 "name a file written by the backup task or by etcdctl snapshot save;"
                 " if it is compressed, decompress it first"
             )
-            raise NoDatabase(f"{self.path}: is not an etcd database", hint=hint)
+            raise NotADatabase(f"{self.path}: is not an etcd database", hint=hint)
         return metas[0]
 
     def _read_meta(self, offset: int) -> Meta | None:
@@ -237,38 +237,40 @@ class Database:
         if count == 0xFFFF:  # the number is too large for the header, and follows it
             count, *free = free
         free = free[:count]
-        if len(free) < count or not _in_order([1, *free, self.meta.pages]):
-            self._damaged(page)
+        if len(free) < count or not _is_strictly_increasing(
+            [1, *free, self.meta.pages]
+        ):
+            self._raise_damaged(page)
         return free
 
     def _check_tree(self, root: int, used: bytearray) -> None:
         # Pages to check, each with the lowest key that it may contain, and the first
         # one that it may not.
-        waiting: list[tuple[int, bytes, bytes | None]] = [(root, b"", None)]
+        pending: list[tuple[int, bytes, bytes | None]] = [(root, b"", None)]
         roots = {root}
-        while waiting:
-            number, low, high = waiting.pop()
+        while pending:
+            number, low, high = pending.pop()
             page = self._tree_page(number, used)
             keys = page.keys
             if not keys:
                 if number not in roots or not page.is_leaf:
-                    self._damaged(number)
+                    self._raise_damaged(number)
                 continue
             if (
                 keys[0] < low
                 or (high is not None and keys[-1] >= high)
-                or not _in_order(keys)
+                or not _is_strictly_increasing(keys)
             ):
-                self._damaged(number)
+                self._raise_damaged(number)
             if not page.is_leaf:
-                waiting.extend(zip(page.children, keys, (*keys[1:], high), strict=True))
+                pending.extend(zip(page.children, keys, (*keys[1:], high), strict=True))
             for _, start, end in page.buckets:
                 bucket = self._open_bucket(page.read(start, end), number)
                 if isinstance(bucket, int):
                     roots.add(bucket)
-                    waiting.append((bucket, b"", None))
-                elif not _in_order(bucket.keys):
-                    self._damaged(number)
+                    pending.append((bucket, b"", None))
+                elif not _is_strictly_increasing(bucket.keys):
+                    self._raise_damaged(number)
 
     def _root_of(self, name: bytes) -> Page | None:
         for leaf in self._leaves([self.meta.root]):
@@ -289,20 +291,20 @@ class Database:
             yield from self._leaves(root.children, backwards=backwards)
 
     def _leaves(self, pages: list[int], *, backwards: bool = False) -> Iterator[Page]:
-        waiting = list(pages if backwards else reversed(pages))
+        pending = list(pages if backwards else reversed(pages))
         used = bytearray(self.meta.pages)
-        while waiting:
-            page = self._tree_page(waiting.pop(), used)
+        while pending:
+            page = self._tree_page(pending.pop(), used)
             if page.is_leaf:
                 yield page
             else:
-                waiting.extend(page.children if backwards else reversed(page.children))
+                pending.extend(page.children if backwards else reversed(page.children))
 
     def _open_bucket(self, value: bytes, page: int = 0) -> int | Page:
         """The root page of a bucket: its number, or the page itself if the bucket is so
         small that its value is it."""
         if len(value) < BUCKET_HEADER.size:
-            self._damaged(page)
+            self._raise_damaged(page)
         root: int = BUCKET_HEADER.unpack_from(value)[0]
         if root:
             return root
@@ -310,7 +312,7 @@ class Database:
         inline = self._parse(page, lambda start, end: data[start:end], len(data))
         # such a bucket has no others in it
         if not inline.is_leaf or inline.buckets:
-            self._damaged(page)
+            self._raise_damaged(page)
         return inline
 
     def _page(self, page: int, used: bytearray, *kinds: int) -> tuple[bytes, int]:
@@ -321,13 +323,13 @@ class Database:
         """
         meta = self.meta
         if not 1 < page < meta.pages:
-            self._damaged(page)
+            self._raise_damaged(page)
         data = self._read(page * meta.page_size, meta.page_size)
         number, flags, _, overflow = PAGE.unpack_from(data)
         end = page + overflow + 1
         is_used = 1 in used[page:end]
         if number != page or flags not in kinds or end > meta.pages or is_used:
-            self._damaged(page)
+            self._raise_damaged(page)
         used[page:end] = b"\1" * (overflow + 1)
         return data, overflow
 
@@ -352,15 +354,15 @@ class Database:
         try:
             parsed = parse_page(read, length, offset)
         except (ValueError, struct.error):
-            self._damaged(page)
+            self._raise_damaged(page)
         if parsed.has_bad_elements:
-            self._meet_bad_elements(page)
+            self._on_bad_elements(page)
         return parsed
 
-    def _meet_bad_elements(self, page: int) -> None:
-        self._damaged(page)
+    def _on_bad_elements(self, page: int) -> None:
+        self._raise_damaged(page)
 
-    def _damaged(self, page: int) -> NoReturn:
+    def _raise_damaged(self, page: int) -> NoReturn:
         raise DamagedData(
             f"{self.path}: is damaged: page {page} cannot be right",
             hint=DamagedData.HINT,
@@ -375,9 +377,9 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
     if body > length:
         raise ValueError("more elements than there is room")
     page = Page(flags == LEAF, [], [], [], [], read, offset)
-    form = LEAF_ELEMENT if page.is_leaf else BRANCH_ELEMENT
+    element_format = LEAF_ELEMENT if page.is_leaf else BRANCH_ELEMENT
     element = HEADER  # a position counts from its element
-    for numbers in form.iter_unpack(read(HEADER, body)):
+    for numbers in element_format.iter_unpack(read(HEADER, body)):
         if page.is_leaf:
             flags, position, key_size, value_size = numbers
         else:
@@ -401,7 +403,7 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
     return page
 
 
-def _in_order(keys: Sequence[Any]) -> bool:
+def _is_strictly_increasing(keys: Sequence[Any]) -> bool:
     return all(map(lt, keys, islice(keys, 1, None)))
 
 

@@ -17,18 +17,18 @@ from typing import Any
 
 from etcdops.formats.etcd.key_format import KeyValue
 
-FEW = 20  # groups: up to here, each revision has its own
-MANY = 10_000  # groups: beyond that, what is farther apart is joined as well
-MANY_KEYS = 50_000  # in new groups: then they are joined, and a key is held once
-GAP = 100  # revisions between two changes that still belong together
+MAX_UNMERGED_GROUPS = 20  # groups: up to here, each revision has its own
+MAX_GROUPS = 10_000  # groups: beyond that, what is farther apart is joined as well
+MAX_NEW_KEYS = 50_000  # in new groups: then they are joined, and a key is held once
+MAX_REVISION_GAP = 100  # revisions between two changes that still belong together
 # keys: a transaction with so many does not belong to the small ones around it
-LARGE = 100
-DEPTH = 3  # slashes in the name of a folder, such as /registry/pods/
-FOLDERS = 200  # beyond that, the folders above them are used
+LARGE_TXN_KEYS = 100
+MAX_DIR_DEPTH = 3  # slashes in the name of a folder, such as /registry/pods/
+MAX_DIRS = 200  # beyond that, the folders above them are used
 
 
 @dataclass(slots=True)
-class Group:
+class ChangeGroup:
     """Changes that belong together."""
 
     kind: str  # added, changed or deleted
@@ -52,14 +52,14 @@ class Group:
     @property
     def is_single(self) -> bool:
         """Whether ``prefix`` is a key, not a folder."""
-        is_folder = self.prefix[-1:] in (b"/", b"")
-        return self.count == 1 or len(self.changed) == 1 or not is_folder
+        is_dir = self.prefix[-1:] in (b"/", b"")
+        return self.count == 1 or len(self.changed) == 1 or not is_dir
 
-    def add(self, other: Group) -> None:
+    def add(self, other: ChangeGroup) -> None:
         """Add changes that came later."""
         self.last = max(self.last, other.last)
         self.count += other.count
-        self.prefix = _common_folder(self.prefix, other.prefix)
+        self.prefix = _common_dir(self.prefix, other.prefix)
         new = 1.0
         if other.changed:
             new = len(other.changed - self.changed) / len(other.changed)
@@ -70,7 +70,7 @@ class Group:
     def add_key(self, key: bytes, weight: float) -> None:
         """Add a change of the same revision."""
         self.count += 1
-        self.prefix = _common_folder(self.prefix, key)
+        self.prefix = _common_dir(self.prefix, key)
         if self.kind == "changed":
             if key in self.changed:
                 return
@@ -78,7 +78,7 @@ class Group:
         self.weight += weight
 
 
-def _common_folder(prefix: bytes, other: bytes) -> bytes:
+def _common_dir(prefix: bytes, other: bytes) -> bytes:
     if prefix.endswith(b"/") and other.startswith(prefix):  # as it mostly is
         return prefix
     if prefix != other:
@@ -89,23 +89,23 @@ def _common_folder(prefix: bytes, other: bytes) -> bytes:
 
 
 @dataclass
-class Groups:
+class ChangeGroups:
     """All groups, the oldest first; ``count`` is the number of changes in them.
 
     ``joined``: there were many, so changes that belong together are in one.
     """
 
-    all: list[Group]
+    all: list[ChangeGroup]
     count: int
     joined: bool
 
-    def largest(self, number: int) -> list[Group]:
+    def largest(self, number: int) -> list[ChangeGroup]:
         """The groups with the largest weight, the newest first.
 
         Call it once, at the end.
         """
 
-        def by_weight(group: Group) -> tuple[float, int]:
+        def by_weight(group: ChangeGroup) -> tuple[float, int]:
             return group.weight, group.last
 
         candidates = sorted(self.all, key=by_weight)[-10 * number :]
@@ -113,17 +113,17 @@ class Groups:
             if group.kind == "deleted" and not group.leased:
                 group.weight = min(group.count, self._lost_since(group))
         heaviest = sorted(candidates, key=by_weight)[-number:]
-        chosen: list[Group] = []
+        chosen: list[ChangeGroup] = []
         for group in sorted(heaviest, key=attrgetter("first")):
             # A program that deletes one key after the other goes from folder to folder.
-            same = [other for other in chosen if _are_one_mistake(other, group)]
+            same = [other for other in chosen if _is_same_bulk_deletion(other, group)]
             if self.joined and same:
                 same[0].add(group)
             else:
                 chosen.append(group)
         return sorted(chosen, key=attrgetter("last"), reverse=True)
 
-    def _lost_since(self, deletion: Group) -> int:
+    def _lost_since(self, deletion: ChangeGroup) -> int:
         """How many keys fewer its folder has now than before.
 
         Some were added again, and some folders are queues.
@@ -142,30 +142,32 @@ class Groups:
         return max(round(lost), 0)
 
 
-def _joined(groups: Sequence[Group], start: int, gap: int) -> list[Group]:
+def _merge_groups(
+    groups: Sequence[ChangeGroup], start: int, gap: int
+) -> list[ChangeGroup]:
     """``groups``, with those in one that are of the same kind, below the same folder
     and at most ``gap`` revisions apart.
 
     The first ``start`` bytes of all keys are equal.
     """
-    for depth in range(DEPTH, -1, -1):
-        folders = [_folder(group.prefix, start, depth) for group in groups]
-        if len(set(folders)) <= FOLDERS:
+    for depth in range(MAX_DIR_DEPTH, -1, -1):
+        directories = [_key_dir(group.prefix, start, depth) for group in groups]
+        if len(set(directories)) <= MAX_DIRS:
             break
-    joined: list[Group] = []
-    latest: dict[object, Group] = {}
-    for group, folder in zip(groups, folders, strict=True):
-        which = (group.kind, group.leased, group.large, folder)
-        before = latest.get(which)
+    joined: list[ChangeGroup] = []
+    latest: dict[object, ChangeGroup] = {}
+    for group, directory in zip(groups, directories, strict=True):
+        merge_key = (group.kind, group.leased, group.large, directory)
+        before = latest.get(merge_key)
         if before and group.first - before.last <= gap:
             before.add(group)
         else:
-            latest[which] = group
+            latest[merge_key] = group
             joined.append(group)
     return joined
 
 
-def _folder(key: bytes, start: int, depth: int) -> bytes:
+def _key_dir(key: bytes, start: int, depth: int) -> bytes:
     end = start
     for _ in range(depth):
         end = key.find(b"/", end) + 1 or end
@@ -177,18 +179,18 @@ def group(
     prefix: bytes = b"",
     after: int = 0,
     writer_of: Callable[[int], Hashable] = lambda revision: None,
-) -> Groups:
+) -> ChangeGroups:
     """The groups of all ``changes`` after a revision, of keys that begin with
     ``prefix``.
 
     ``writer_of`` tells who has written a revision.
     """
-    groups: list[Group] = []
+    groups: list[ChangeGroup] = []
     count = new_keys = 0
-    gap = GAP
+    gap = MAX_REVISION_GAP
     leased: set[bytes] = set()
     for revision, transaction in groupby(changes, attrgetter("changed")):
-        by_kind: dict[tuple[str, bool], Group] = {}
+        by_kind: dict[tuple[str, bool], ChangeGroup] = {}
         writer = writer_of(revision)
         for key, _, _, lease, version in transaction:
             if not key.startswith(prefix):
@@ -206,25 +208,25 @@ def group(
             if same := by_kind.get((kind, has_lease)):
                 same.add_key(key, weight)
                 continue
-            new = Group(kind, has_lease, revision, revision, 1, key, weight)
+            new = ChangeGroup(kind, has_lease, revision, revision, 1, key, weight)
             if version > 1:
                 new.changed.add(key)
             by_kind[kind, has_lease] = new
         for group in by_kind.values():
-            group.large = group.count >= LARGE
+            group.large = group.count >= LARGE_TXN_KEYS
             group.writers.add(writer)
             count += group.count
             new_keys += len(group.changed)
             groups.append(group)
-        while len(groups) > MANY or new_keys > MANY_KEYS:
+        while len(groups) > MAX_GROUPS or new_keys > MAX_NEW_KEYS:
             new_keys = 0
-            groups = _joined(groups, len(prefix), gap)
-            if len(groups) > MANY // 2:
+            groups = _merge_groups(groups, len(prefix), gap)
+            if len(groups) > MAX_GROUPS // 2:
                 gap *= 10
-    joined = gap > GAP or len(groups) > FEW
+    joined = gap > MAX_REVISION_GAP or len(groups) > MAX_UNMERGED_GROUPS
     if joined:
-        groups = _joined(groups, len(prefix), gap)
-    return Groups(groups, count, joined)
+        groups = _merge_groups(groups, len(prefix), gap)
+    return ChangeGroups(groups, count, joined)
 
 
 def _kind_and_weight(version: int) -> tuple[str, float]:
@@ -236,7 +238,7 @@ def _kind_and_weight(version: int) -> tuple[str, float]:
     return "changed", 1 / version  # a value that changes all the time is worth little
 
 
-def worst(groups: Iterable[Group]) -> Group | None:
+def most_damaging(groups: Iterable[ChangeGroup]) -> ChangeGroup | None:
     """The group that somebody wants to undo most likely: of the largest ones a
     deletion, and then the newest."""
     lost = [
@@ -255,13 +257,13 @@ def worst(groups: Iterable[Group]) -> Group | None:
     )
 
 
-def _are_one_mistake(before: Group, after: Group) -> bool:
+def _is_same_bulk_deletion(before: ChangeGroup, after: ChangeGroup) -> bool:
     """Whether both are deletions of about the same size, one after the other or at the
     same time."""
     kinds = {(group.kind, group.leased) for group in (before, after)}
     lighter, heavier = sorted((before.weight, after.weight))
     return (
         kinds == {("deleted", False)}
-        and after.first - before.last <= GAP
+        and after.first - before.last <= MAX_REVISION_GAP
         and lighter * 10 >= heavier
     )

@@ -25,7 +25,7 @@ from etcdops.formats.etcd_files.bbolt import (
     PAGE_SIZES,
     Database,
     Meta,
-    NoDatabase,
+    NotADatabase,
     Page,
     parse_page,
 )
@@ -35,7 +35,7 @@ from etcdops.formats.etcd_files.wal import SECTOR
 
 # The key of a record is its revision, "_", and its number within that revision. After
 # a deletion, a "t" follows.
-PLACE_SIZE = 17
+REVISION_KEY_SIZE = 17
 # stands for a page that cannot be read; bbolt has no empty key
 BAD_PAGE = Page(True, [b""], [], [(b"", 0, 0)], [], lambda start, end: b"", 0)
 NO_PAGE = replace(BAD_PAGE, keys=[], values=[])
@@ -56,7 +56,7 @@ class Suspect(NamedTuple):
     ``is_damaged`` is set if a correct value is very unlikely to look like this.
     """
 
-    place: bytes
+    revision_key: bytes
     evidence: str
     is_damaged: bool
 
@@ -105,7 +105,7 @@ class DamagedDatabase(Database):
     def intact_bucket(self, name: bytes) -> dict[bytes, bytes] | None:
         """Return a bucket other than `key`, or None if any part of it is damaged."""
         items = list(super().bucket(name))
-        is_intact = all(_belongs_in(name, key, value) for key, value in items)
+        is_intact = all(_is_valid_item(name, key, value) for key, value in items)
         return dict(items) if is_intact else None
 
     def scan(self, after: int, before: int | None) -> Iterator[tuple[bytes, bytes]]:
@@ -118,10 +118,10 @@ class DamagedDatabase(Database):
         # A leaf that starts before the range may extend into it.
         leaves = self._all_leaves
         earlier = leaves[max(bisect_left(leaves, first) - NEARBY_LEAVES, 0) :][:1]
-        for page in self._scanned(min([first, *earlier]), end):
-            for place, start, stop in page.values:
-                if place >= first:
-                    yield place, page.read(start, stop)
+        for page in self._scan_leaves(min([first, *earlier]), end):
+            for revision_key, start, stop in page.values:
+                if revision_key >= first:
+                    yield revision_key, page.read(start, stop)
 
     def suspects(self, *, after_compaction: bool = False) -> Iterator[Suspect]:
         """Yield the records that show signs of a lost write inside their value.
@@ -132,19 +132,23 @@ class DamagedDatabase(Database):
         """
         size = self.meta.page_size
         for leaf in self._bucket_leaves(b"key"):
-            for place, start, end in leaf.values:
+            for revision_key, start, end in leaf.values:
                 record = leaf.read(start, end)
                 offset = leaf.offset + start
                 is_large = end > size
                 pages = range(-(-offset // size), (leaf.offset + end - 1) // size + 1)
                 if is_large and any(map(self._has_tree_header, pages)):
-                    yield Suspect(place, OUTDATED, True)
+                    yield Suspect(revision_key, OUTDATED, True)
                 elif seems_zeroed(record):
-                    yield Suspect(place, ZEROED, _has_zeroed_sector(record, offset))
-                elif is_large and self._hashes.get(place, hash(record)) != hash(record):
-                    yield Suspect(place, DIFFERENT, False)
+                    yield Suspect(
+                        revision_key, ZEROED, _has_zeroed_sector(record, offset)
+                    )
+                elif is_large and self._hashes.get(revision_key, hash(record)) != hash(
+                    record
+                ):
+                    yield Suspect(revision_key, DIFFERENT, False)
                 elif is_large and after_compaction:
-                    yield Suspect(place, REWRITTEN, False)
+                    yield Suspect(revision_key, REWRITTEN, False)
 
     def _has_tree_header(self, page: int) -> bool:
         return self._header(page)[:2] in ((page, BRANCH), (page, LEAF))
@@ -154,16 +158,16 @@ class DamagedDatabase(Database):
         for number in range(2, self.meta.pages):
             if self._header(number)[3]:
                 leaf = self._leaf(number)
-                for place, start, end in _sound_in(leaf):
-                    yield place, leaf.read(start, end)
+                for revision_key, start, end in _valid_records(leaf):
+                    yield revision_key, leaf.read(start, end)
 
     @cached_property
     def _hashes(self) -> dict[bytes, int | None]:
         """The hash of each large record; None if the copies of that record differ."""
         hashes: dict[bytes, int | None] = {}
-        for place, record in self.large_records():
-            if hashes.setdefault(place, hash(record)) != hash(record):
-                hashes[place] = None
+        for revision_key, record in self.large_records():
+            if hashes.setdefault(revision_key, hash(record)) != hash(record):
+                hashes[revision_key] = None
         return hashes
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -173,12 +177,15 @@ class DamagedDatabase(Database):
 
     def history(self) -> Iterator[tuple[bytes, bytes] | None]:
         """The bucket of the keys, with a None wherever something cannot be read."""
-        sound = (one if _is_sound(*one) else None for one in super().bucket(b"key"))
+        valid = (
+            record if _is_valid_record(*record) else None
+            for record in super().bucket(b"key")
+        )
         last = b""
-        for one, following in pairwise(chain(sound, [None])):
-            if one and last < one[0] and (not following or one < following):
-                last = one[0]
-                yield one
+        for record, following in pairwise(chain(valid, [None])):
+            if record and last < record[0] and (not following or record < following):
+                last = record[0]
+                yield record
             else:
                 yield None
 
@@ -188,10 +195,10 @@ class DamagedDatabase(Database):
         assert not backwards
         used = bytearray(self.meta.pages)
         # each page with its first key, that of the next one, and the branch above it
-        waiting: list[tuple[int, bytes, bytes, Page]] = []
+        pending: list[tuple[int, bytes, bytes, Page]] = []
         page = self._root_of(name) or BAD_PAGE
         if page is BAD_PAGE and name == b"key":
-            yield from self._scanned(b"", NO_END)
+            yield from self._scan_leaves(b"", NO_END)
             return
         end = NO_END
         while True:
@@ -199,21 +206,21 @@ class DamagedDatabase(Database):
                 yield page
             else:
                 ends = [*page.keys[1:], end]
-                below = zip(page.children, page.keys, ends, repeat(page))
-                waiting += reversed([*below])
-            if not waiting:
+                children = zip(page.children, page.keys, ends, repeat(page))
+                pending += reversed([*children])
+            if not pending:
                 return
-            number, first_key, end, above = waiting.pop()
+            number, first_key, end, parent = pending.pop()
             page = self._tree_page(number, used)
-            if page is BAD_PAGE and name == b"key" and self._has_branches(above):
-                yield from self._scanned(first_key, end)
+            if page is BAD_PAGE and name == b"key" and self._has_branches(parent):
+                yield from self._scan_leaves(first_key, end)
                 page = NO_PAGE
             elif page is not BAD_PAGE and page.keys[:1] != [first_key]:
                 yield BAD_PAGE
                 # there is no such page, so a gap follows, too
-                waiting.append((0, b"", b"", NO_PAGE))
+                pending.append((0, b"", b"", NO_PAGE))
 
-    def _scanned(self, first: bytes, end: bytes) -> Iterator[Page]:
+    def _scan_leaves(self, first: bytes, end: bytes) -> Iterator[Page]:
         """In place of a lost branch: the records in this range from any leaf, each as a
         page of its own. Free pages have earlier copies, so leaves overlap."""
         self.is_scanned = True
@@ -221,13 +228,16 @@ class DamagedDatabase(Database):
         leaves = leaves[bisect_left(leaves, first) : bisect_left(leaves, end)]
         if not leaves:
             yield BAD_PAGE
-        waiting: dict[bytes, Page] = {}
+        pending: dict[bytes, Page] = {}
         for leaf, following in pairwise([*leaves, end]):
             page = self._leaf(int.from_bytes(leaf[-8:]))
-            waiting |= {one[0]: replace(page, values=[one]) for one in _sound_in(page)}
-            for place in sorted(waiting):
-                if place < following[:PLACE_SIZE]:
-                    yield waiting.pop(place)
+            pending |= {
+                element[0]: replace(page, values=[element])
+                for element in _valid_records(page)
+            }
+            for revision_key in sorted(pending):
+                if revision_key < following[:REVISION_KEY_SIZE]:
+                    yield pending.pop(revision_key)
 
     @cached_property
     def _all_leaves(self) -> list[bytes]:
@@ -235,7 +245,7 @@ class DamagedDatabase(Database):
         they need 17 MiB for each GiB of the database."""
         leaves = []
         for number in range(2, self.meta.pages):
-            if first := next(_sound_in(self._leaf(number)), None):
+            if first := next(_valid_records(self._leaf(number)), None):
                 leaves.append(first[0] + number.to_bytes(8))
         return sorted(leaves)
 
@@ -245,7 +255,9 @@ class DamagedDatabase(Database):
         later = range(number + 1, number + 1 + overflow)
         if (id_, flags) != (number, LEAF) or later.stop > self.meta.pages:
             return NO_PAGE
-        if any(self._header(one)[0] == one for one in later):
+        if any(
+            self._header(overflow_page)[0] == overflow_page for overflow_page in later
+        ):
             return NO_PAGE
         size = self.meta.page_size
         offset = number * size
@@ -264,7 +276,9 @@ class DamagedDatabase(Database):
 
     def _has_branches(self, branch: Page) -> bool:
         """All pages below a branch are of one kind."""
-        return any(self._header(one)[:2] == (one, BRANCH) for one in branch.children)
+        return any(
+            self._header(child)[:2] == (child, BRANCH) for child in branch.children
+        )
 
     def _tree_page(self, page: int, used: bytearray) -> Page:
         try:
@@ -279,7 +293,7 @@ class DamagedDatabase(Database):
         _, _, count, overflow = self._header(page)
         position = self._read(page * self.meta.page_size + HEADER, 4)
         if overflow or int.from_bytes(position, "little") != count * ELEMENT:
-            self._damaged(page)
+            self._raise_damaged(page)
 
     def _open_bucket(self, value: bytes, page: int = 0) -> int | Page:
         try:
@@ -287,7 +301,7 @@ class DamagedDatabase(Database):
         except DamagedData:
             return BAD_PAGE
 
-    def _meet_bad_elements(self, page: int) -> None:
+    def _on_bad_elements(self, page: int) -> None:
         """The other elements of the page can be read."""
 
 
@@ -296,28 +310,30 @@ def is_database(path: Path) -> bool:
     with DamagedDatabase(path) as db:
         try:
             return bool(db.meta)
-        except NoDatabase:
+        except NotADatabase:
             return False
 
 
-def _sound_in(leaf: Page) -> Iterator[tuple[bytes, int, int]]:
-    for place, start, end in leaf.values:
-        if _is_sound(place, leaf.read(start, end)):
-            yield place, start, end
+def _valid_records(leaf: Page) -> Iterator[tuple[bytes, int, int]]:
+    for revision_key, start, end in leaf.values:
+        if _is_valid_record(revision_key, leaf.read(start, end)):
+            yield revision_key, start, end
 
 
-def _is_sound(place: bytes, record: bytes) -> bool:
+def _is_valid_record(revision_key: bytes, record: bytes) -> bool:
     """The numbers are those of the fields of an mvccpb.KeyValue."""
-    if place[8:9] != b"_" or len(place) < PLACE_SIZE:
+    if revision_key[8:9] != b"_" or len(revision_key) < REVISION_KEY_SIZE:
         return False
     numbers, strings = read_fields(record)
-    if place[PLACE_SIZE:]:
-        return place[PLACE_SIZE:] == b"t" and record == message((1, strings[1]))
+    if revision_key[REVISION_KEY_SIZE:]:
+        return revision_key[REVISION_KEY_SIZE:] == b"t" and record == message(
+            (1, strings[1])
+        )
     if not record:  # `snapshot restore --bump-revision` has written it
         return True
     fields = [(number, strings[number] or numbers[number]) for number in range(1, 7)]
     is_canonical = record == message(*(field for field in fields if field[1]))
-    revision = int.from_bytes(place[:8])
+    revision = int.from_bytes(revision_key[:8])
     return is_canonical and 0 < numbers[2] <= numbers[3] == revision and numbers[4] > 0
 
 
@@ -342,18 +358,18 @@ def _has_zeroed_sector(record: bytes, offset: int) -> bool:
     return False
 
 
-def _belongs_in(bucket: bytes, key: bytes, value: bytes) -> bool:
+def _is_valid_item(bucket: bytes, key: bytes, value: bytes) -> bool:
     """Return whether etcd could have stored this item in a bucket other than `key`."""
     numbers, strings = read_fields(value)
     if bucket == b"lease":
         return len(key) == 8 and numbers[1] == int.from_bytes(key)
     if bucket in (b"authUsers", b"authRoles"):
         return bool(key) and strings[1] == key
-    return bool(key) and not _is_sound(key, value)
+    return bool(key) and not _is_valid_record(key, value)
 
 
 @dataclass(frozen=True)
-class Readable:
+class ReadableExtent:
     """``gaps``: for each part that cannot be read, the revisions before and after it;
     None if no readable one follows. ``is_scanned``: as for a ``DamagedDatabase``."""
 
@@ -368,18 +384,18 @@ class Readable:
     @property
     def unreadable(self) -> str:
         """Such as 'changes between the revisions 5 and 9, after revision 20'."""
-        places = [
+        ranges = [
             f"between the revisions {before} and {after}"
             if after
             else f"after revision {before}"
             for before, after in self.gaps[:3]
         ]
         if more := len(self.gaps[3:]):
-            places.append(f"at {more:,} more places")
-        return f"changes {', '.join(places)}" if places else ""
+            ranges.append(f"at {more:,} more places")
+        return f"changes {', '.join(ranges)}" if ranges else ""
 
 
-def find_readable(path: Path, commit: Meta | None = None) -> Readable:
+def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
     """How far the history of the keys in a damaged database can be read."""
     gaps: list[tuple[int, int | None]] = []
     with DamagedDatabase(path, commit) as db:
@@ -411,4 +427,4 @@ def find_readable(path: Path, commit: Meta | None = None) -> Readable:
         storage_version="",
         auth_enabled=False,
     )
-    return Readable(info, gaps, db.is_scanned)
+    return ReadableExtent(info, gaps, db.is_scanned)

@@ -55,12 +55,12 @@ class KeyTable:
         # sqlite3 looks for an adapter for each bytes, but not for a bytearray
         rows = (
             (
-                bytearray(one.key),
-                min(one.version, 1),
-                OVERHEAD + one.size,
-                label_of(one),
+                bytearray(change.key),
+                min(change.version, 1),
+                OVERHEAD + change.size,
+                label_of(change),
             )
-            for one in changes
+            for change in changes
         )
         self._db.executemany("INSERT INTO changes VALUES (?, ?, ?, ?)", rows)
 

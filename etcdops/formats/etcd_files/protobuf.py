@@ -5,20 +5,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-LONGEST_VARINT = 10  # bytes
+MAX_VARINT_SIZE = 10  # bytes
 
 
-def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """The integer that begins at ``at``, and where it ends."""
-    if at < len(data) and data[at] < 0x80:
-        return data[at], at + 1
+def read_varint(data: bytes, offset: int) -> tuple[int, int]:
+    """The integer that begins at ``offset``, and where it ends."""
+    if offset < len(data) and data[offset] < 0x80:
+        return data[offset], offset + 1
     number = shift = 0
-    for byte in data[at : at + LONGEST_VARINT]:
+    for byte in data[offset : offset + MAX_VARINT_SIZE]:
         number |= (byte & 0x7F) << shift
         shift += 7
         if byte < 0x80:
             break
-    return number, at + shift // 7
+    return number, offset + shift // 7
 
 
 def varint(number: int) -> bytes:
@@ -52,26 +52,26 @@ def read_fields(
     """
     numbers: defaultdict[int, int] = defaultdict(int)
     strings: defaultdict[int, bytes] = defaultdict(bytes)
-    at = 0
+    offset = 0
     last = len(message) - 1
-    while at < last:
-        tag = message[at]
-        value = message[at + 1]
+    while offset < last:
+        tag = message[offset]
+        value = message[offset + 1]
         if tag | value < 0x80:
-            at += 2
+            offset += 2
         elif tag >= 0x80:
-            tag, at = read_varint(message, at)
-            value, at = read_varint(message, at)
-        elif at + 1 < last and message[at + 2] < 0x80:
-            value = value & 0x7F | message[at + 2] << 7
-            at += 3
+            tag, offset = read_varint(message, offset)
+            value, offset = read_varint(message, offset)
+        elif offset + 1 < last and message[offset + 2] < 0x80:
+            value = value & 0x7F | message[offset + 2] << 7
+            offset += 3
         else:
-            value, at = read_varint(message, at + 1)
+            value, offset = read_varint(message, offset + 1)
         if tag & 7 == 0:
             numbers[tag >> 3] = value
         elif tag & 7 == 2:
-            strings[tag >> 3] = string = message[at : at + value]
-            at += value
+            strings[tag >> 3] = string = message[offset : offset + value]
+            offset += value
             if in_order is not None:
                 in_order.append((tag >> 3, string))
         else:

@@ -17,7 +17,7 @@ from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 
 
-def end_of_log(log: bytes, index: int) -> tuple[int, bytes]:
+def wal_records_for_index(log: bytes, index: int) -> tuple[int, bytes]:
     """Where the first file of a ``log`` ends, and the records to write there."""
     records = list(wal.records(io.BytesIO(log)))
     last = {kind: content for kind, content, _, _ in records}
@@ -32,7 +32,7 @@ def end_of_log(log: bytes, index: int) -> tuple[int, bytes]:
     return end, added
 
 
-def snap_file(content: bytes, index: int) -> bytes:
+def snap_file_for_index(content: bytes, index: int) -> bytes:
     """A file *.snap with this ``content``, but for ``index``."""
     _, file = read_fields(content)
     _, snapshot = read_fields(file[2])

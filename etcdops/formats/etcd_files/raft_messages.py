@@ -3,12 +3,17 @@ raft.proto and in etcd's raft_internal.proto."""
 
 from __future__ import annotations
 
-from etcdops.formats.etcd_files.schema import DecodeError, Message, declared, field
+from etcdops.formats.etcd_files.schema import (
+    DecodeError,
+    Message,
+    field,
+    protobuf_message,
+)
 
 __all__ = ["DecodeError", "HardState", "InternalRequest", "RaftEntry", "RaftMessage"]
 
 
-@declared
+@protobuf_message
 class RaftEntry(Message):
     changes_members: int = field(1)
     term: int = field(2)
@@ -16,7 +21,7 @@ class RaftEntry(Message):
     data: bytes = field(4)
 
 
-@declared
+@protobuf_message
 class RaftMessage(Message):
     """``entries`` follow the one with ``index`` and ``log_term``."""
 
@@ -30,24 +35,24 @@ class RaftMessage(Message):
     committed: int = field(8)
 
 
-@declared
+@protobuf_message
 class HardState(Message):
     committed: int = field(3)
 
 
-@declared
+@protobuf_message
 class Header(Message):
     id: int = field(1)
     client: bytes = field(2)
     auth_revision: int = field(3)
 
 
-@declared
+@protobuf_message
 class InternalRequest(Message):
     """It names only the kinds that are frequent."""
 
     id: int = field(1)
-    of_old_api: bytes = field(2)
+    v2_request: bytes = field(2)
     put: bytes = field(4, is_kind=True)
     delete: bytes = field(5, is_kind=True)
     txn: bytes = field(6, is_kind=True)

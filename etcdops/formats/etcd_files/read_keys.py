@@ -44,10 +44,10 @@ def read_changes(
                 continue
             number = int.from_bytes(revision[:8])
             try:
-                if not is_wanted or is_wanted(_key_in(data)[0]):
+                if not is_wanted or is_wanted(_read_record_key(data)[0]):
                     yield parse(number, data)
             except ValueError as error:
-                raise _damaged(path, number, error) from None
+                raise _damage_error(path, number, error) from None
 
 
 def read_key(
@@ -68,10 +68,10 @@ def read_key(
     try:
         return parse(number, record), numbers[2]
     except ValueError as error:
-        raise _damaged(path, number, error) from None
+        raise _damage_error(path, number, error) from None
 
 
-def _damaged(path: Path, revision: int, error: ValueError) -> DamagedData:
+def _damage_error(path: Path, revision: int, error: ValueError) -> DamagedData:
     return DamagedData(
         f"{path}: is damaged: in revision {revision}, {error}", hint=DamagedData.HINT
     )
@@ -82,7 +82,7 @@ def parse(revision: int, data: bytes) -> KeyValue:
 
     ``ValueError`` if it is damaged.
     """
-    key, key_end = _key_in(data)
+    key, key_end = _read_record_key(data)
     fields = _FIELDS.match(data, key_end)
     if not fields:
         return KeyValue(key, b"", revision, version=0)
@@ -97,7 +97,7 @@ def parse(revision: int, data: bytes) -> KeyValue:
     return KeyValue(key, value, revision, lease, version)
 
 
-def _key_in(data: bytes) -> tuple[bytes, int]:
+def _read_record_key(data: bytes) -> tuple[bytes, int]:
     """The key with which a record begins, and where that key ends."""
     size, start = read_varint(data, 1)
     end = start + size

@@ -13,7 +13,7 @@ from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.message import DecodeError
 
-__all__ = ["DecodeError", "Message", "declared", "field"]
+__all__ = ["DecodeError", "Message", "field", "protobuf_message"]
 
 T = TypeVar("T")
 _TYPES = {int: FieldDescriptorProto.TYPE_UINT64, bytes: FieldDescriptorProto.TYPE_BYTES}
@@ -52,16 +52,16 @@ def field(number: int, *, is_kind: bool = False) -> Any:
     return _Field(number, is_kind)
 
 
-def declared(outline: type[T]) -> type[T]:
+def protobuf_message(declaration: type[T]) -> type[T]:
     """The library's class for a class with lines such as ``key: bytes = field(1)``.
 
     A field is an int, bytes, another declared message, or a list of those messages.
     """
-    name = outline.__name__
+    name = declaration.__name__
     file = FileDescriptorProto(name=name)
     message = file.message_type.add(name=name)
-    for attribute, annotation in get_annotations(outline, eval_str=True).items():
-        number, is_kind = getattr(outline, attribute)
+    for attribute, annotation in get_annotations(declaration, eval_str=True).items():
+        number, is_kind = getattr(declaration, attribute)
         new = message.field.add(name=attribute, number=number)
         (type_,) = get_args(annotation) or (annotation,)
         new.label = new.LABEL_OPTIONAL if type_ is annotation else new.LABEL_REPEATED
@@ -74,7 +74,7 @@ def declared(outline: type[T]) -> type[T]:
                 file.dependency.append(type_.__name__)
         if is_kind:
             new.oneof_index = 0
-    if any(one.HasField("oneof_index") for one in message.field):
+    if any(descriptor.HasField("oneof_index") for descriptor in message.field):
         message.oneof_decl.add(name="kind")
     _POOL.Add(file)
     built = message_factory.GetMessageClass(_POOL.FindMessageTypeByName(name))

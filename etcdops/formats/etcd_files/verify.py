@@ -16,11 +16,11 @@ from pathlib import Path
 from etcdops import file_encoding
 from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData
-from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
+from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 
 AGE = b"age-encryption.org/v1\n"
 # Files that people take for a snapshot: how each begins, what it is, and what to do
-OTHER_FILES = {
+OTHER_FILE_TYPES = {
     re.escape(AGE) + rb"|-----BEGIN AGE": (
         "is encrypted with age",
         "decrypt it: `age -d -i KEY FILE`; or, for a backup of etcdops, put its"
@@ -92,7 +92,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
     size = path.stat().st_size
     with Database(path) as db, ThreadPoolExecutor(1) as pool:
         if not raw:
-            _check_end(db, size)
+            _check_trailer(db, size)
         checked = pool.submit(db.check)  # while another core computes the SHA-256
         sha256, matches = _read_sha256(path, size)
         if not raw and not matches:
@@ -120,23 +120,23 @@ def seal(path: Path) -> SnapshotInfo:
 def refuse_other_files(path: Path) -> None:
     """``OpsError`` if ``path`` cannot be read, or is another kind of file."""
     start = next(read_chunks(path, 300), b"")
-    for beginning, (what, hint) in OTHER_FILES.items():
-        if re.match(beginning, start, re.DOTALL):
-            raise NoDatabase(f"{path}: {what}", hint=hint)
+    for signature, (what, hint) in OTHER_FILE_TYPES.items():
+        if re.match(signature, start, re.DOTALL):
+            raise NotADatabase(f"{path}: {what}", hint=hint)
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
     # The text is not shown, because it may be a key or a password.
     if first_line and first_line.isprintable():
-        raise NoDatabase(
+        raise NotADatabase(
             f"{path}: is a text file, not a snapshot",
             hint="look at it: a script may have saved an error message there",
         )
 
 
-def _check_end(db: Database, size: int) -> None:
-    beyond = size - db.meta.size
-    if beyond == SHA256_SIZE:
+def _check_trailer(db: Database, size: int) -> None:
+    trailer_size = size - db.meta.size
+    if trailer_size == SHA256_SIZE:
         return
-    if beyond % db.meta.page_size == 0:
+    if trailer_size % db.meta.page_size == 0:
         raise DamagedData(
             f"{db.path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
             " member's member/snap/db",
@@ -145,9 +145,9 @@ def _check_end(db: Database, size: int) -> None:
                 " add --raw"
             ),
         )
-    what = "truncated" if beyond < SHA256_SIZE else "damaged"
+    what = "truncated" if trailer_size < SHA256_SIZE else "damaged"
     raise DamagedData(
-        f"{db.path}: is {what}: {beyond} bytes follow after its end, and not the"
+        f"{db.path}: is {what}: {trailer_size} bytes follow after its end, and not the"
         f" {SHA256_SIZE} of its SHA-256",
         hint=DamagedData.HINT,
     )

@@ -119,7 +119,7 @@ def read(stream: BinaryIO) -> Wal:
 
 
 @dataclass(frozen=True)
-class Beginning:
+class WalBeginning:
     """What the first records of a WAL's file tell.
 
     ``has_first_entry``: the WAL begins with its cluster; that of a member which has
@@ -133,7 +133,7 @@ class Beginning:
     member_id: int = 0
 
 
-def read_beginning(stream: BinaryIO) -> Beginning:
+def read_beginning(stream: BinaryIO) -> WalBeginning:
     """The first entries of a cluster add its members. Before the first leader writes
     one, only a restore has recorded a snapshot."""
     cluster_id = member_id = 0
@@ -151,7 +151,7 @@ def read_beginning(stream: BinaryIO) -> Beginning:
             if not changes_members:
                 is_empty = has_first_entry
                 break
-    return Beginning(cluster_id, has_first_entry, is_empty, member_id)
+    return WalBeginning(cluster_id, has_first_entry, is_empty, member_id)
 
 
 def records(
@@ -227,7 +227,7 @@ def _read_frame(stream: BinaryIO) -> tuple[bytes, int]:
     return record[:length], 8 + len(record)
 
 
-def size_of_first(records: bytes) -> int:
+def first_record_size(records: bytes) -> int:
     """At least as many bytes as the first of these records has, with its frame."""
     return 8 + int.from_bytes(records[:7], "little") + 7
 

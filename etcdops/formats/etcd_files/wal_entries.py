@@ -63,7 +63,7 @@ KINDS = {
 }
 # Bytes. Python is a fifth faster if it does one kind of work for a while.
 READ_AHEAD = 128 << 10
-WITHOUT_LOG = (
+RESTORE_WITHOUT_WAL_HINT = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"
     " writes: `inv restore NAME`"
 )
@@ -186,13 +186,13 @@ def parse_request(entry: WalEntry) -> Request | None:
     except error:
         raise DamagedData(
             f"entry {entry.index} of the WAL is damaged: it is no request",
-            hint=WITHOUT_LOG,
+            hint=RESTORE_WITHOUT_WAL_HINT,
         ) from None
     kind = request.WhichOneof("kind")
-    if kind and not request.of_old_api:
+    if kind and not request.v2_request:
         content = getattr(request, kind)
     else:
-        others = [one for one in all_strings(entry.data) if one[0] != HEADER]
+        others = [field for field in all_strings(entry.data) if field[0] != HEADER]
         if not others:
             return None
         number, content = others[0]

@@ -22,7 +22,7 @@ from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.wal_entries import Request
 
-MOST_COMPARED = 1000  # requests for one revision; more would take too long
+MAX_COMPARED = 1000  # requests for one revision; more would take too long
 # The operations in a TxnRequest have these numbers.
 PUT = 2
 DELETE = 3
@@ -56,35 +56,35 @@ def find_revisions(
         else:
             keys.apply(written)
 
-    def writers(written: Changes, places: Iterable[int]) -> Iterator[int]:
-        for place in places:
-            if keys.would_write(requests[place], written):
-                yield place
+    def writers(written: Changes, positions: Iterable[int]) -> Iterator[int]:
+        for position in positions:
+            if keys.would_write(requests[position], written):
+                yield position
 
-    firsts = {}  # the place of the first request that can have written each revision
+    first_positions = {}  # the place of the first request that can have written each revision
     before = {}  # what the keys were that each revision has changed
-    begin = 0
+    start = 0
     for number, written in revisions.items():
-        forwards = range(begin, len(requests))
+        forwards = range(start, len(requests))
         first = next(writers(written, forwards), None)
         if first is None:
             return {}
-        firsts[number] = first
+        first_positions[number] = first
         before[number] = keys.apply(written)
-        begin = first + 1
+        start = first + 1
 
     possible: dict[int, list[Request]] = {}
     end = len(requests)
     for number, written in reversed(revisions.items()):
         keys.apply(before[number])
-        first = firsts[number]
+        first = first_positions[number]
         backwards = range(end - 1, first, -1)
         last = next(writers(written, backwards), first)
         possible[number] = []
-        if last - first <= MOST_COMPARED:
+        if last - first <= MAX_COMPARED:
             between = writers(written, range(first + 1, last))
-            places = sorted({first, *between, last})
-            possible[number] = [requests[place] for place in places]
+            positions = sorted({first, *between, last})
+            possible[number] = [requests[position] for position in positions]
         end = last
     return possible
 
@@ -93,30 +93,30 @@ class _Keys:
     """All keys at some revision."""
 
     def __init__(self) -> None:
-        self._present: dict[bytes, tuple[bytes, int]] = {}
+        self._current: dict[bytes, tuple[bytes, int]] = {}
         self._by_lease: defaultdict[int, set[bytes]] = defaultdict(set)
 
     def apply(self, changes: Changes) -> Changes:
         """Change keys, and return what they were before."""
         before: Changes = {}
         for name, new in changes.items():
-            old = self._present.pop(name, None)
+            old = self._current.pop(name, None)
             before[name] = old
             if old:
                 _, lease = old
                 self._by_lease[lease].discard(name)
             if new:
                 _, lease = new
-                self._present[name] = new
+                self._current[name] = new
                 self._by_lease[lease].add(name)
         return before
 
     def would_write(self, request: Request, written: Changes) -> bool:
         """Whether a request could now change what a revision has ``written``."""
         operation = OPERATIONS.get(request.kind, 0)
-        return self._part_of(written, operation, request.content) == written
+        return self._matching_changes(written, operation, request.content) == written
 
-    def _part_of(
+    def _matching_changes(
         self, written: Changes, operation: int, content: bytes
     ) -> Changes | None:
         """How much of what a revision has ``written`` an operation could now change;
@@ -132,7 +132,7 @@ class _Keys:
         for branch in BRANCHES:
             steps = [step for field, step in all_strings(content) if field == branch]
             parts = [
-                self._part_of(written, inner, request)
+                self._matching_changes(written, inner, request)
                 for step in steps
                 for inner, request in all_strings(step)
             ]
@@ -149,7 +149,7 @@ class _Keys:
             return dict.fromkeys(self._by_lease[numbers[1]])
         if operation != PUT:
             return {}
-        value, lease = self._present.get(name, (b"", 0))
+        value, lease = self._current.get(name, (b"", 0))
         if not numbers[5]:  # ignore_value
             value = strings[2]
         if not numbers[6]:  # ignore_lease
@@ -158,9 +158,9 @@ class _Keys:
 
     def _in_range(self, first: bytes, end: bytes) -> list[bytes]:
         if not end:
-            return [first] if first in self._present else []
+            return [first] if first in self._current else []
         return [
             name
-            for name in self._present
+            for name in self._current
             if name >= first and (end == b"\0" or name < end)
         ]

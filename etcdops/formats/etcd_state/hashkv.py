@@ -17,7 +17,7 @@ BUCKET = b"key"
 BLOCK = 1 << 20
 
 
-class HistoryHash:
+class IncrementalHashKV:
     """The checksum and the length of all changes, and both before each revision."""
 
     def __init__(self) -> None:
@@ -48,9 +48,13 @@ class HistoryHash:
         # A CRC is linear: another start changes the checksum of any data in the same
         # way as that of as many zeros.
         length = self._length - self._lengths[0]
-        return self._crc ^ _of_zeros(self._crcs[0], length) ^ _of_zeros(start, length)
+        return (
+            self._crc
+            ^ _crc_of_zeros(self._crcs[0], length)
+            ^ _crc_of_zeros(start, length)
+        )
 
 
-def _of_zeros(start: int, length: int) -> int:
+def _crc_of_zeros(start: int, length: int) -> int:
     blocks, rest = divmod(length, BLOCK)
     return reduce(crc32c, [bytes(BLOCK)] * blocks + [bytes(rest)], start)

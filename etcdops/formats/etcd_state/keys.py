@@ -16,8 +16,8 @@ from operator import itemgetter
 from pathlib import Path
 
 from etcdops.formats.etcd.key_format import KeyValue, range_end
-from etcdops.formats.etcd_files.schema import Message, declared, field
-from etcdops.formats.etcd_state.hashkv import HistoryHash
+from etcdops.formats.etcd_files.schema import Message, field, protobuf_message
+from etcdops.formats.etcd_state.hashkv import IncrementalHashKV
 
 # The file lives as long as one run, so it needs no protection against a crash.
 SCHEMA = """
@@ -29,23 +29,23 @@ PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, element BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 """
-PLACE = struct.Struct(">QcQ")
-RECORD = slice(PLACE.size, None)  # of an element
+REVISION_KEY = struct.Struct(">QcQ")
+RECORD = slice(REVISION_KEY.size, None)  # of an element
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?)"
-ROWS = 100  # in one statement, which takes half the time of one for each
-PUT_ROWS = PUT + ", (?, ?, ?)" * (ROWS - 1)
+ROWS_PER_INSERT = 100  # in one statement, which takes half the time of one for each
+PUT_ROWS = PUT + ", (?, ?, ?)" * (ROWS_PER_INSERT - 1)
 # Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
 # of a key that is written again and again it gets only the last value.
-MOST_WAITING = 1 << 20
+MAX_PENDING_BYTES = 1 << 20
 OVERHEAD = 200  # bytes that a key takes there besides its name and value
-HASHES = 1 << 22  # each takes a byte of memory
-ALL_THAT_FOLLOW = b"\0"  # as the end of a range
+HASH_SLOTS = 1 << 22  # each takes a byte of memory
+OPEN_RANGE_END = b"\0"  # as the end of a range
 
 Row = tuple[bytearray, bytes | int, bytearray]
 
 
-@declared
-class Stored(Message):
+@protobuf_message
+class MvccRecord(Message):
     """A record: etcd's mvccpb.KeyValue. That of a deletion has only the key."""
 
     key: bytes = field(1)
@@ -56,9 +56,9 @@ class Stored(Message):
     lease: int = field(6)
 
 
-def place_of(revision: int, number: int = 0) -> bytes:
+def encode_revision(revision: int, number: int = 0) -> bytes:
     """Where the bucket has a change. ``number`` counts those of one revision."""
-    return PLACE.pack(revision, b"_", number)
+    return REVISION_KEY.pack(revision, b"_", number)
 
 
 def _lease_column(lease: int) -> bytes | int:
@@ -77,41 +77,45 @@ class Keys:
         self._path = path
         self._connection = sqlite3.connect(path)
         self._connection.executescript(SCHEMA)
-        self._one_key = self._connection.cursor()  # a new one for each key takes longer
-        self.history = HistoryHash()
+        self._lookup_cursor = (
+            self._connection.cursor()
+        )  # a new one for each key takes longer
+        self.history = IncrementalHashKV()
         # `snapshot restore --bump-revision` writes a revision without a key
         self._bump: list[bytes] = []
-        self._waiting: dict[bytes, Row] = {}
-        self._waiting_size = 0
+        self._pending: dict[bytes, Row] = {}
+        self._pending_size = 0
         # 1 for the hash of each key so far; it tells most new keys without a query
-        self._hashes = bytearray(HASHES)
+        self._hashes = bytearray(HASH_SLOTS)
 
     @property
     def _db(self) -> sqlite3.Connection:
         """The database, with all keys that were waiting."""
-        if self._waiting:
-            self._write_waiting()
+        if self._pending:
+            self._flush_pending()
         return self._connection
 
     def _add(self, key: bytes, lease: int, element: bytes) -> None:
-        self._hashes[hash(key) % HASHES] = 1
-        self._waiting.pop(key, None)  # the order is that of the last changes
+        self._hashes[hash(key) % HASH_SLOTS] = 1
+        self._pending.pop(key, None)  # the order is that of the last changes
         # sqlite3 looks for an adapter for each bytes and None, and so takes twice as
         # long as with bytearray and 0.
         column = lease and _lease_column(lease)
-        self._waiting[key] = bytearray(key), column, bytearray(element)
-        self._waiting_size += len(element) + OVERHEAD
-        if self._waiting_size > MOST_WAITING:
-            self._write_waiting()
+        self._pending[key] = bytearray(key), column, bytearray(element)
+        self._pending_size += len(element) + OVERHEAD
+        if self._pending_size > MAX_PENDING_BYTES:
+            self._flush_pending()
 
-    def _write_waiting(self) -> None:
-        rows = list(self._waiting.values())
-        rest = len(rows) % ROWS
+    def _flush_pending(self) -> None:
+        rows = list(self._pending.values())
+        rest = len(rows) % ROWS_PER_INSERT
         self._connection.executemany(PUT, rows[:rest])
-        for first in range(rest, len(rows), ROWS):
-            self._connection.execute(PUT_ROWS, [*chain(*rows[first : first + ROWS])])
-        self._waiting.clear()
-        self._waiting_size = 0
+        for first in range(rest, len(rows), ROWS_PER_INSERT):
+            self._connection.execute(
+                PUT_ROWS, [*chain(*rows[first : first + ROWS_PER_INSERT])]
+            )
+        self._pending.clear()
+        self._pending_size = 0
 
     def close(self) -> None:
         """Delete the file."""
@@ -120,11 +124,11 @@ class Keys:
 
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
         """Add what is left after these elements of a snapshot's bucket."""
-        for place, record in elements:
-            element = place + record
-            self.history.add(int.from_bytes(place[:8]), element)
+        for revision_key, record in elements:
+            element = revision_key + record
+            self.history.add(int.from_bytes(revision_key[:8]), element)
             if record:
-                stored = Stored.FromString(record)
+                stored = MvccRecord.FromString(record)
                 self._add(stored.key, stored.lease, element if stored.version else b"")
             else:
                 self._bump = [element]
@@ -137,38 +141,40 @@ class Keys:
 
     def hash(self, compacted: int) -> int:
         """etcd's HashKV, if its history begins after the revision ``compacted``."""
-        end = place_of(compacted + 1)
+        end = encode_revision(compacted + 1)
         elements = merge(self.elements(), self._bump)
         older = takewhile(lambda element: element < end, elements)
         return self.history.after(older, compacted)
 
-    def get(self, key: bytes) -> Stored | None:
-        if not self._hashes[hash(key) % HASHES]:
+    def get(self, key: bytes) -> MvccRecord | None:
+        if not self._hashes[hash(key) % HASH_SLOTS]:
             return None
-        row = self._waiting.get(key)
+        row = self._pending.get(key)
         if not row:
             query = "SELECT element FROM keys WHERE key = ?"
-            row = self._one_key.execute(query, (bytearray(key),)).fetchone()
-        return Stored.FromString(row[-1][RECORD]) if row else None
+            row = self._lookup_cursor.execute(query, (bytearray(key),)).fetchone()
+        return MvccRecord.FromString(row[-1][RECORD]) if row else None
 
-    def in_range(self, key: bytes, end: bytes) -> Iterator[Stored]:
+    def in_range(self, key: bytes, end: bytes) -> Iterator[MvccRecord]:
         for element in self._select("element", key, end):
-            yield Stored.FromString(element[RECORD])
+            yield MvccRecord.FromString(element[RECORD])
 
     def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
-        for one in self.in_range(prefix, range_end(prefix)):
-            yield KeyValue(one.key, one.value, one.changed, one.lease, one.version)
+        for record in self.in_range(prefix, range_end(prefix)):
+            yield KeyValue(
+                record.key, record.value, record.changed, record.lease, record.version
+            )
 
     def names_in_range(self, key: bytes, end: bytes) -> list[bytes]:
         return list(self._select("key", key, end))
 
     def _select(self, column: str, key: bytes, end: bytes) -> Iterator[bytes]:
-        limits = {b"": "key = :key", ALL_THAT_FOLLOW: "key >= :key"}
+        limits = {b"": "key = :key", OPEN_RANGE_END: "key >= :key"}
         limit = limits.get(end, "key >= :key AND key < :end")
         query = f"SELECT {column} FROM keys WHERE {limit} ORDER BY key"  # noqa: S608
         return (row[0] for row in self._db.execute(query, {"key": key, "end": end}))
 
-    def names_with(self, lease: int) -> list[bytes]:
+    def names_with_lease(self, lease: int) -> list[bytes]:
         query = "SELECT key FROM keys WHERE lease != 0 AND lease = ? ORDER BY key"
         return [key for (key,) in self._db.execute(query, (_lease_column(lease),))]
 
@@ -180,7 +186,7 @@ class Keys:
     def put(self, new: KeyValue, created: int, number: int) -> None:
         """Write a key as the change ``number`` of its revision."""
         key, value, changed, lease, version = new
-        record = Stored(
+        record = MvccRecord(
             key=key,
             created=created,
             changed=changed,
@@ -188,12 +194,12 @@ class Keys:
             value=value or None,  # etcd leaves out a field that is empty
             lease=lease or None,
         )
-        element = PLACE.pack(changed, b"_", number) + record.SerializeToString()
+        element = REVISION_KEY.pack(changed, b"_", number) + record.SerializeToString()
         self.history.add(changed, element)
         self._add(key, lease, element)
 
     def delete(self, key: bytes, revision: int, number: int = 0) -> KeyValue:
-        tombstone = place_of(revision, number) + b"t"
-        self.history.add(revision, tombstone + Stored(key=key).SerializeToString())
+        tombstone = encode_revision(revision, number) + b"t"
+        self.history.add(revision, tombstone + MvccRecord(key=key).SerializeToString())
         self._db.execute("DELETE FROM keys WHERE key = ?", (key,))
         return KeyValue(key, b"", revision, version=0)

@@ -8,17 +8,17 @@ from typing import Any
 
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.raft_messages import InternalRequest
-from etcdops.formats.etcd_files.schema import Message, declared, field
+from etcdops.formats.etcd_files.schema import Message, field, protobuf_message
 from etcdops.formats.etcd_files.wal_entries import HEADER, Request
-from etcdops.formats.etcd_state.keys import Stored
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_state.keys import MvccRecord
+from etcdops.formats.etcd_state.users import UnsupportedRequest
 
 # of a condition, by their numbers
 RELATIONS = dict(enumerate((eq, gt, lt, ne)))
 TARGETS = dict(enumerate(("version", "created", "changed", "value", "lease")))
 
 
-@declared
+@protobuf_message
 class Get(Message):
     key: bytes = field(1)
     end: bytes = field(2)
@@ -36,7 +36,7 @@ class Get(Message):
     created_until: int = field(13)
 
 
-@declared
+@protobuf_message
 class Put(Message):
     key: bytes = field(1)
     value: bytes = field(2)
@@ -46,14 +46,14 @@ class Put(Message):
     keeps_lease: int = field(6)
 
 
-@declared
+@protobuf_message
 class Delete(Message):
     key: bytes = field(1)
     end: bytes = field(2)
     returns_old: int = field(3)
 
 
-@declared
+@protobuf_message
 class Condition(Message):
     """That the ``target`` of each key in a range has a ``relation`` to the field of
     that name."""
@@ -69,7 +69,7 @@ class Condition(Message):
     end: bytes = field(64)
 
 
-@declared
+@protobuf_message
 class RequestOp(Message):
     get: Get = field(1, is_kind=True)
     put: Put = field(2, is_kind=True)
@@ -78,7 +78,7 @@ class RequestOp(Message):
     txn: bytes = field(4, is_kind=True)
 
 
-@declared
+@protobuf_message
 class Transaction(Message):
     conditions: list[Condition] = field(1)
     then: list[RequestOp] = field(2)
@@ -110,10 +110,10 @@ FIELD_COUNTS = {
 
 
 def check_fields(decoded: Message, size: int) -> None:
-    """``Doubt`` unless all ``size`` bytes of a message were fields that we know."""
+    """``UnsupportedRequest`` unless all ``size`` bytes of a message were fields that we know."""
     decoded.DiscardUnknownFields()
     if decoded.ByteSize() != size:
-        raise Doubt("a request with an unknown field or operation")
+        raise UnsupportedRequest("a request with an unknown field or operation")
 
 
 def decode(kind: str, content: bytes) -> Operation:
@@ -123,16 +123,18 @@ def decode(kind: str, content: bytes) -> Operation:
 
 
 def check_envelope(data: bytes, request: Request) -> None:
-    """``Doubt`` if the entry with this ``data`` has more than we know."""
+    """``UnsupportedRequest`` if the entry with this ``data`` has more than we know."""
     if request.kind in DECODERS:
         check_fields(InternalRequest.FromString(data), len(data))
         return
     numbers, strings = read_fields(data)
-    beside = {*numbers, *strings} - {1, HEADER}
+    request_fields = {*numbers, *strings} - {1, HEADER}
     numbers, strings = read_fields(request.content)
     last = max([0, *numbers, *strings])
-    if len(beside) > 1 or last > FIELD_COUNTS.get(request.kind, 1):
-        raise Doubt(f"an unknown field in a request of the kind {request.kind}")
+    if len(request_fields) > 1 or last > FIELD_COUNTS.get(request.kind, 1):
+        raise UnsupportedRequest(
+            f"an unknown field in a request of the kind {request.kind}"
+        )
 
 
 def signed(number: int) -> int:
@@ -140,19 +142,19 @@ def signed(number: int) -> int:
     return number - (1 << 64) if number >> 63 else number
 
 
-def holds_for(condition: Condition, key: Stored | None) -> bool:
+def condition_holds(condition: Condition, key: MvccRecord | None) -> bool:
     """etcd accepts unknown numbers, too: such a target is equal, and such a relation
     holds."""
     target = TARGETS.get(condition.target, "")
     if key is None and target == "value":
         return False
-    own: Any = getattr(key or Stored(), target, 0)
-    other: Any = getattr(condition, target, 0)
+    actual: Any = getattr(key or MvccRecord(), target, 0)
+    expected: Any = getattr(condition, target, 0)
     if target != "value":
-        own = signed(own)
-        other = signed(other)
+        actual = signed(actual)
+        expected = signed(expected)
     relation = RELATIONS.get(condition.relation)
-    return not relation or bool(relation(own, other))
+    return not relation or bool(relation(actual, expected))
 
 
 def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
@@ -164,7 +166,7 @@ def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
             yield getattr(step, kind)
 
 
-def own_parts(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
+def top_level_parts(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
     """``parts_of``, without those of nested transactions, which older releases overlook
     when they check rights and the quota."""
     if not isinstance(operation, Transaction):

@@ -15,7 +15,7 @@ from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.verify import compaction
-from etcdops.formats.etcd_state.keys import Keys, Stored, place_of
+from etcdops.formats.etcd_state.keys import Keys, MvccRecord, encode_revision
 from etcdops.formats.etcd_state.state import State
 from etcdops.formats.etcd_state.users import Users
 
@@ -26,8 +26,8 @@ def empty_state(work: Path) -> Iterator[State]:
     ends."""
     try:
         with (
-            tempfile.TemporaryDirectory(dir=work) as folder,
-            closing(Keys(Path(folder, "keys.sqlite"))) as keys,
+            tempfile.TemporaryDirectory(dir=work) as directory,
+            closing(Keys(Path(directory, "keys.sqlite"))) as keys,
         ):
             yield State(keys)
     except (sqlite3.OperationalError, OSError) as error:
@@ -46,7 +46,7 @@ def load(state: State, snapshot: Path, revision: int) -> None:
 
     Only keys have a history. All else is as it was when the snapshot was taken.
     """
-    with Database(snapshot) as db, _damage_in(snapshot):
+    with Database(snapshot) as db, _translate_decode_errors(snapshot):
         state.keys.load(_elements_until(db, revision))
         state.revision = revision
         state.compacted = max(compaction(dict(db.bucket(b"meta"))))
@@ -81,26 +81,26 @@ def has_unfinished_compaction(snapshot: Path) -> bool:
         return finished < scheduled <= int.from_bytes((db.last_key(b"key") or b"")[:8])
 
 
-def has_keys_of(state: State, snapshot: Path) -> bool:
+def keys_match(state: State, snapshot: Path) -> bool:
     """Whether a snapshot had the keys of ``state`` at its revision, with the same
     values, revisions, versions and leases.
 
     Both are in the order of their changes. What only the snapshot has must have been
     changed or deleted later.
     """
-    own = state.keys.elements()
-    expected = next(own, None)
+    state_elements = state.keys.elements()
+    expected = next(state_elements, None)
     missing = set()
-    with Database(snapshot) as db, _damage_in(snapshot):
-        for place, record in _elements_until(db, state.revision):
+    with Database(snapshot) as db, _translate_decode_errors(snapshot):
+        for revision_key, record in _elements_until(db, state.revision):
             if not record:  # `snapshot restore --bump-revision` has written it
                 continue
-            if place + record == expected:
-                expected = next(own, None)
+            if revision_key + record == expected:
+                expected = next(state_elements, None)
                 continue
-            change = Stored.FromString(record)
+            change = MvccRecord.FromString(record)
             stored = state.keys.get(change.key)
-            if stored and stored.changed < int.from_bytes(place[:8]):
+            if stored and stored.changed < int.from_bytes(revision_key[:8]):
                 return False
             if change.version and not stored:
                 missing.add(change.key)
@@ -111,18 +111,18 @@ def has_keys_of(state: State, snapshot: Path) -> bool:
 
 def have_same_keys(first: Path, second: Path, revision: int) -> bool:
     """Whether two snapshots had the same keys at a ``revision`` of both histories."""
-    with Database(first) as one, Database(second) as other:
-        histories = (_elements_until(db, revision) for db in (one, other))
+    with Database(first) as first_db, Database(second) as second_db:
+        histories = (_elements_until(db, revision) for db in (first_db, second_db))
         if all(starmap(eq, zip_longest(*histories))):
             return True
     # they may be compacted to different revisions
     with empty_state(first.parent) as state:
         load(state, first, revision)
-        return has_keys_of(state, second)
+        return keys_match(state, second)
 
 
 @contextmanager
-def _damage_in(snapshot: Path) -> Iterator[None]:
+def _translate_decode_errors(snapshot: Path) -> Iterator[None]:
     try:
         yield
     except DecodeError:
@@ -133,8 +133,8 @@ def _damage_in(snapshot: Path) -> Iterator[None]:
 
 
 def _elements_until(db: Database, revision: int) -> Iterator[tuple[bytes, bytes]]:
-    end = place_of(revision + 1)
-    for place, record in db.bucket(b"key"):
-        if place >= end:
+    end = encode_revision(revision + 1)
+    for revision_key, record in db.bucket(b"key"):
+        if revision_key >= end:
             return
-        yield place, record
+        yield revision_key, record

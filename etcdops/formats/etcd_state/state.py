@@ -10,7 +10,11 @@ from etcdops.errors import DamagedData
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.schema import DecodeError
-from etcdops.formats.etcd_files.wal_entries import KINDS, WITHOUT_LOG, Request
+from etcdops.formats.etcd_files.wal_entries import (
+    KINDS,
+    RESTORE_WITHOUT_WAL_HINT,
+    Request,
+)
 from etcdops.formats.etcd_state.keys import Keys
 from etcdops.formats.etcd_state.operations import (
     DECODERS,
@@ -20,28 +24,28 @@ from etcdops.formats.etcd_state.operations import (
     Operation,
     Put,
     Transaction,
+    condition_holds,
     decode,
-    holds_for,
     operations_in,
-    own_parts,
     parts_of,
     signed,
+    top_level_parts,
 )
 from etcdops.formats.etcd_state.users import (
     READ,
     WRITE,
-    Doubt,
     Rejected,
+    UnsupportedRequest,
     Users,
     require,
 )
 
-LONGEST_LEASE = 9_000_000_000  # seconds
+MAX_LEASE_TTL = 9_000_000_000  # seconds
 # what a request does with an alarm
 RAISE = 1
 DISARM = 2
 NOSPACE = 1  # the kind of an alarm
-CHANGES_USERS = {
+AUTH_CHANGE_KINDS = {
     kind
     for kind in KINDS.values()
     if kind.startswith(("auth ", "user ", "role "))
@@ -66,7 +70,7 @@ class State:
     def apply(self, request: Request) -> list[KeyValue]:
         """Do what etcd has done with a request, and return the changes of keys.
 
-        ``Doubt`` if only etcd can tell, and then nothing has changed. ``DamagedData``
+        ``UnsupportedRequest`` if only etcd can tell, and then nothing has changed. ``DamagedData``
         if the request cannot be read.
         """
         try:
@@ -80,7 +84,7 @@ class State:
             raise DamagedData(
                 f"the WAL is damaged: a {request.kind} after revision {self.revision}"
                 " cannot be read",
-                hint=WITHOUT_LOG,
+                hint=RESTORE_WITHOUT_WAL_HINT,
             ) from None
         if changes:
             self.revision += 1
@@ -89,18 +93,22 @@ class State:
     def _apply_during_alarm(self, request: Request) -> list[KeyValue]:
         """While its quota is full, etcd rejects what needs more space."""
         if any(kind != NOSPACE for _, kind in self.alarms):
-            raise Doubt("a request while the alarm CORRUPT is on")
+            raise UnsupportedRequest("a request while the alarm CORRUPT is on")
         require(request.kind != "lease grant")
         if request.kind in DECODERS:
             operation = decode(request.kind, request.content)
-            require(not any(isinstance(part, Put) for part in own_parts(operation)))
+            require(
+                not any(isinstance(part, Put) for part in top_level_parts(operation))
+            )
             if any(isinstance(part, Put) for part in parts_of(operation)):
-                raise Doubt("a nested put while the quota is full")
+                raise UnsupportedRequest("a nested put while the quota is full")
         try:
             return self._apply(request)
         except Rejected:
             if self.users.is_enabled:  # older releases check no rights meanwhile
-                raise Doubt("a rejected request while the quota is full") from None
+                raise UnsupportedRequest(
+                    "a rejected request while the quota is full"
+                ) from None
             raise
 
     def _apply(self, request: Request) -> list[KeyValue]:
@@ -111,7 +119,7 @@ class State:
         if kind == "lease revoke":
             return self._revoke(request, numbers[1])
         if kind == "lease grant":
-            require(numbers[2] and signed(numbers[1]) <= LONGEST_LEASE)
+            require(numbers[2] and signed(numbers[1]) <= MAX_LEASE_TTL)
             self.leases.add(numbers[2])
         elif kind == "compact":
             require(self.compacted < numbers[1] <= self.revision)
@@ -119,10 +127,10 @@ class State:
             self.keys.history.compact(self.compacted)
         elif kind == "alarm":
             self._change_alarm(numbers[1], (numbers[2], numbers[3]))
-        elif kind in CHANGES_USERS:
+        elif kind in AUTH_CHANGE_KINDS:
             self.users.apply(request)
         elif kind not in KINDS.values():
-            raise Doubt(f"a request of the unknown kind {kind}")
+            raise UnsupportedRequest(f"a request of the unknown kind {kind}")
         return []
 
     # Keys
@@ -131,14 +139,16 @@ class State:
         if self.users.is_enabled:
             # All releases check this much. It also rejects a request that was sent
             # before a change of users, which etcd then sends again.
-            for part in own_parts(operation):
-                self._check_key_right(request, part)
+            for part in top_level_parts(operation):
+                self._check_key_permission(request, part)
             try:
                 for part in parts_of(operation):
-                    self._check_rights(request, part)
+                    self._check_permissions(request, part)
             except Rejected:
                 if isinstance(operation, Transaction):  # older releases check less
-                    raise Doubt("a transaction of a user who lacks a right") from None
+                    raise UnsupportedRequest(
+                        "a transaction of a user who lacks a right"
+                    ) from None
                 raise
         # etcd decides everything before it changes anything
         steps: list[Put | Delete] = []
@@ -177,14 +187,14 @@ class State:
         elif (
             not self.compacted <= (operation.revision or self.revision) <= self.revision
         ):
-            raise Doubt("a transaction that reads outside of the history")
+            raise UnsupportedRequest("a transaction that reads outside of the history")
 
     def _holds(self, condition: Condition) -> bool:
         if not condition.end:
-            return holds_for(condition, self.keys.get(condition.key))
+            return condition_holds(condition, self.keys.get(condition.key))
         keys = self.keys.in_range(condition.key, condition.end)
         first = next(keys, None)
-        return all(holds_for(condition, key) for key in chain([first], keys))
+        return all(condition_holds(condition, key) for key in chain([first], keys))
 
     def _put(self, put: Put, number: int) -> KeyValue:
         """``number``: how many changes the new revision has already."""
@@ -199,38 +209,40 @@ class State:
         self.keys.put(new, old.created if old else revision, number)
         return new
 
-    def _check_key_right(
+    def _check_key_permission(
         self, request: Request, part: Condition | Get | Put | Delete
     ) -> None:
         writes = isinstance(part, Put | Delete)
         self.users.check(request, WRITE if writes else READ, *_range_of(part))
 
-    def _check_rights(
+    def _check_permissions(
         self, request: Request, part: Condition | Get | Put | Delete
     ) -> None:
-        self._check_key_right(request, part)
+        self._check_key_permission(request, part)
         if isinstance(part, Put | Delete) and part.returns_old:
             self.users.check(request, READ, *_range_of(part))
         if isinstance(part, Put) and part.lease:
-            self._check_lease_rights(request, part.lease)
+            self._check_lease_permissions(request, part.lease)
 
     # Leases
 
-    def _check_lease_rights(self, request: Request, lease: int) -> None:
+    def _check_lease_permissions(self, request: Request, lease: int) -> None:
         """Whoever uses a lease must have the right to write all of its keys."""
         if self.users.is_admin(request):
             return
         try:
-            for name in self.keys.names_with(lease):
+            for name in self.keys.names_with_lease(lease):
                 self.users.check(request, WRITE, name)
         except Rejected:
-            raise Doubt("a request with a lease that has another user's key") from None
+            raise UnsupportedRequest(
+                "a request with a lease that has another user's key"
+            ) from None
 
     def _revoke(self, request: Request, id_: int) -> list[KeyValue]:
         require(id_ in self.leases)
-        self._check_lease_rights(request, id_)
+        self._check_lease_permissions(request, id_)
         self.leases.remove(id_)
-        return self._delete(self.keys.names_with(id_))
+        return self._delete(self.keys.names_with_lease(id_))
 
     # Alarms
 

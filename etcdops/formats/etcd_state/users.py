@@ -9,15 +9,17 @@ from typing import NamedTuple
 
 from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
 from etcdops.formats.etcd_files.wal_entries import Request
-from etcdops.formats.etcd_state.keys import ALL_THAT_FOLLOW
+from etcdops.formats.etcd_state.keys import OPEN_RANGE_END
 
 ROOT = b"root"
 # types of a permission
 READ = 0
 WRITE = 1
 READ_WRITE = 2
-BEYOND_ALL = b"\xff" * 256  # sorts after every key that a role names
-STABLE_SORT = 12  # Go keeps equal elements in order only in a list up to this length
+AFTER_ALL_KEYS = b"\xff" * 256  # sorts after every key that a role names
+MAX_STABLE_SORT_LENGTH = (
+    12  # Go keeps equal elements in order only in a list up to this length
+)
 BASE64 = re.compile(rb"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 
 Bucket = Mapping[bytes, bytes]
@@ -27,7 +29,7 @@ class Rejected(Exception):
     """etcd has answered a request with an error, and changed nothing."""
 
 
-class Doubt(Exception):
+class UnsupportedRequest(Exception):
     """Releases of etcd treat this request differently, or we do not know it. The text
     says what it is."""
 
@@ -37,13 +39,13 @@ def require(condition: object) -> None:
         raise Rejected
 
 
-class StoredRight(NamedTuple):
+class StoredPermission(NamedTuple):
     key: bytes
     end: bytes
     type: int
 
     @classmethod
-    def decode(cls, data: bytes) -> StoredRight:
+    def decode(cls, data: bytes) -> StoredPermission:
         numbers, strings = read_fields(data)
         return cls(strings[2], strings[3], numbers[1])
 
@@ -56,7 +58,7 @@ class Users:
     is_enabled: bool = False
     revision: int = 1
     users: dict[bytes, set[bytes]] = field(default_factory=dict)
-    roles: dict[bytes, list[StoredRight]] = field(default_factory=dict)
+    roles: dict[bytes, list[StoredPermission]] = field(default_factory=dict)
 
     @classmethod
     def from_buckets(cls, auth: Bucket, users: Bucket, roles: Bucket) -> Users:
@@ -65,7 +67,7 @@ class Users:
             int.from_bytes(auth.get(b"authRevision", b"\1")),
             {name: set(_repeated(data, 3)) for name, data in users.items()},
             {
-                name: [*map(StoredRight.decode, _repeated(data, 2))]
+                name: [*map(StoredPermission.decode, _repeated(data, 2))]
                 for name, data in roles.items()
             },
         )
@@ -81,15 +83,17 @@ class Users:
         require(request.auth_revision >= self.revision)
         if self.is_admin(request):
             return
-        rights = [
-            right
+        permissions = [
+            permission
             for role in self._roles_of(request.client.encode())
-            for right in self.roles.get(role, ())
-            if right.type in (type_, READ_WRITE)
+            for permission in self.roles.get(role, ())
+            if permission.type in (type_, READ_WRITE)
         ]
-        require(_covers(rights, key, end))
-        if _is_backwards(key, end):  # then it counts how etcd's tree of rights is built
-            raise Doubt("a range that ends before it begins")
+        require(_covers(permissions, key, end))
+        if _is_empty_range(
+            key, end
+        ):  # then it counts how etcd's tree of rights is built
+            raise UnsupportedRequest("a range that ends before it begins")
 
     def apply(self, request: Request) -> None:
         """Change users or roles, or turn authentication on or off."""
@@ -118,19 +122,19 @@ class Users:
             self.users[name] = set()
             return
         roles = self._roles_of(name)
-        is_needed = self.is_enabled and name == ROOT
+        is_protected_root = self.is_enabled and name == ROOT
         role = fields[2]
         match action:
             case "delete":
-                require(not is_needed)
+                require(not is_protected_root)
                 del self.users[name]
             case "password" if not BASE64.fullmatch(fields[3]):
-                raise Doubt("a password whose hash is not base64")
+                raise UnsupportedRequest("a password whose hash is not base64")
             case "grant role":
                 require(role not in roles and role in (ROOT, *self.roles))
                 roles.add(role)
             case "revoke role":
-                require(role in roles and not (is_needed and role == ROOT))
+                require(role in roles and not (is_protected_root and role == ROOT))
                 roles.remove(role)
 
     def _change_role(
@@ -141,7 +145,7 @@ class Users:
             self.roles[name] = []
             return
         require(name in self.roles)
-        rights = self.roles[name]
+        permissions = self.roles[name]
         match action:
             case "delete":
                 require(not (self.is_enabled and name == ROOT))
@@ -149,11 +153,15 @@ class Users:
                 for roles in self.users.values():
                     roles.discard(name)
             case "grant permission":
-                _grant(rights, StoredRight.decode(fields[2]))
+                _grant(permissions, StoredPermission.decode(fields[2]))
             case "revoke permission":
                 revoked = (fields[2], fields[3])
-                kept = [right for right in rights if (right.key, right.end) != revoked]
-                require(kept != rights)
+                kept = [
+                    permission
+                    for permission in permissions
+                    if (permission.key, permission.end) != revoked
+                ]
+                require(kept != permissions)
                 self.roles[name] = kept
 
     def _roles_of(self, name: bytes) -> set[bytes]:
@@ -161,35 +169,37 @@ class Users:
         return self.users[name]
 
 
-def _grant(rights: list[StoredRight], new: StoredRight) -> None:
+def _grant(permissions: list[StoredPermission], new: StoredPermission) -> None:
     """As etcd does it: ``new`` replaces only the first right with its key."""
-    if not new.key or _is_backwards(new.key, new.end):
-        raise Doubt("a permission for an empty range")
-    same_key = [right for right in rights if right.key == new.key]
-    if same_key and len(rights) >= STABLE_SORT:
-        raise Doubt("a role with many permissions, and several for one key")
+    if not new.key or _is_empty_range(new.key, new.end):
+        raise UnsupportedRequest("a permission for an empty range")
+    same_key = [permission for permission in permissions if permission.key == new.key]
+    if same_key and len(permissions) >= MAX_STABLE_SORT_LENGTH:
+        raise UnsupportedRequest(
+            "a role with many permissions, and several for one key"
+        )
     if same_key and same_key[0].end == new.end:
-        rights[rights.index(same_key[0])] = new
+        permissions[permissions.index(same_key[0])] = new
     else:
-        rights.append(new)
-        rights.sort(key=lambda right: right.key)
+        permissions.append(new)
+        permissions.sort(key=lambda permission: permission.key)
 
 
-def _covers(rights: Iterable[StoredRight], key: bytes, end: bytes) -> bool:
-    """Whether the ``rights`` together have the whole range."""
+def _covers(permissions: Iterable[StoredPermission], key: bytes, end: bytes) -> bool:
+    """Whether the ``permissions`` together have the whole range."""
     covered = key  # everything from ``key`` to before this one
-    for right in sorted(rights):
-        if right.key <= covered:
-            covered = max(covered, _end_of(right.key, right.end))
-    return covered > key and covered >= _end_of(key, end)
+    for permission in sorted(permissions):
+        if permission.key <= covered:
+            covered = max(covered, _effective_end(permission.key, permission.end))
+    return covered > key and covered >= _effective_end(key, end)
 
 
-def _is_backwards(key: bytes, end: bytes) -> bool:
-    return _end_of(key, end) <= key
+def _is_empty_range(key: bytes, end: bytes) -> bool:
+    return _effective_end(key, end) <= key
 
 
-def _end_of(key: bytes, end: bytes) -> bytes:
-    return BEYOND_ALL if end == ALL_THAT_FOLLOW else end or key + b"\0"
+def _effective_end(key: bytes, end: bytes) -> bytes:
+    return AFTER_ALL_KEYS if end == OPEN_RANGE_END else end or key + b"\0"
 
 
 def _repeated(data: bytes, number: int) -> list[bytes]:

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.encodings import decompress
-from etcdops.formats.kubernetes.keys import NAMESPACES, ONLY_DATA
-from etcdops.formats.kubernetes.objects import Object, read_object
-from etcdops.formats.kubernetes.restore_order import Relations
+from etcdops.formats.kubernetes.keys import DATA_ONLY_RESOURCES, NAMESPACES
+from etcdops.formats.kubernetes.objects import KubernetesObject, read_object
+from etcdops.formats.kubernetes.restore_order import ObjectGraph
 
 UID = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
@@ -25,17 +25,17 @@ class Overwrite(NamedTuple):
     """``old`` is to take the place of ``now``, whose key exists since the revision
     ``created``."""
 
-    old: Object
-    now: Object
+    old: KubernetesObject
+    now: KubernetesObject
     created: int
 
     @property
-    def is_hidden(self) -> bool:
+    def is_opaque(self) -> bool:
         return bool(self.old.opaque or self.now.opaque)
 
     @property
     def may_change_uid(self) -> bool:
-        if self.is_hidden:
+        if self.is_opaque:
             return self.created > self.old.revision
         return self.old.uid != self.now.uid
 
@@ -52,85 +52,93 @@ class Overwrite(NamedTuple):
         return self.old.references == self.now.references
 
 
-class Living:
+class LiveObjects:
     """The objects that exist now, and which of them contain one of some ``uids``."""
 
     def __init__(self, entries: Iterable[KeyValue], uids: Collection[str] = ()) -> None:
-        self.by_uid: dict[str, Object] = {}
-        self.holders: dict[str, list[Object]] = defaultdict(list)
-        self._all: list[Object] = []
-        self._by_namespace: dict[str, list[Object]] = defaultdict(list)
+        self.by_uid: dict[str, KubernetesObject] = {}
+        self.holders: dict[str, list[KubernetesObject]] = defaultdict(list)
+        self._all: list[KubernetesObject] = []
+        self._by_namespace: dict[str, list[KubernetesObject]] = defaultdict(list)
         for entry in entries:
-            one = read_object(entry.key, entry.value, entry.changed)
-            if not one:
+            object_ = read_object(entry.key, entry.value, entry.changed)
+            if not object_:
                 continue
-            self._all.append(one)
-            self._by_namespace[one.place.namespace].append(one)
-            if one.uid:
-                self.by_uid[one.uid] = one
+            self._all.append(object_)
+            self._by_namespace[object_.ref.namespace].append(object_)
+            if object_.uid:
+                self.by_uid[object_.uid] = object_
             in_value = UID.findall(decompress(entry.value))
-            contained = {*map(bytes.decode, in_value), *one.references}
-            for uid in contained - {one.uid}:
+            contained = {*map(bytes.decode, in_value), *object_.references}
+            for uid in contained - {object_.uid}:
                 if uid in uids:
-                    self.holders[uid].append(one)
+                    self.holders[uid].append(object_)
 
-    def opaque_as_in(self, old: Relations) -> set[bytes]:
+    def unchanged_opaque_keys(self, old: ObjectGraph) -> set[bytes]:
         """The keys of the opaque objects that have their old values."""
-        before = {(one.key, one.digest) for one in old.objects.values() if one.digest}
-        return {one.key for one in self._all if (one.key, one.digest) in before}
+        before = {
+            (object_.key, object_.digest)
+            for object_ in old.objects.values()
+            if object_.digest
+        }
+        return {
+            object_.key
+            for object_ in self._all
+            if (object_.key, object_.digest) in before
+        }
 
-    def beside(self, one: Object) -> list[Object]:
+    def in_same_scope(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """Those in its namespace; all for an object of the whole cluster."""
-        resource, namespace, name = one.place
+        resource, namespace, name = object_.ref
         if namespace or resource == NAMESPACES:
             return self._by_namespace[namespace or name]
         return self._all
 
 
-def harmful(
+def harmful_overwrites(
     replacements: Iterable[Overwrite],
-    old: Relations,
-    coming: Collection[Object],
-    living: Living,
-) -> dict[Object, str]:
-    """The old objects that must not replace the present ones, and why. ``coming``: all
+    old: ObjectGraph,
+    incoming: Collection[KubernetesObject],
+    live: LiveObjects,
+) -> dict[KubernetesObject, str]:
+    """The old objects that must not replace the present ones, and why. ``incoming``: all
     that are written together."""
-    keys = {one.key for one in coming} | living.opaque_as_in(old)
-    uids = {one.uid for one in coming} | living.by_uid.keys()
+    keys = {item.key for item in incoming} | live.unchanged_opaque_keys(old)
+    uids = {item.uid for item in incoming} | live.by_uid.keys()
 
     def reasons(replacement: Overwrite) -> Iterator[str]:
         if replacement.may_change_uid:
-            for user in _users_of_uid(replacement, living, keys):
+            for user in _users_of_uid(replacement, live, keys):
                 yield f"it was made anew, and {user}"
-        if replacement.is_hidden:
-            yield from _hidden_harm(replacement.old, old, living, uids)
+        if replacement.is_opaque:
+            yield from _opaque_risks(replacement.old, old, live, uids)
         before, now, _ = replacement
-        if now.claim != before.claim and now.claim in living.by_uid:
-            yield f"{living.by_uid[now.claim]} uses it now"
+        if now.claim != before.claim and now.claim in live.by_uid:
+            yield f"{live.by_uid[now.claim]} uses it now"
         for version in replacement.lost_versions:
             yield f"its objects may be stored in the newer version {version} now"
         if before.references - now.references - uids:
             yield "its old owner or claim is gone, so Kubernetes would delete it"
 
-    first = {one.old: next(reasons(one), "") for one in replacements}
-    return {one: why for one, why in first.items() if why}
+    first = {item.old: next(reasons(item), "") for item in replacements}
+    return {item: why for item, why in first.items() if why}
 
 
 def _users_of_uid(
-    replacement: Overwrite, living: Living, as_before: Collection[bytes]
+    replacement: Overwrite, live: LiveObjects, reverted_keys: Collection[bytes]
 ) -> Iterator[str]:
-    """What needs the present UID. The keys ``as_before`` will have old values."""
+    """What needs the present UID. The keys ``reverted_keys`` will have old values."""
     now = replacement.now
-    for holder in living.holders[now.uid]:
+    for holder in live.holders[now.uid]:
         yield f"{holder} refers to its new UID"
-    for other in living.beside(now):
-        if other.key == now.key or other.key in as_before:
+    for other in live.in_same_scope(now):
+        if other.key == now.key or other.key in reverted_keys:
             continue
         if other.revision < replacement.created:
             continue
         owners = [(owner.kind, owner.name) for owner in other.owners]
         if now.opaque:
-            if (now.kind, now.place.name) in owners:
+            if (now.kind, now.ref.name) in owners:
                 yield f"it owns {other}"
         elif other.opaque:
             yield f"{other}, which is {other.opaque}, may refer to its new UID"
@@ -138,28 +146,33 @@ def _users_of_uid(
             yield f"{other} may have a token with its new UID"
 
 
-def _hidden_harm(
-    one: Object, old: Relations, living: Living, uids: Collection[str]
+def _opaque_risks(
+    object_: KubernetesObject,
+    old: ObjectGraph,
+    live: LiveObjects,
+    uids: Collection[str],
 ) -> Iterator[str]:
     """The doubts about an opaque object that was made anew. ``uids``: those that
     exist afterwards."""
-    if one.place.resource not in ONLY_DATA:
+    if object_.ref.resource not in DATA_ONLY_RESOURCES:
         yield "it was made anew, and its UID cannot be read"
-    for owner in old.seeming_owners(one):
+    for owner in old.inferred_owners(object_):
         if owner.uid not in uids:
             yield f"its old owner seems to be {owner}, which is gone or was made anew"
-    if old.may_lack_owners(one):
-        for other in living.beside(one):
-            if other.is_custom and other.seems_to_own(one):
+    if old.may_have_unread_owners(object_):
+        for other in live.in_same_scope(object_):
+            if other.is_custom and other.seems_to_own(object_):
                 yield f"an earlier {other} may have owned it"
 
 
-def taken(wanted: Iterable[Object], present: Iterable[Object]) -> Mapping[Object, str]:
+def taken(
+    wanted: Iterable[KubernetesObject], current: Iterable[KubernetesObject]
+) -> Mapping[KubernetesObject, str]:
     """The ``wanted`` objects with an address or a port that another one has now."""
-    holders = {address: one for one in present for address in one.addresses}
+    holders = {address: object_ for object_ in current for address in object_.addresses}
     return {
-        one: f"{holders[address]} has its {address} now"
-        for one in wanted
-        for address in one.addresses
-        if holders.get(address, one).key != one.key
+        object_: f"{holders[address]} has its {address} now"
+        for object_ in wanted
+        for address in object_.addresses
+        if holders.get(address, object_).key != object_.key
     }

@@ -22,7 +22,9 @@ BINARY = (PROTOBUF, CBOR, COMPRESSED, ENCRYPTED)
 STORED = COMPRESSED + b"\0"
 DEFLATED = COMPRESSED + b"\1"
 HEADER = 9  # bytes
-LARGEST = 2 << 20  # bytes; the API server compresses no object of more than 1.5 MiB
+MAX_DECOMPRESSED_SIZE = (
+    2 << 20
+)  # bytes; the API server compresses no object of more than 1.5 MiB
 
 
 def decompress(value: bytes) -> bytes:
@@ -34,7 +36,9 @@ def decompress(value: bytes) -> bytes:
         return value
     size, start = read_varint(value, HEADER)
     try:
-        plain = zlib.decompressobj(-zlib.MAX_WBITS).decompress(value[start:], LARGEST)
+        plain = zlib.decompressobj(-zlib.MAX_WBITS).decompress(
+            value[start:], MAX_DECOMPRESSED_SIZE
+        )
     except zlib.error:
         return value
     return plain if len(plain) == size else value

@@ -24,7 +24,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd.key_format import KeyValue, on_one_line
+from etcdops.formats.etcd.key_format import KeyValue, to_single_line
 from etcdops.formats.kubernetes.encodings import PLAIN
 
 # After a rotation, k3s and RKE2 have a time with colons in the name of the key.
@@ -32,7 +32,9 @@ HEADER = re.compile(rb"k8s:enc:(?P<provider>\w+):v\d+:(?P<name>[^:]*(:\d\d[-+Z\d
 PROVIDERS = ("aescbc", "aesgcm", "secretbox")
 CBC_NONCE = 16  # bytes
 GCM_NONCE = 12
-WHICH_FILE = "the file that the API server has in --encryption-provider-config"
+CONFIG_FILE_DESCRIPTION = (
+    "the file that the API server has in --encryption-provider-config"
+)
 
 
 @dataclass(frozen=True)
@@ -89,7 +91,7 @@ def parse_keys(text: str, file: str) -> list[EncryptionKey]:
         problem = "is not an EncryptionConfiguration"
     except ValueError:
         problem = "has a secret that is not base64"
-    raise UsageError(f"{file}: {problem}", hint=f"name {WHICH_FILE}")
+    raise UsageError(f"{file}: {problem}", hint=f"name {CONFIG_FILE_DESCRIPTION}")
 
 
 def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
@@ -119,8 +121,8 @@ def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
             return entry._replace(value=key.decrypt(entry))
     provider = header["provider"].decode()
     what = (
-        f"{on_one_line(entry.key, False)} is encrypted with the provider {provider} and"
-        f" the key {on_one_line(header['name'], False)}"
+        f"{to_single_line(entry.key, False)} is encrypted with the provider {provider} and"
+        f" the key {to_single_line(header['name'], False)}"
     )
     if provider not in PROVIDERS:
         raise OpsError(
@@ -128,7 +130,9 @@ def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
             hint="to write it back into its cluster unchanged: `inv restore-keys KEY`",
         )
     if keys is None:
-        raise OpsError(what, hint=f"add --encryption-config=FILE, {WHICH_FILE}")
+        raise OpsError(
+            what, hint=f"add --encryption-config=FILE, {CONFIG_FILE_DESCRIPTION}"
+        )
     problem = "has another secret under that name" if named else "has no such key"
     raise OpsError(
         f"{what}, but --encryption-config {problem}",

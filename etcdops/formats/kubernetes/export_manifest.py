@@ -16,7 +16,7 @@ from ruamel.yaml.representer import SafeRepresenter
 
 from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
 from etcdops.formats.kubernetes.encodings import PROTOBUF, decompress
-from etcdops.formats.kubernetes.keys import Place
+from etcdops.formats.kubernetes.keys import ObjectRef
 
 Document = dict[str, Any]
 
@@ -60,22 +60,24 @@ def to_document(value: bytes) -> Document | None:
     return document
 
 
-def api_path(place: Place, value: bytes) -> str:
+def api_path(ref: ObjectRef, value: bytes) -> str:
     """Where the API server creates an object that it has stored as protobuf, such as
     /apis/apps/v1/namespaces/shop/deployments."""
     _, envelope = read_fields(decompress(value).removeprefix(PROTOBUF))
     _, type_ = read_fields(envelope[1])
     version = type_[1].decode(errors="replace")
     api = "apis" if "/" in version else "api"
-    namespace = f"namespaces/{place.namespace}/" if place.namespace else ""
-    resource, _, _ = place.resource.partition(".")
+    namespace = f"namespaces/{ref.namespace}/" if ref.namespace else ""
+    resource, _, _ = ref.resource.partition(".")
     return quote(f"/{api}/{version}/{namespace}{resource}")
 
 
 def _for_new_object(metadata: Document) -> Document:
     (metadata.get("annotations") or {}).pop(LAST_APPLIED, None)
     finalizers = metadata.get("finalizers") or ()
-    metadata["finalizers"] = [one for one in finalizers if one not in ADDED_BY_DELETION]
+    metadata["finalizers"] = [
+        finalizer for finalizer in finalizers if finalizer not in ADDED_BY_DELETION
+    ]
     return {name: metadata[name] for name in KEPT_METADATA if metadata.get(name)}
 
 

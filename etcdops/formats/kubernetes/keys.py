@@ -16,13 +16,16 @@ DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
 API_SERVICES = "apiservices.apiregistration.k8s.io"
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
-ONLY_DATA = ("configmaps", "secrets")  # no controller acts on these
+DATA_ONLY_RESOURCES = ("configmaps", "secrets")  # no controller acts on these
 # Kubernetes makes these at once in each namespace that lacks them.
-IN_EACH_NAMESPACE = (("serviceaccounts", "default"), ("configmaps", "kube-root-ca.crt"))
+NAMESPACE_DEFAULTS = (
+    ("serviceaccounts", "default"),
+    ("configmaps", "kube-root-ca.crt"),
+)
 # Here the API server notes which addresses and ports it has given to Services.
 ALLOCATIONS = ("ipaddresses", "ranges")
 # folders that have another name than their resource
-RENAMED = {
+RESOURCE_BY_DIR = {
     "minions": "nodes",
     "controllers": "replicationcontrollers",
     "ingress": "ingresses",
@@ -31,7 +34,7 @@ RENAMED = {
 }
 
 
-class Place(NamedTuple):
+class ObjectRef(NamedTuple):
     """``resource`` is as kubectl names it, such as 'deployments' or
     'widgets.example.com'. ``namespace`` is '' for an object of the whole cluster."""
 
@@ -40,32 +43,32 @@ class Place(NamedTuple):
     name: str
 
 
-def place_of(key: bytes) -> Place | None:
+def parse_object_key(key: bytes) -> ObjectRef | None:
     """The parts of a key such as /registry/pods/shop/web-0; None for other keys."""
     if not key.startswith(REGISTRY):
         return None
-    folder, *rest = key.removeprefix(REGISTRY).decode(errors="replace").split("/")
-    if rest and folder == "services":
-        folder = f"services/{rest.pop(0)}"
-    elif rest and "." in folder:  # a group, as in example.com/widgets
-        folder = f"{rest.pop(0)}.{folder}"
-    resource = RENAMED.get(folder, folder)
+    directory, *rest = key.removeprefix(REGISTRY).decode(errors="replace").split("/")
+    if rest and directory == "services":
+        directory = f"services/{rest.pop(0)}"
+    elif rest and "." in directory:  # a group, as in example.com/widgets
+        directory = f"{rest.pop(0)}.{directory}"
+    resource = RESOURCE_BY_DIR.get(directory, directory)
     match rest:
         case [name]:
-            return Place(resource, "", name)
+            return ObjectRef(resource, "", name)
         case [namespace, name]:
-            return Place(resource, namespace, name)
+            return ObjectRef(resource, namespace, name)
     return None
 
 
-def container_keys(place: Place) -> list[bytes]:
+def container_keys(ref: ObjectRef) -> list[bytes]:
     """The keys of its namespace and of its CustomResourceDefinition, as far as it may
     have them. It is deleted with each of them."""
     keys = []
-    if place.namespace:
-        keys.append(f"namespaces/{place.namespace}")
-    if "." in place.resource:
-        keys.append(f"apiextensions.k8s.io/customresourcedefinitions/{place.resource}")
+    if ref.namespace:
+        keys.append(f"namespaces/{ref.namespace}")
+    if "." in ref.resource:
+        keys.append(f"apiextensions.k8s.io/customresourcedefinitions/{ref.resource}")
     return [REGISTRY + key.encode() for key in keys]
 
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.kubernetes.keys import REGISTRY, Place, place_of
-from etcdops.formats.kubernetes.objects import Object, read_object
+from etcdops.formats.kubernetes.keys import REGISTRY, ObjectRef, parse_object_key
+from etcdops.formats.kubernetes.objects import KubernetesObject, read_object
 
 OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # in the place of /registry/
 NO_KUBERNETES = (
@@ -17,23 +17,23 @@ NO_KUBERNETES = (
 
 
 def has_objects(changes: Iterable[KeyValue]) -> bool:
-    return any(place_in_any_cluster(change.key) for change in changes)
+    return any(parse_any_object_key(change.key) for change in changes)
 
 
-def place_in_any_cluster(key: bytes) -> Place | None:
-    return place_of(OPENSHIFT.sub(REGISTRY, key))
+def parse_any_object_key(key: bytes) -> ObjectRef | None:
+    return parse_object_key(OPENSHIFT.sub(REGISTRY, key))
 
 
-def object_in_any_cluster(entry: KeyValue) -> Object | None:
-    one = read_object(OPENSHIFT.sub(REGISTRY, entry.key), entry.value)
-    return one if one and not one.may_be_foreign else None
+def read_any_object(entry: KeyValue) -> KubernetesObject | None:
+    object_ = read_object(OPENSHIFT.sub(REGISTRY, entry.key), entry.value)
+    return object_ if object_ and not object_.may_be_foreign else None
 
 
-def name_of(place: Place, entry: KeyValue) -> str:
+def kubectl_name(ref: ObjectRef, entry: KeyValue) -> str:
     """Such as secret/db or widget.example.com/blue. If the value does not tell the
     kind, the name has the resource: widgets.example.com/blue."""
-    one = object_in_any_cluster(entry)
-    if not one or one.kind == place.resource:
-        return f"{place.resource}/{place.name}"
-    _, dot, group = place.resource.partition(".")
-    return f"{one.kind.lower()}{dot}{group}/{place.name}"
+    object_ = read_any_object(entry)
+    if not object_ or object_.kind == ref.resource:
+        return f"{ref.resource}/{ref.name}"
+    _, dot, group = ref.resource.partition(".")
+    return f"{object_.kind.lower()}{dot}{group}/{ref.name}"

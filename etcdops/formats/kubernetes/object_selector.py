@@ -13,11 +13,11 @@ from etcdops.formats.kubernetes.keys import (
     DEFINITIONS,
     NAMESPACES,
     VOLUMES,
-    Place,
+    ObjectRef,
     is_plural,
-    place_of,
+    parse_object_key,
 )
-from etcdops.formats.kubernetes.objects import Object
+from etcdops.formats.kubernetes.objects import KubernetesObject
 
 SHORT_NAMES = {
     "cm": "configmaps",
@@ -36,7 +36,7 @@ BUILT_IN_GROUP = re.compile(
 )
 
 
-class Target(NamedTuple):
+class ObjectSelector(NamedTuple):
     """``type`` is a kind or a resource in small letters, as for kubectl."""
 
     type: str
@@ -55,63 +55,65 @@ class Target(NamedTuple):
 
     @property
     def flags(self) -> str:
-        """As ``parse_target`` reads them."""
+        """As ``parse_selector`` reads them."""
         if self.type == NAMESPACES:
             return shlex.join([f"--namespace={self.name}"])
         namespace = [f"--namespace={self.namespace}"] if self.namespace else []
         return shlex.join([*namespace, f"--object={self._object}"])
 
-    def matches(self, one: Object) -> bool:
-        _, namespace, name = one.place
+    def matches(self, object_: KubernetesObject) -> bool:
+        _, namespace, name = object_.ref
         is_named = (namespace, name) == (self.namespace, self.name)
-        return is_named and self.has_type(one.place, one.kind)
+        return is_named and self.has_type(object_.ref, object_.kind)
 
-    def has_type(self, place: Place, kind: str) -> bool:
-        """Whether it is the type of the object at this ``place``. An opaque or
+    def has_type(self, ref: ObjectRef, kind: str) -> bool:
+        """Whether it is the type of the object at this ``ref``. An opaque or
         deleted object does not tell its ``kind``, so the plural is guessed, too."""
-        word, _, typed_group = self.type.partition(".")
-        resource, _, group = place.resource.partition(".")
+        typed_name, _, typed_group = self.type.partition(".")
+        resource, _, group = ref.resource.partition(".")
         # The keys of Kubernetes' own kinds do not have the group of deployment.apps.
         is_built_in = BUILT_IN_GROUP.fullmatch(typed_group)
         if typed_group not in ("", group) and (group or not is_built_in):
             return False
-        return is_plural(resource, word) or word == kind.lower()
+        return is_plural(resource, typed_name) or typed_name == kind.lower()
 
-    def choose(self, objects: Iterable[Object]) -> Object | None:
+    def choose(self, objects: Iterable[KubernetesObject]) -> KubernetesObject | None:
         """The one that is meant; ``UsageError`` if several groups have such a kind."""
-        matching = [one for one in objects if self.matches(one)]
-        exact = [one for one in matching if one.place.resource == self.type]
+        matching = [object_ for object_ in objects if self.matches(object_)]
+        exact = [object_ for object_ in matching if object_.ref.resource == self.type]
         if len(exact or matching) > 1:
             raise UsageError(
                 f"there is more than one {self}",
-                hint=" or ".join(target_of(one).flags for one in matching),
+                hint=" or ".join(selector_for(object_).flags for object_ in matching),
             )
         return next(iter(exact or matching), None)
 
     def may_concern(self, key: bytes) -> bool:
         """Whether the object in this key may belong to the target, or be needed by
         something that does. Nothing in a namespace is owned from another one."""
-        place = place_of(key)
-        if not place or place.resource == "events":
+        ref = parse_object_key(key)
+        if not ref or ref.resource == "events":
             return False
         namespace = self.name if self.type == NAMESPACES else self.namespace
-        return not namespace or place.namespace in (namespace, "")
+        return not namespace or ref.namespace in (namespace, "")
 
 
-def target_of(one: Object) -> Target:
-    return Target(*one.place)
+def selector_for(object_: KubernetesObject) -> ObjectSelector:
+    return ObjectSelector(*object_.ref)
 
 
-def parse_target(namespace: str | None, object_: str | None) -> Target:
+def parse_selector(namespace: str | None, object_: str | None) -> ObjectSelector:
     """``UsageError`` also for '': a script may have set no name."""
     if namespace == "":
         raise UsageError("--namespace is empty", hint="write --namespace=NAME")
     if object_ is None:
-        return Target(NAMESPACES, "", namespace or "")
+        return ObjectSelector(NAMESPACES, "", namespace or "")
     type_, _, name = object_.partition("/")
     if not type_ or not name or "/" in name:
         raise UsageError(
             f"--object is KIND/NAME, such as deployment/web, not {object_!r}",
             hint="its namespace goes into --namespace",
         )
-    return Target(SHORT_NAMES.get(type_.lower(), type_.lower()), namespace or "", name)
+    return ObjectSelector(
+        SHORT_NAMES.get(type_.lower(), type_.lower()), namespace or "", name
+    )

@@ -25,9 +25,9 @@ from etcdops.formats.kubernetes.keys import (
     REGISTRY,
     SERVICE_KEYS,
     VOLUMES,
-    Place,
+    ObjectRef,
     is_plural,
-    place_of,
+    parse_object_key,
 )
 
 # Why an object is opaque, by the beginning of its value
@@ -48,7 +48,7 @@ NOISE = {
     "volumeattachments",
 }
 # If one of these has an owner, that replaces it in the course of its work.
-REPLACED = {"controllerrevisions", "jobs", "pods", "replicasets"}
+REPLACED_BY_OWNER = {"controllerrevisions", "jobs", "pods", "replicasets"}
 
 
 class OwnerReference(NamedTuple):
@@ -57,7 +57,7 @@ class OwnerReference(NamedTuple):
     uid: str
 
 
-class Object(NamedTuple):
+class KubernetesObject(NamedTuple):
     """An object at some revision. A tuple, because a cluster may have millions.
 
     ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
@@ -68,7 +68,7 @@ class Object(NamedTuple):
     """
 
     key: bytes
-    place: Place
+    ref: ObjectRef
     kind: str
     uid: str = ""
     owners: tuple[OwnerReference, ...] = ()
@@ -87,7 +87,7 @@ class Object(NamedTuple):
     @property
     def full_name(self) -> str:
         """Such as 'shop/web'."""
-        return "/".join(filter(None, (self.place.namespace, self.place.name)))
+        return "/".join(filter(None, (self.ref.namespace, self.ref.name)))
 
     @property
     def references(self) -> set[str]:
@@ -97,7 +97,7 @@ class Object(NamedTuple):
     @property
     def is_custom(self) -> bool:
         """Whether it may be of a kind that an operator has defined."""
-        return "." in self.place.resource
+        return "." in self.ref.resource
 
     @property
     def may_be_foreign(self) -> bool:
@@ -108,66 +108,68 @@ class Object(NamedTuple):
     @property
     def is_container(self) -> bool:
         """Whether objects are deleted with it that do not name it as their owner."""
-        return self.place.resource in (NAMESPACES, DEFINITIONS)
+        return self.ref.resource in (NAMESPACES, DEFINITIONS)
 
     @property
     def is_noise(self) -> bool:
-        return self.place.resource in NOISE
+        return self.ref.resource in NOISE
 
     @property
     def is_routine(self) -> bool:
         """Whether such an object comes and goes while all is well."""
-        return self.is_noise or (bool(self.owners) and self.place.resource in REPLACED)
+        return self.is_noise or (
+            bool(self.owners) and self.ref.resource in REPLACED_BY_OWNER
+        )
 
-    def is_served_by(self, other: Object) -> bool:
+    def is_served_by(self, other: KubernetesObject) -> bool:
         """Whether ``other`` is the APIService that the API server keeps for the group
         of this definition: v1.example.com for widgets.example.com."""
-        resources = (self.place.resource, other.place.resource)
-        _, _, group = self.place.name.partition(".")
-        is_of_group = other.place.name.partition(".")[2] == group
+        resources = (self.ref.resource, other.ref.resource)
+        _, _, group = self.ref.name.partition(".")
+        is_of_group = other.ref.name.partition(".")[2] == group
         return resources == (DEFINITIONS, API_SERVICES) and is_of_group
 
-    def seems_to_own(self, other: Object) -> bool:
+    def seems_to_own(self, other: KubernetesObject) -> bool:
         """Whether ``other`` hides its owners, and is named as operators name what they
         make: the Secret db-password for the Database db."""
         may_own = not self.opaque or (self.is_custom and not other.is_custom)
         return (
             bool(other.opaque)
             and may_own
-            and other.place.namespace == self.place.namespace
-            and other.place.name.startswith(self.place.name)
+            and other.ref.namespace == self.ref.namespace
+            and other.ref.name.startswith(self.ref.name)
         )
 
     def is_named_by(self, owner: OwnerReference) -> bool:
         """Whether it has the name of this owner, and the resource of its kind."""
-        resource, _, _ = self.place.resource.partition(".")
-        return self.place.name == owner.name and is_plural(resource, owner.kind.lower())
+        resource, _, _ = self.ref.resource.partition(".")
+        return self.ref.name == owner.name and is_plural(resource, owner.kind.lower())
 
 
-def read_object(key: bytes, value: bytes, revision: int = 0) -> Object | None:
+def read_object(key: bytes, value: bytes, revision: int = 0) -> KubernetesObject | None:
     """None if no object of Kubernetes can have this key."""
-    place = place_of(key)
-    if not place:
+    ref = parse_object_key(key)
+    if not ref:
         return None
     value = decompress(value)
     read = _from_protobuf if value.startswith(PROTOBUF) else _from_json
     try:
-        return read(key, place, value)._replace(revision=revision)
+        return read(key, ref, value)._replace(revision=revision)
     except (ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError):
-        kind = KINDS.get(place.resource, place.resource)
+        kind = KINDS.get(ref.resource, ref.resource)
         why = next((OPAQUE[mark] for mark in OPAQUE if value.startswith(mark)), UNKNOWN)
-        return Object(
-            key, place, kind, opaque=why, revision=revision, digest=hash(value)
+        return KubernetesObject(
+            key, ref, kind, opaque=why, revision=revision, digest=hash(value)
         )
 
 
-def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, Object]:
+def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, KubernetesObject]:
     """The objects among these keys."""
     objects = (read_object(entry.key, entry.value, entry.changed) for entry in entries)
-    return {one.key: one for one in objects if one}
+    return {object_.key: object_ for object_ in objects if object_}
 
 
-def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
+def _from_protobuf(key: bytes, ref: ObjectRef, value: bytes) -> KubernetesObject:
     """The numbers are those of the fields of Unknown, TypeMeta, ObjectMeta and
     OwnerReference in k8s.io/apimachinery."""
     _, envelope = read_fields(value.removeprefix(PROTOBUF))
@@ -189,18 +191,20 @@ def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
             owners.append(
                 OwnerReference(*(owner[number].decode() for number in (1, 3, 4)))
             )
-    one = Object(key, place, type_[2].decode(), uid, tuple(owners), deletion)
+    object_ = KubernetesObject(
+        key, ref, type_[2].decode(), uid, tuple(owners), deletion
+    )
     spec = body[2]
-    if place.resource == VOLUMES:
-        return _with_claim(one, spec)
+    if ref.resource == VOLUMES:
+        return _with_claim(object_, spec)
     if key.startswith(SERVICE_KEYS):
-        return one._replace(addresses=tuple(_addresses(spec)))
+        return object_._replace(addresses=tuple(_addresses(spec)))
     if key.startswith(NODE_KEYS):
-        return one._replace(addresses=tuple(_pod_networks(spec)))
-    return one
+        return object_._replace(addresses=tuple(_pod_networks(spec)))
+    return object_
 
 
-def _with_claim(volume: Object, spec: bytes) -> Object:
+def _with_claim(volume: KubernetesObject, spec: bytes) -> KubernetesObject:
     """The numbers are those of PersistentVolumeSpec and ObjectReference."""
     _, fields = read_fields(spec)
     _, reference = read_fields(fields[4])
@@ -228,7 +232,7 @@ def _addresses(spec: bytes) -> Iterator[str]:
     yield from (f"port {number}" for number in ports if number)
 
 
-def _from_json(key: bytes, place: Place, value: bytes) -> Object:
+def _from_json(key: bytes, ref: ObjectRef, value: bytes) -> KubernetesObject:
     document = json.loads(value)
     metadata = document["metadata"]
     uid = str(metadata["uid"])
@@ -238,29 +242,34 @@ def _from_json(key: bytes, place: Place, value: bytes) -> Object:
     )
     time = metadata.get("deletionTimestamp")
     deletion = datetime.fromisoformat(time) if time else None
-    one = Object(key, place, str(document["kind"]), uid, owners, deletion)
-    if place.resource == DEFINITIONS and "status" in document:
+    object_ = KubernetesObject(key, ref, str(document["kind"]), uid, owners, deletion)
+    if ref.resource == DEFINITIONS and "status" in document:
         versions = document["status"]["storedVersions"] or ()
-        return one._replace(stored_versions=tuple(map(str, versions)))
-    return one
+        return object_._replace(stored_versions=tuple(map(str, versions)))
+    return object_
 
 
-def names_routine(prefix: bytes) -> bool:
+def selects_routine_objects(prefix: bytes) -> bool:
     """Whether somebody asks for routine objects with it, as with /registry/pods/."""
-    folder = prefix.removeprefix(REGISTRY).removeprefix(b"services/").partition(b"/")[0]
-    return prefix.startswith(REGISTRY) and os.fsdecode(folder) in NOISE | REPLACED
+    directory = (
+        prefix.removeprefix(REGISTRY).removeprefix(b"services/").partition(b"/")[0]
+    )
+    return (
+        prefix.startswith(REGISTRY)
+        and os.fsdecode(directory) in NOISE | REPLACED_BY_OWNER
+    )
 
 
-def describe(one: Object) -> str:
+def describe(object_: KubernetesObject) -> str:
     """Such as 'Pod shop/web-0, uid 5c1f..., owned by StatefulSet web'."""
-    parts = [str(one)]
-    if one.opaque:
-        parts.append(one.opaque)
-    if one.uid:
-        parts.append(f"uid {one.uid}")
-    parts += [f"owned by {owner.kind} {owner.name}" for owner in one.owners]
-    if one.deletion:
-        parts.append(f"being deleted ({one.deletion:%Y-%m-%d %H:%M:%S} UTC)")
+    parts = [str(object_)]
+    if object_.opaque:
+        parts.append(object_.opaque)
+    if object_.uid:
+        parts.append(f"uid {object_.uid}")
+    parts += [f"owned by {owner.kind} {owner.name}" for owner in object_.owners]
+    if object_.deletion:
+        parts.append(f"being deleted ({object_.deletion:%Y-%m-%d %H:%M:%S} UTC)")
     return ", ".join(parts)
 
 
@@ -273,11 +282,11 @@ def count_of_kind(number: int, kind: str) -> str:
     return f"{number:,} {kind}"
 
 
-def summary(objects: Iterable[Object], most: int = 6) -> str:
-    """Such as '1 Deployment, 2 Services, 2 Pods and 5 more'. It names the ``most``
+def summary(objects: Iterable[KubernetesObject], max_kinds: int = 6) -> str:
+    """Such as '1 Deployment, 2 Services, 2 Pods and 5 more'. It names the ``max_kinds``
     kinds, and first what has no owner."""
-    in_order = sorted(objects, key=lambda one: (bool(one.owners), one.kind))
-    kinds = list(Counter(one.kind for one in in_order).items())
-    text = ", ".join(count_of_kind(number, kind) for kind, number in kinds[:most])
-    others = sum(number for _, number in kinds[most:])
+    in_order = sorted(objects, key=lambda object_: (bool(object_.owners), object_.kind))
+    kinds = list(Counter(object_.kind for object_ in in_order).items())
+    text = ", ".join(count_of_kind(number, kind) for kind, number in kinds[:max_kinds])
+    others = sum(number for _, number in kinds[max_kinds:])
     return f"{text} and {others:,} more" if others else text

@@ -13,99 +13,103 @@ from etcdops.formats.kubernetes.keys import (
     DEFINITIONS,
     NAMESPACES,
     container_keys,
-    place_of,
+    parse_object_key,
 )
-from etcdops.formats.kubernetes.object_selector import Target
-from etcdops.formats.kubernetes.objects import Object
+from etcdops.formats.kubernetes.object_selector import ObjectSelector
+from etcdops.formats.kubernetes.objects import KubernetesObject
 
-Objects = Mapping[bytes, Object]  # by key
+Objects = Mapping[bytes, KubernetesObject]  # by key
 
 
-class Relations:
+class ObjectGraph:
     """The objects of one point in time, and how they depend on each other."""
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
-        self._by_uid = {one.uid: one for one in objects.values() if one.uid}
-        self._dependents: dict[bytes, list[Object]] = defaultdict(list)
-        self._custom: dict[str, list[Object]] = defaultdict(list)  # by namespace
+        self._by_uid = {
+            object_.uid: object_ for object_ in objects.values() if object_.uid
+        }
+        self._dependents: dict[bytes, list[KubernetesObject]] = defaultdict(list)
+        self._custom: dict[str, list[KubernetesObject]] = defaultdict(
+            list
+        )  # by namespace
         self._by_uid |= dict(self._opaque_owners())
-        for one in objects.values():
-            if one.is_custom:
-                self._custom[one.place.namespace].append(one)
-            for parent in self.parents(one):
-                self._dependents[parent.key].append(one)
+        for object_ in objects.values():
+            if object_.is_custom:
+                self._custom[object_.ref.namespace].append(object_)
+            for parent in self.parents(object_):
+                self._dependents[parent.key].append(object_)
 
-    def _opaque_owners(self) -> Iterator[tuple[str, Object]]:
+    def _opaque_owners(self) -> Iterator[tuple[str, KubernetesObject]]:
         """The opaque objects that others name as their owners, each with its UID."""
         by_name = defaultdict(list)
-        for one in self.objects.values():
-            if one.opaque:
-                by_name[one.place.namespace, one.place.name].append(one)
-        for one in self.objects.values():
-            for owner in one.owners:
-                beside = by_name[one.place.namespace, owner.name]
-                for other in (*by_name["", owner.name], *beside):
+        for object_ in self.objects.values():
+            if object_.opaque:
+                by_name[object_.ref.namespace, object_.ref.name].append(object_)
+        for object_ in self.objects.values():
+            for owner in object_.owners:
+                same_namespace = by_name[object_.ref.namespace, owner.name]
+                for other in (*by_name["", owner.name], *same_namespace):
                     if owner.uid not in self._by_uid and other.is_named_by(owner):
                         yield owner.uid, other
 
-    def in_keys(self, entries: Iterable[KeyValue]) -> list[Object]:
+    def in_keys(self, entries: Iterable[KeyValue]) -> list[KubernetesObject]:
         keys = (entry.key for entry in entries)
         return [self.objects[key] for key in keys if key in self.objects]
 
-    def owners(self, one: Object) -> list[Object]:
-        known = (self._by_uid.get(owner.uid) for owner in one.owners)
+    def owners(self, object_: KubernetesObject) -> list[KubernetesObject]:
+        known = (self._by_uid.get(owner.uid) for owner in object_.owners)
         return [owner for owner in known if owner]
 
-    def seeming_owners(self, one: Object) -> list[Object]:
+    def inferred_owners(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """The custom objects whose names fit an opaque one best. An operator gives
         the name of a Database also to what that owns, so the topmost one counts."""
 
-        def fit(owner: Object) -> tuple[int, bool]:
-            return len(owner.place.name), not owner.owners
+        def match_score(owner: KubernetesObject) -> tuple[int, bool]:
+            return len(owner.ref.name), not owner.owners
 
-        custom = self._custom[one.place.namespace] if one.opaque else []
-        owners = [owner for owner in custom if owner.seems_to_own(one)]
-        best = max(map(fit, owners), default=None)
-        return [owner for owner in owners if fit(owner) == best]
+        custom = self._custom[object_.ref.namespace] if object_.opaque else []
+        owners = [owner for owner in custom if owner.seems_to_own(object_)]
+        best = max(map(match_score, owners), default=None)
+        return [owner for owner in owners if match_score(owner) == best]
 
-    def likely_owners(self, one: Object) -> list[Object]:
-        return self.owners(one) or self.seeming_owners(one)
+    def likely_owners(self, object_: KubernetesObject) -> list[KubernetesObject]:
+        return self.owners(object_) or self.inferred_owners(object_)
 
-    def needed_claims(self, one: Object) -> list[Object]:
+    def needed_claims(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """The claim without which Kubernetes deletes this volume, if that is known."""
-        claim = self._by_uid.get(one.claim)
-        return [claim] if claim and one.needs_claim else []
+        claim = self._by_uid.get(object_.claim)
+        return [claim] if claim and object_.needs_claim else []
 
-    def needed(self, one: Object) -> list[Object]:
+    def needed(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """What must exist when it is written."""
-        return [*self.likely_owners(one), *self.needed_claims(one)]
+        return [*self.likely_owners(object_), *self.needed_claims(object_)]
 
-    def may_lack_owners(self, one: Object) -> bool:
+    def may_have_unread_owners(self, object_: KubernetesObject) -> bool:
         """Whether they may be outside of the prefix that was read."""
-        if one.opaque:
-            return bool(one.place.namespace) and not self.containers(one)
-        return len(self.owners(one)) < len(one.owners)
+        if object_.opaque:
+            return bool(object_.ref.namespace) and not self.containers(object_)
+        return len(self.owners(object_)) < len(object_.owners)
 
-    def lineage(self, one: Object) -> list[Object]:
+    def lineage(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """The object, its likely owner, the owner of that, and so on."""
-        chain = [one]
+        chain = [object_]
         while (owners := self.likely_owners(chain[-1])) and owners[0] not in chain:
             chain.append(owners[0])
         return chain
 
-    def containers(self, one: Object) -> list[Object]:
+    def containers(self, object_: KubernetesObject) -> list[KubernetesObject]:
         """Its namespace and its CustomResourceDefinition."""
-        keys = container_keys(one.place)
+        keys = container_keys(object_.ref)
         return [self.objects[key] for key in keys if key in self.objects]
 
-    def parents(self, one: Object) -> list[Object]:
-        return [*self.containers(one), *self.owners(one)]
+    def parents(self, object_: KubernetesObject) -> list[KubernetesObject]:
+        return [*self.containers(object_), *self.owners(object_)]
 
-    def has_dependents(self, one: Object) -> bool:
-        return one.key in self._dependents
+    def has_dependents(self, object_: KubernetesObject) -> bool:
+        return object_.key in self._dependents
 
-    def family(self, root: Object) -> list[Object]:
+    def family(self, root: KubernetesObject) -> list[KubernetesObject]:
         """``root``, and all that Kubernetes deletes with it."""
         members = [root]
         keys = {root.key}
@@ -116,19 +120,29 @@ class Relations:
                     members.append(dependent)
         return members
 
-    def opaque_beside(self, family: Collection[Object]) -> list[Object]:
+    def opaque_in_same_namespaces(
+        self, family: Collection[KubernetesObject]
+    ) -> list[KubernetesObject]:
         """The opaque objects in the namespaces of a family. It may own some."""
-        namespaces = {one.place.namespace for one in family} - {""}
-        keys = {one.key for one in family}
+        namespaces = {object_.ref.namespace for object_ in family} - {""}
+        keys = {object_.key for object_ in family}
         return [
-            one
-            for one in self.objects.values()
-            if one.opaque and one.place.namespace in namespaces and one.key not in keys
+            object_
+            for object_ in self.objects.values()
+            if object_.opaque
+            and object_.ref.namespace in namespaces
+            and object_.key not in keys
         ]
 
-    def volumes(self, objects: Iterable[Object]) -> list[tuple[Object, Object]]:
+    def volumes(
+        self, objects: Iterable[KubernetesObject]
+    ) -> list[tuple[KubernetesObject, KubernetesObject]]:
         """Each claim among the ``objects`` with its volume."""
-        claims = {one.uid: one for one in objects if one.place.resource == CLAIMS}
+        claims = {
+            object_.uid: object_
+            for object_ in objects
+            if object_.ref.resource == CLAIMS
+        }
         return [
             (claims[volume.claim], volume)
             for volume in self.objects.values()
@@ -136,71 +150,81 @@ class Relations:
         ]
 
 
-def is_there(one: Object, present: Objects) -> bool:
+def is_live(object_: KubernetesObject, current: Objects) -> bool:
     """Whether this very object exists, and is not being deleted."""
-    now = present.get(one.key)
-    return now is not None and now.uid == one.uid and not now.deletion
+    now = current.get(object_.key)
+    return now is not None and now.uid == object_.uid and not now.deletion
 
 
 def deleted_container(
-    one: Object, old: Relations, coming: Collection[bytes], present: Objects
-) -> Target | None:
+    object_: KubernetesObject,
+    old: ObjectGraph,
+    incoming: Collection[bytes],
+    current: Objects,
+) -> ObjectSelector | None:
     """Its namespace or its definition, if that is deleted or being deleted, and its key
-    is not ``coming`` back."""
-    for key in container_keys(one.place):
-        place = place_of(key)
-        assert place
+    is not ``incoming`` back."""
+    for key in container_keys(object_.ref):
+        ref = parse_object_key(key)
+        assert ref
         # some of Kubernetes' own kinds have a group, but no definition
-        is_needed = place.resource == NAMESPACES or key in old.objects
-        stays = key in present and not present[key].deletion
-        if is_needed and not stays and key not in coming:
-            return Target(*place)
+        is_needed = ref.resource == NAMESPACES or key in old.objects
+        stays = key in current and not current[key].deletion
+        if is_needed and not stays and key not in incoming:
+            return ObjectSelector(*ref)
     return None
 
 
 def left_out(
-    old: Relations, wanted: Iterable[Object], present: Objects, asked_for: bytes = b""
-) -> dict[Object, str]:
+    old: ObjectGraph,
+    wanted: Iterable[KubernetesObject],
+    current: Objects,
+    requested_key: bytes = b"",
+) -> dict[KubernetesObject, str]:
     """Those of the ``wanted`` objects that Kubernetes would delete again or makes by
     itself, and why.
 
-    ``asked_for``: the key of one that is wanted although its owner has replaced it.
+    ``requested_key``: the key of one that is wanted although its owner has replaced it.
     """
-    writing = {one.key: one for one in wanted}
+    writing = {object_.key: object_ for object_ in wanted}
 
-    def will_be_there(one: Object) -> bool:
-        return one.key in writing or is_there(one, present)
+    def will_exist(object_: KubernetesObject) -> bool:
+        return object_.key in writing or is_live(object_, current)
 
-    def why_not(one: Object) -> str:
-        if one.deletion:
+    def skip_reason(object_: KubernetesObject) -> str:
+        if object_.deletion:
             return "it was being deleted at that time"
-        if container := deleted_container(one, old, writing, present):
+        if container := deleted_container(object_, old, writing, current):
             return f"{container} is deleted"
-        if one.place.resource in ALLOCATIONS and one.key in present:
+        if object_.ref.resource in ALLOCATIONS and object_.key in current:
             return "the API server notes there what the present Services have"
-        if one.needs_claim and not any(map(will_be_there, old.needed_claims(one))):
+        if object_.needs_claim and not any(map(will_exist, old.needed_claims(object_))):
             return "its claim is deleted or was made anew, and its policy is not Retain"
-        owners = old.owners(one)
-        if staying := [owner for owner in owners if is_there(owner, present)]:
+        owners = old.owners(object_)
+        if live_owners := [owner for owner in owners if is_live(owner, current)]:
             # With a pod too many, a ReplicaSet deletes the newest one.
-            is_wanted = one.key == asked_for and staying[0].kind != "ReplicaSet"
-            is_replaced = one.is_routine and not is_wanted
-            return f"{staying[0]} makes its own" if is_replaced else ""
+            is_wanted = (
+                object_.key == requested_key and live_owners[0].kind != "ReplicaSet"
+            )
+            is_replaced = object_.is_routine and not is_wanted
+            return f"{live_owners[0]} makes its own" if is_replaced else ""
         if owners and not any(owner.key in writing for owner in owners):
             return f"its owner, {owners[0]}, is deleted or was made anew"
         return ""
 
-    reasons: dict[Object, str] = {}
-    while more := {one: why for one in writing.values() if (why := why_not(one))}:
+    reasons: dict[KubernetesObject, str] = {}
+    while more := {
+        object_: why for object_ in writing.values() if (why := skip_reason(object_))
+    }:
         reasons |= more
-        for one in more:
-            del writing[one.key]
+        for object_ in more:
+            del writing[object_.key]
     return reasons
 
 
 def stages(
-    old: Relations, wanted: Iterable[Object], present: Objects
-) -> Iterator[list[list[Object]]]:
+    old: ObjectGraph, wanted: Iterable[KubernetesObject], current: Objects
+) -> Iterator[list[list[KubernetesObject]]]:
     """The objects in the order to write them, with a pause after each stage. A stage
     has groups, each of which belongs into one transaction.
 
@@ -208,84 +232,116 @@ def stages(
     first. If it sees an object before it has seen its owner, it checks the owner of
     that one, and remembers that as deleted. So each further generation needs a stage.
     """
-    waiting = {one.key: one for one in wanted}
+    pending = {object_.key: object_ for object_ in wanted}
 
-    def awaited(one: Object) -> set[bytes]:
+    def pending_owners(object_: KubernetesObject) -> set[bytes]:
         # While its namespace is missing, no operator can be faster. Then an opaque
         # object can wait for all that may own it.
-        can_wait = any(above.key not in present for above in old.containers(one))
-        owners = old.owners(one) if can_wait else old.needed(one)
-        return {owner.key for owner in owners if owner.key in waiting}
+        can_wait = any(
+            container.key not in current for container in old.containers(object_)
+        )
+        owners = old.owners(object_) if can_wait else old.needed(object_)
+        return {owner.key for owner in owners if owner.key in pending}
 
-    while waiting:
+    while pending:
         # objects may own each other
-        ready = [one for one in waiting.values() if not awaited(one)]
-        turns = {one: _turn(one, present) for one in ready or waiting.values()}
-        first_turn = min(turns.values())
-        stage = [one for one, turn in turns.items() if turn == first_turn]
+        ready = [object_ for object_ in pending.values() if not pending_owners(object_)]
+        priorities = {
+            object_: _priority(object_, current)
+            for object_ in ready or pending.values()
+        }
+        first_priority = min(priorities.values())
+        stage = [
+            object_
+            for object_, priority in priorities.items()
+            if priority == first_priority
+        ]
         # A controller must find its claim or its password when it sees the owner, or it
         # makes a new one. So owners come last, each together with what it owns.
-        stage.sort(key=lambda one: (old.has_dependents(one) or one.is_custom, one.key))
-        tops = {one.key for one in stage if not one.owners}
-        below = [one for one in waiting.values() if set() < awaited(one) <= tops]
-        below.sort(key=_urgency)
-        yield _groups(stage, {one: awaited(one) for one in below})
-        for one in (*stage, *below):
-            del waiting[one.key]
+        stage.sort(
+            key=lambda object_: (
+                old.has_dependents(object_) or object_.is_custom,
+                object_.key,
+            )
+        )
+        roots = {object_.key for object_ in stage if not object_.owners}
+        dependents = [
+            object_
+            for object_ in pending.values()
+            if set() < pending_owners(object_) <= roots
+        ]
+        dependents.sort(key=_urgency)
+        yield _groups(
+            stage, {object_: pending_owners(object_) for object_ in dependents}
+        )
+        for object_ in (*stage, *dependents):
+            del pending[object_.key]
 
 
-def _urgency(one: Object) -> tuple[bool, bool, bytes]:
+def _urgency(object_: KubernetesObject) -> tuple[bool, bool, bytes]:
     """What comes first, if an owner has more than a transaction can hold."""
-    return one.place.resource not in (CLAIMS, "secrets"), one.is_routine, one.key
+    return (
+        object_.ref.resource not in (CLAIMS, "secrets"),
+        object_.is_routine,
+        object_.key,
+    )
 
 
 def _groups(
-    tops: Sequence[Object], below: Mapping[Object, set[bytes]]
-) -> list[list[Object]]:
-    """Each of the ``tops``, followed by what it owns. ``below`` has the keys of the
+    roots: Sequence[KubernetesObject], dependents: Mapping[KubernetesObject, set[bytes]]
+) -> list[list[KubernetesObject]]:
+    """Each of the ``roots``, followed by what it owns. ``dependents`` has the keys of the
     owners; an object with several follows the last one."""
-    position = {one.key: number for number, one in enumerate(tops)}
-    groups = [[one] for one in tops]
-    for one, owners in below.items():
-        groups[max(position[key] for key in owners)].append(one)
+    position = {object_.key: number for number, object_ in enumerate(roots)}
+    groups = [[object_] for object_ in roots]
+    for object_, owners in dependents.items():
+        groups[max(position[key] for key in owners)].append(object_)
     return groups
 
 
-def _turn(one: Object, present: Objects) -> int:
+def _priority(object_: KubernetesObject, current: Objects) -> int:
     """Which objects go first, of those whose owners are there."""
-    if one.place.resource == DEFINITIONS or (one.is_container and one.key in present):
+    if object_.ref.resource == DEFINITIONS or (
+        object_.is_container and object_.key in current
+    ):
         return 0
-    if one.place.resource == NAMESPACES:
+    if object_.ref.resource == NAMESPACES:
         # Until it exists, the API server lets no controller make anything in it.
         return 4
-    if one.opaque and one.is_custom:  # it may own other opaque objects
+    if object_.opaque and object_.is_custom:  # it may own other opaque objects
         return 2
     # Their owners cannot be read, or they are deleted without their Service.
-    return 3 if one.opaque or one.is_noise else 1
+    return 3 if object_.opaque or object_.is_noise else 1
 
 
-def replaced(gone: Iterable[Object], old: Relations, present: Objects) -> list[Object]:
+def replaced(
+    gone: Iterable[KubernetesObject], old: ObjectGraph, current: Objects
+) -> list[KubernetesObject]:
     """Those objects that are gone and not missed, because their controller makes its
     own. Owners come first in ``gone``."""
-    unmissed: dict[bytes, Object] = {}
-    for one in gone:
+    replaceable: dict[bytes, KubernetesObject] = {}
+    for object_ in gone:
         has_controller = any(
-            is_there(owner, present) or owner.key in unmissed
-            for owner in old.owners(one)
+            is_live(owner, current) or owner.key in replaceable
+            for owner in old.owners(object_)
         )
-        if one.is_noise or (one.is_routine and has_controller):
-            unmissed[one.key] = one
-    return list(unmissed.values())
+        if object_.is_noise or (object_.is_routine and has_controller):
+            replaceable[object_.key] = object_
+    return list(replaceable.values())
 
 
-def why_gone(one: Object, old: Relations, present: Objects) -> str:
+def why_gone(object_: KubernetesObject, old: ObjectGraph, current: Objects) -> str:
     """Why an object that was just written is not there any more."""
-    for container in map(present.get, container_keys(one.place)):
+    for container in map(current.get, container_keys(object_.ref)):
         if container and container.deletion:
             return f"{container} is being deleted"
-    if one.owners and not any(is_there(owner, present) for owner in old.owners(one)):
-        kind, name, _ = one.owners[0]
+    if object_.owners and not any(
+        is_live(owner, current) for owner in old.owners(object_)
+    ):
+        kind, name, _ = object_.owners[0]
         return f"its owner, {kind} {name}, was not restored with it"
-    if one.opaque:
-        return f"it is {one.opaque}, and may have had an owner or a time of deletion"
+    if object_.opaque:
+        return (
+            f"it is {object_.opaque}, and may have had an owner or a time of deletion"
+        )
     return "a controller or a person has deleted it; Kubernetes' audit log says who"

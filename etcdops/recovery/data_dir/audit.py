@@ -19,11 +19,11 @@ from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.formats.etcd_state import snapshots
-from etcdops.formats.etcd_state.state import CHANGES_USERS
-from etcdops.formats.etcd_state.users import Doubt, Rejected, Users
+from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
+from etcdops.formats.etcd_state.users import Rejected, UnsupportedRequest, Users
 from etcdops.output import count
-from etcdops.recovery.data_dir.last_changes import Context, find_last_changes
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.last_changes import DatabaseContext, find_last_changes
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 
 MAX_EXAMPLES = 3
 
@@ -36,19 +36,19 @@ class Mismatch:
     is_certain: bool = False
 
 
-def audit(result: Path, wal: FolderWal, last_entry: int) -> Iterator[Mismatch]:
+def audit(result: Path, wal: ScannedWal, last_entry: int) -> Iterator[Mismatch]:
     """Yield the ways in which a snapshot contradicts the WAL up to ``last_entry``."""
     users = snapshots.users_in(result)
     with Database(result) as db:
         leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
-        context = Context(leases, users, bool(snapshots.alarms_in(result)))
+        context = DatabaseContext(leases, users, bool(snapshots.alarms_in(result)))
         entries = partial(wal.entries_up_to, last_entry)
         changes = find_last_changes(db.bucket(b"key"), entries, context)
     if changes.keys:
         keys = count(len(changes.keys), "key")
         yield Mismatch(
             f"it does not have the WAL's last change to {keys}"
-            f" ({name_some(sorted(changes.keys))})",
+            f" ({format_sample_keys(sorted(changes.keys))})",
             any(change.is_certain for change in changes.keys.values()),
         )
     wrong = {
@@ -62,7 +62,7 @@ def audit(result: Path, wal: FolderWal, last_entry: int) -> Iterator[Mismatch]:
         yield Mismatch("its users or roles differ from their last changes in the WAL")
 
 
-def name_some(keys: list[bytes]) -> str:
+def format_sample_keys(keys: list[bytes]) -> str:
     names = ", ".join(map(as_argument, keys[:MAX_EXAMPLES]))
     return f"{names}, ..." if len(keys) > MAX_EXAMPLES else names
 
@@ -78,12 +78,14 @@ def _missing_leases(snapshot: Path, leases: set[int]) -> set[int]:
     return set(missing.values())
 
 
-def _reapply_user_changes(users: Users, wal: FolderWal, last_entry: int) -> Users:
+def _reapply_user_changes(users: Users, wal: ScannedWal, last_entry: int) -> Users:
     """Apply the WAL's changes again, which normally has no effect on current users."""
-    again = deepcopy(users)
-    again.is_enabled = False  # the permissions at the time of each request are unknown
+    reapplied = deepcopy(users)
+    reapplied.is_enabled = (
+        False  # the permissions at the time of each request are unknown
+    )
     for request in filter(None, map(parse_request, wal.entries_up_to(last_entry))):
-        if request.kind in CHANGES_USERS and not request.kind.startswith("auth "):
-            with suppress(Rejected, Doubt):
-                again.apply(request)
-    return Users(users.is_enabled, users.revision, again.users, again.roles)
+        if request.kind in AUTH_CHANGE_KINDS and not request.kind.startswith("auth "):
+            with suppress(Rejected, UnsupportedRequest):
+                reapplied.apply(request)
+    return Users(users.is_enabled, users.revision, reapplied.users, reapplied.roles)

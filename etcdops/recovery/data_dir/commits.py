@@ -17,11 +17,11 @@ from etcdops.formats.etcd_files.damaged_database import (
 )
 from etcdops.formats.etcd_files.verify import SnapshotInfo, seal
 from etcdops.formats.etcd_files.wal_entries import parse_request
-from etcdops.formats.etcd_state.keys import Stored
+from etcdops.formats.etcd_state.keys import MvccRecord
 from etcdops.output import count
 from etcdops.recovery.data_dir.last_changes import puts_in
-from etcdops.recovery.data_dir.wal_scan import FolderWal
-from etcdops.recovery.replay.replay_input import MAY_WRITE
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.replay_input import WRITE_KINDS
 from etcdops.recovery.store.fetch_file import require_free_space
 
 # The buckets besides `key` whose content a restore keeps
@@ -69,31 +69,31 @@ def require_readable(database: Path, commit: Meta) -> None:
 
 
 def unverified_values(
-    database: Path, commit: Meta, wal: FolderWal, *, after_compaction: bool = False
+    database: Path, commit: Meta, wal: ScannedWal, *, after_compaction: bool = False
 ) -> list[tuple[bytes, Suspect]]:
     """Return the suspect records with their keys, except for those the WAL confirms."""
     with DamagedDatabase(database, commit) as db:
         candidates = db.suspects(after_compaction=after_compaction)
-        suspects = {suspect.place: suspect for suspect in candidates}
+        suspects = {suspect.revision_key: suspect for suspect in candidates}
         if not suspects:
             return []
         unverified = {}
-        for place, data in db.bucket(b"key"):
-            if place in suspects:
-                record = Stored.FromString(data)
-                unverified[record.key, hash(record.value)] = suspects[place]
+        for revision_key, data in db.bucket(b"key"):
+            if revision_key in suspects:
+                record = MvccRecord.FromString(data)
+                unverified[record.key, hash(record.value)] = suspects[revision_key]
     for entry in wal.all_entries():
         for put in puts_in(entry):
             unverified.pop((put.key, hash(put.value)), None)
     return [(key, suspect) for (key, _), suspect in unverified.items()]
 
 
-def is_after_compaction(entry: int, wal: FolderWal) -> bool:
+def is_after_compaction(entry: int, wal: ScannedWal) -> bool:
     """Return whether a compaction may be among the last few commits up to ``entry``."""
     return any(0 <= entry - index < RECENT_ENTRIES for index in wal.compactions)
 
 
-def is_before_restart(entry: int, wal: FolderWal) -> bool:
+def is_before_restart(entry: int, wal: ScannedWal) -> bool:
     """Return whether etcd may have applied the writes after ``entry`` at a restart.
 
     If an outdated root page made etcd resume at too low an entry, it has applied writes
@@ -104,7 +104,7 @@ def is_before_restart(entry: int, wal: FolderWal) -> bool:
         if 0 < term_of_write < later.term:
             return True
         request = parse_request(later)
-        if request and request.kind in MAY_WRITE:
+        if request and request.kind in WRITE_KINDS:
             term_of_write = later.term
     return False
 
@@ -115,7 +115,7 @@ def describe(suspects: list[tuple[bytes, Suspect]]) -> tuple[str, bool]:
         suspects,
         key=lambda pair: (pair[1].is_damaged, pair[1].evidence != REWRITTEN),
     )
-    revision = int.from_bytes(worst.place[:8])
+    revision = int.from_bytes(worst.revision_key[:8])
     text = f"the value of {as_argument(key)} at revision {revision} {worst.evidence}"
     if others := sum(suspect.evidence == worst.evidence for _, suspect in suspects) - 1:
         text += f" (as for {count(others, 'other value')})"

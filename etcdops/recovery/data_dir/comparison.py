@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.formats.etcd.releases import minor
-from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
+from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay.etcd_replayer import SavedData
 
 # Damage changes a few records. Another history changes all after some revision.
-MOST_DAMAGED = 10
+MAX_DAMAGED_RECORDS = 10
 
 
 @dataclass
@@ -32,7 +32,7 @@ class RecordComparison:
     @property
     def contradicts(self) -> bool:
         """Whether the differences are too many for damage of the database."""
-        return self.different > min(self.equal, MOST_DAMAGED)
+        return self.different > min(self.equal, MAX_DAMAGED_RECORDS)
 
 
 def compare(result: SavedData, database: Path | None) -> RecordComparison:
@@ -41,18 +41,20 @@ def compare(result: SavedData, database: Path | None) -> RecordComparison:
         return comparison
     compacted = result.info.compact_revision or 0
     with (
-        suppress(NoDatabase),
+        suppress(NotADatabase),
         Database(result.path) as new,
         DamagedDatabase(database) as old,
     ):
         records = new.bucket(b"key")
-        own = next(records, None)
-        for place, record in old.bucket(b"key"):
-            revision = comparison.reached = int.from_bytes(place[:8])
-            while own and own[0] < place:
-                own = next(records, None)
-            is_kept = revision > compacted or (own and own[0] == place)
-            if own == (place, record):
+        result_item = next(records, None)
+        for revision_key, record in old.bucket(b"key"):
+            revision = comparison.reached = int.from_bytes(revision_key[:8])
+            while result_item and result_item[0] < revision_key:
+                result_item = next(records, None)
+            is_kept = revision > compacted or (
+                result_item and result_item[0] == revision_key
+            )
+            if result_item == (revision_key, record):
                 comparison.equal += 1
                 comparison.last_equal = revision
             elif is_kept and revision <= result.info.revision:
@@ -70,7 +72,7 @@ def have_same_state(first: SavedData, second: SavedData) -> bool:
     """
     has_same_salt = all(minor(saved.release) != "3.4" for saved in (first, second))
 
-    def beside_keys(saved: SavedData) -> tuple[object, ...]:
+    def non_key_state(saved: SavedData) -> tuple[object, ...]:
         with Database(saved.path) as db:
             leases = dict(db.bucket(b"lease"))
         revisions = saved.info.revision, saved.info.compact_revision
@@ -79,6 +81,6 @@ def have_same_state(first: SavedData, second: SavedData) -> bool:
         alarms = snapshots.alarms_in(path)
         return revisions, leases, alarms, snapshots.users_in(path), passwords
 
-    return beside_keys(first) == beside_keys(second) and snapshots.have_same_keys(
+    return non_key_state(first) == non_key_state(second) and snapshots.have_same_keys(
         first.path, second.path, first.info.revision
     )

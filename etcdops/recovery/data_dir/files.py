@@ -13,7 +13,7 @@ from etcdops.errors import DamagedData, OpsError, Refused, UsageError
 from etcdops.formats.etcd_files.damaged_database import is_database
 from etcdops.formats.etcd_files.verify import refuse_other_files
 from etcdops.recovery.plan.member_wal import FILE_NAME
-from etcdops.recovery.snapshots.snapshot_file import unchanged
+from etcdops.recovery.snapshots.snapshot_file import require_unchanged
 from etcdops.recovery.store import unpack
 
 EXAMPLES = "such as /var/lib/etcd or /var/lib/rancher/k3s/server/db/etcd"
@@ -42,10 +42,12 @@ class MemberFiles:
         return [*filter(None, [self.database]), *self.wal_files]
 
 
-def members_in(folder: Path) -> list[Path]:
+def find_member_dirs(directory: Path) -> list[Path]:
     """The folders with a database or a WAL. etcd calls them `member`."""
-    places = [folder, folder / "member", *sorted(folder.glob("*/member"))]
-    return [place for place in places if MemberFiles.of_member(place).files]
+    candidates = [directory, directory / "member", *sorted(directory.glob("*/member"))]
+    return [
+        candidate for candidate in candidates if MemberFiles.of_member(candidate).files
+    ]
 
 
 def has_wal(archive: Path) -> bool:
@@ -61,26 +63,26 @@ def member_directory(path: Path) -> Path:
         resolved.parent.name == "wal" and FILE_NAME.fullmatch(resolved.name)
     ):
         return resolved.parent.parent
-    if resolved.name in ("snap", "wal") and not members_in(path):
+    if resolved.name in ("snap", "wal") and not find_member_dirs(path):
         return resolved.parent
     return path
 
 
 @contextmanager
-def open_data_folder(path: Path, work: Path) -> Iterator[MemberFiles]:
+def open_data_dir(path: Path, work: Path) -> Iterator[MemberFiles]:
     """An archive is unpacked into ``work``. The end of the block checks that no file
     has changed."""
-    folder = _find_files(path, work)
-    if any(map(_is_locked, folder.files)):
+    directory = _find_files(path, work)
+    if any(map(_is_locked, directory.files)):
         raise Refused(
             f"{path}: a running etcd holds this folder",
             hint="stop it first; or take its snapshot: `etcdctl snapshot save FILE`",
             kind="folder-in-use",
         )
     with ExitStack() as checks:
-        for file in folder.files:
-            checks.enter_context(unchanged(file))
-        yield folder
+        for file in directory.files:
+            checks.enter_context(require_unchanged(file))
+        yield directory
 
 
 def _find_files(path: Path, work: Path) -> MemberFiles:
@@ -88,13 +90,13 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
         raise UsageError(f"{path}: No such file or directory")
     directory = member_directory(path)
     if directory.is_dir():
-        members = members_in(directory)
+        members = find_member_dirs(directory)
     elif path.is_file() and unpack.is_compressed(path):
         members = _unpack(path, work)
     else:
         members = []
     if len(members) > 1:
-        raise _several(path, *members)
+        raise _multiple_dirs_error(path, *members)
     if members:
         return MemberFiles.of_member(members[0])
     database = path / "db" if path.is_dir() else path
@@ -105,9 +107,9 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
         try:
             refuse_other_files(path)
         except DamagedData as other:
-            is_packed = "is compressed" in other.message
+            is_compressed = "is compressed" in other.message
             raise UsageError(
-                other.message, hint=other.hint if is_packed else hint
+                other.message, hint=other.hint if is_compressed else hint
             ) from None
     raise UsageError(
         f"{path}: has neither member/snap/db nor files in member/wal", hint=hint
@@ -130,7 +132,7 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
             return None
         origins.append(path.parent.parent)
         if origins[-1] != origins[0]:
-            raise _several(archive, origins[0], origins[-1])
+            raise _multiple_dirs_error(archive, origins[0], origins[-1])
         target.parent.mkdir(parents=True, exist_ok=True)
         return target
 
@@ -138,7 +140,7 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
     return [member] if origins else []
 
 
-def _several(path: Path, *members: os.PathLike[str]) -> OpsError:
+def _multiple_dirs_error(path: Path, *members: os.PathLike[str]) -> OpsError:
     first, second, *_ = map(os.fspath, members)
     return UsageError(
         f"{path}: has several data folders, such as {first!r} and {second!r}",

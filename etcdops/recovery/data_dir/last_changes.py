@@ -22,7 +22,7 @@ from typing import NamedTuple
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
-from etcdops.formats.etcd_state.keys import ALL_THAT_FOLLOW, Stored
+from etcdops.formats.etcd_state.keys import OPEN_RANGE_END, MvccRecord
 from etcdops.formats.etcd_state.operations import (
     DECODERS,
     RELATIONS,
@@ -37,8 +37,14 @@ from etcdops.formats.etcd_state.operations import (
     parts_of,
     signed,
 )
-from etcdops.formats.etcd_state.state import DISARM, LONGEST_LEASE, RAISE
-from etcdops.formats.etcd_state.users import READ, WRITE, Doubt, Rejected, Users
+from etcdops.formats.etcd_state.state import DISARM, MAX_LEASE_TTL, RAISE
+from etcdops.formats.etcd_state.users import (
+    READ,
+    WRITE,
+    Rejected,
+    UnsupportedRequest,
+    Users,
+)
 
 # A value is taken for a damaged copy of a put if it has the same size and starts with
 # the same bytes. That says little about a short value.
@@ -47,7 +53,7 @@ MIN_SIMILAR_SIZE = 512
 EQUAL = 0  # the relation of a condition
 
 
-class Value(NamedTuple):
+class HashedValue(NamedTuple):
     """A key's content. Values are held as hashes, so that little memory is needed."""
 
     digest: int
@@ -64,14 +70,14 @@ class KeyChange(NamedTuple):
         is_new: Whether the database has no record of the key.
     """
 
-    value: Value | None
+    value: HashedValue | None
     entry: int
     is_certain: bool
     is_new: bool
 
 
 @dataclass(frozen=True)
-class Context:
+class DatabaseContext:
     """What a database holds besides keys. ``leases`` is None if they are unreadable."""
 
     leases: set[int] | None = None
@@ -97,7 +103,7 @@ class LastChanges:
 class _Key:
     """What is known about a key. ``changed`` and ``version`` are lower bounds."""
 
-    value: Value | None = None
+    value: HashedValue | None = None
     is_known: bool = False
     is_exact: bool = False  # the revisions are those of the database's record
     created: int = 0  # 0 if unknown
@@ -110,7 +116,7 @@ class _Key:
 def find_last_changes(
     records: Iterable[tuple[bytes, bytes]],
     entries: Callable[[], Iterator[WalEntry]],
-    context: Context,
+    context: DatabaseContext,
     *,
     ends_early: bool = False,
 ) -> LastChanges:
@@ -119,8 +125,8 @@ def find_last_changes(
     The entries may have gaps. ``ends_early`` means that the records may include writes
     from after the last entry.
     """
-    outline = _Outline.of(entries())
-    tracker = _Tracker(outline, context)
+    summary = _WalSummary.of(entries())
+    tracker = _Tracker(summary, context)
     tracker.load(records)
     previous = 0
     for entry in entries():
@@ -141,7 +147,7 @@ def puts_in(entry: WalEntry) -> list[Put]:
 
 
 def _parts(request: Request | None) -> list[Condition | Get | Put | Delete]:
-    with suppress(DecodeError, Doubt):
+    with suppress(DecodeError, UnsupportedRequest):
         if request and request.kind in DECODERS:
             return list(parts_of(DECODERS[request.kind](request.content)))
     return []
@@ -154,7 +160,7 @@ def _similarity(value: bytes) -> int:
 
 
 @dataclass
-class _Outline:
+class _WalSummary:
     """What must be known about the entire WAL before its requests are followed."""
 
     keys: set[bytes] = field(default_factory=set)
@@ -164,7 +170,7 @@ class _Outline:
     changes_auth: bool = False
 
     @classmethod
-    def of(cls, entries: Iterable[WalEntry]) -> _Outline:
+    def of(cls, entries: Iterable[WalEntry]) -> _WalSummary:
         self = cls()
         for entry in entries:
             if not (request := parse_request(entry)):
@@ -188,8 +194,8 @@ class _Tracker:
     was concluded from earlier requests.
     """
 
-    def __init__(self, outline: _Outline, context: Context) -> None:
-        self._outline = outline
+    def __init__(self, summary: _WalSummary, context: DatabaseContext) -> None:
+        self._summary = summary
         self._context = context
         self._stored: dict[bytes, _Key] = {}
         self._similarities: dict[bytes, int] = {}
@@ -200,28 +206,28 @@ class _Tracker:
         self._similar_puts: dict[bytes, _Key] = {}
         self._matches: dict[bytes, int] = {}  # the entry that wrote a key's record
         self._alarms: set[tuple[int, int]] = set()
-        if context.has_alarm and RAISE not in outline.alarm_actions:
+        if context.has_alarm and RAISE not in summary.alarm_actions:
             self._alarms.add((0, 0))
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
-        outline = self._outline
-        for place, data in records:
-            record = Stored.FromString(data)
+        summary = self._summary
+        for revision_key, data in records:
+            record = MvccRecord.FromString(data)
             name = record.key
-            may_change = name in outline.keys or record.lease or outline.deletes_ranges
+            may_change = name in summary.keys or record.lease or summary.deletes_ranges
             if not name or not (may_change or name in self._stored):
                 continue
-            key = self._stored[name] = _Key(changed=int.from_bytes(place[:8]))
+            key = self._stored[name] = _Key(changed=int.from_bytes(revision_key[:8]))
             if record.version:
-                key.value = Value(hash(record.value), record.lease)
+                key.value = HashedValue(hash(record.value), record.lease)
                 key.is_known = key.is_exact = True
                 key.created = record.created
                 key.version = record.version
                 self._similarities[name] = _similarity(record.value)
                 if record.lease:
                     self._by_lease[record.lease].add(name)
-        if outline.deletes_ranges:
-            self._names = sorted(outline.keys | self._stored.keys())
+        if summary.deletes_ranges:
+            self._names = sorted(summary.keys | self._stored.keys())
 
     def follow(self, index: int, request: Request) -> None:
         if parts := _parts(request):
@@ -229,7 +235,7 @@ class _Tracker:
             return
         numbers, _ = read_fields(request.content)
         if request.kind == "lease grant":
-            is_valid = signed(numbers[1]) <= LONGEST_LEASE and not self._alarms
+            is_valid = signed(numbers[1]) <= MAX_LEASE_TTL and not self._alarms
             if is_valid and self._leases.get(numbers[2]) is None:
                 self._leases[numbers[2]] = numbers[1]
         elif request.kind == "lease revoke":
@@ -284,7 +290,7 @@ class _Tracker:
         self, index: int, request: Request, parts: list[Condition | Get | Put | Delete]
     ) -> None:
         steps: list[Put | Delete] = []
-        is_certain = self._choose(DECODERS[request.kind](request.content), steps)
+        is_certain = self._choose_branch(DECODERS[request.kind](request.content), steps)
         is_certain &= self._is_surely_accepted(request, parts)
         if self._is_rejected(index, request, parts, steps):
             steps = []
@@ -292,7 +298,7 @@ class _Tracker:
             if isinstance(part, Put | Delete) and not any(
                 part == step for step in steps
             ):
-                self._doubt(part)
+                self._mark_uncertain(part)
         for step in steps:
             if isinstance(step, Put):
                 is_created = is_certain or self._creates(parts, step)
@@ -304,7 +310,7 @@ class _Tracker:
             if isinstance(part, Put) and not part.keeps_value:
                 self._match(index, part)
 
-    def _choose(self, operation: Operation, steps: list[Put | Delete]) -> bool:
+    def _choose_branch(self, operation: Operation, steps: list[Put | Delete]) -> bool:
         """Add the writes of the likely branch. Return whether the choice is certain."""
         if not isinstance(operation, Transaction):
             if not isinstance(operation, Get):
@@ -319,8 +325,10 @@ class _Tracker:
         )
         if holds:
             for condition in operation.conditions:
-                self._learn(condition, written)
-        return all([is_certain, *(self._choose(inner, steps) for inner in branch)])
+                self._raise_lower_bounds(condition, written)
+        return all(
+            [is_certain, *(self._choose_branch(inner, steps) for inner in branch)]
+        )
 
     def _is_exact(self, condition: Condition) -> bool:
         """Return whether a condition names the revision of the database's record."""
@@ -351,7 +359,7 @@ class _Tracker:
             return bool(named >= max(own, 1))
         return bool(relation(max(own, 1), named))
 
-    def _learn(self, condition: Condition, written: set[bytes]) -> None:
+    def _raise_lower_bounds(self, condition: Condition, written: set[bytes]) -> None:
         """Raise a lower bound, so that the same condition cannot hold twice."""
         target = TARGETS.get(condition.target)
         is_counter = target in ("changed", "version") and condition.relation == EQUAL
@@ -382,10 +390,10 @@ class _Tracker:
     @property
     def _has_no_restrictions(self) -> bool:
         """Whether neither an alarm nor authentication can have rejected a request."""
-        outline = self._outline
+        summary = self._summary
         context = self._context
-        has_alarms = context.has_alarm or outline.alarm_actions & {RAISE, DISARM}
-        return not (has_alarms or outline.changes_auth or context.users.is_enabled)
+        has_alarms = context.has_alarm or summary.alarm_actions & {RAISE, DISARM}
+        return not (has_alarms or summary.changes_auth or context.users.is_enabled)
 
     def _is_surely_accepted(
         self, request: Request, parts: list[Condition | Get | Put | Delete]
@@ -402,7 +410,7 @@ class _Tracker:
         if self._has_no_restrictions:
             return True
         users = self._context.users
-        has_alarms = self._context.has_alarm or self._outline.alarm_actions - {0}
+        has_alarms = self._context.has_alarm or self._summary.alarm_actions - {0}
         is_current = users.is_enabled and request.auth_revision == users.revision
         return is_current and users.is_admin(request) and not has_alarms
 
@@ -420,7 +428,7 @@ class _Tracker:
                 return True
             if (put.keeps_value or put.keeps_lease) and not self._get(put.key).value:
                 return True
-        return index > self._outline.auth_enabled_at and self._is_denied(request, parts)
+        return index > self._summary.auth_enabled_at and self._is_denied(request, parts)
 
     def _is_denied(
         self, request: Request, parts: list[Condition | Get | Put | Delete]
@@ -434,14 +442,14 @@ class _Tracker:
                 access = WRITE if isinstance(part, Put | Delete) else READ
                 end = b"" if isinstance(part, Put) else part.end
                 users.check(request, access, part.key, end)
-        except (Rejected, Doubt):
+        except (Rejected, UnsupportedRequest):
             return True
         return False
 
     def _put(self, index: int, put: Put, *, is_certain: bool) -> None:
         old = self._get(put.key)
-        digest, lease = old.value or Value(0, 0)
-        value = Value(
+        digest, lease = old.value or HashedValue(0, 0)
+        value = HashedValue(
             digest if put.keeps_value else hash(put.value),
             lease if put.keeps_lease else put.lease,
         )
@@ -461,7 +469,7 @@ class _Tracker:
         changed = self._get(name).changed + 1
         self._keys[name] = _Key(is_known=True, changed=changed, is_certain=is_certain)
 
-    def _doubt(self, write: Put | Delete) -> None:
+    def _mark_uncertain(self, write: Put | Delete) -> None:
         """Record that a write, which is assumed to have failed, may have succeeded."""
         end = write.end if isinstance(write, Delete) else b""
         for name in self._in_range(write.key, end):
@@ -473,7 +481,7 @@ class _Tracker:
         if not stored or not stored.value:
             return
         lease = stored.value.lease if put.keeps_lease else put.lease
-        value = Value(hash(put.value), lease)
+        value = HashedValue(hash(put.value), lease)
         if value == stored.value:
             self._keys.pop(put.key, None)
             self._matches[put.key] = index
@@ -484,5 +492,5 @@ class _Tracker:
         if not end:
             return [first]
         names = self._names
-        stop = len(names) if end == ALL_THAT_FOLLOW else bisect_left(names, end)
+        stop = len(names) if end == OPEN_RANGE_END else bisect_left(names, end)
         return names[bisect_left(names, first) : stop]

@@ -16,12 +16,17 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
-from etcdops.atomic_file import file_errors, private_folder
+from etcdops.atomic_file import create_private_dir, file_errors
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd import releases
-from etcdops.formats.etcd.releases import NEWEST, architecture, minor, parse_version
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site, Sites
+from etcdops.formats.etcd.releases import (
+    LATEST_PATCHES,
+    architecture,
+    minor,
+    parse_version,
+)
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator, ReplaySite
 from etcdops.recovery.store import unpack
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT, local_binaries
 from etcdops.remote.hosts.release_archives import ReleaseArchives, sha256_of
@@ -30,7 +35,7 @@ BINARIES = ("etcd", "etcdctl", "etcdutl")
 
 
 @dataclass
-class LocalSites(Sites):
+class LocalEtcdLocator(EtcdLocator):
     """Finds etcd on the control machine.
 
     Attributes:
@@ -40,154 +45,164 @@ class LocalSites(Sites):
     """
 
     program: str | None = None
-    way_out: str = ""
+    unavailable_hint: str = ""
     is_version_known: bool = True
 
-    def find(self, version: str) -> Site:
+    def find(self, version: str) -> ReplaySite:
         if version not in self._sites:
             if self.program is not None:
-                site = self._given_for(version)
+                site = self._explicit_site(version)
             else:
                 local = self._cached(version) or self._on_path(version)
                 site = local or self._download(version)
             if not self.is_version_known and not self._sites:
                 self.run.ui.warn(
-                    f"{self._need(version)}, so {site.version} is used; if the cluster"
+                    f"{self._version_requirement(version)}, so {site.version} is used; if the cluster"
                     " runs a different minor version, pass that as --etcd"
                 )
             self._sites[version] = self._sites[site.version] = site
         return self._sites[version]
 
-    def restore_tool(self, site: Site) -> str:
+    def restore_tool(self, site: ReplaySite) -> str:
         """Return the path of the restore tool, which remains valid after the run."""
-        tool = Path(site.programs, releases.restore_tool(site.version))
+        tool = Path(site.bin_dir, releases.restore_tool(site.version))
         return str(tool.readlink() if tool.is_relative_to(self.work) else tool)
 
-    def _need(self, version: str) -> str:
+    def _version_requirement(self, version: str) -> str:
         if not self.is_version_known:
             return "the version of etcd that wrote this data is unknown"
         return f"this data was written by etcd {minor(version)}"
 
-    def _advice(self, version: str) -> str:
-        if self.way_out:
-            return self.way_out
+    def _download_hint(self, version: str) -> str:
+        if self.unavailable_hint:
+            return self.unavailable_hint
         arch = architecture(platform.machine()) or "amd64"
         url = ReleaseSection().url.format(version=version, arch=arch)
         return (
             f"download {url} on any machine, copy it here, and pass it as --etcd=FILE"
         )
 
-    def _cached(self, version: str) -> Site | None:
-        folder = local_binaries(self.run.cache, version, lambda version, arch: None)
-        return Site(version, str(folder), str(self.work)) if folder else None
+    def _cached(self, version: str) -> ReplaySite | None:
+        directory = local_binaries(self.run.cache, version, lambda version, arch: None)
+        return (
+            ReplaySite(version, str(directory), str(self.work)) if directory else None
+        )
 
-    def _on_path(self, version: str) -> Site | None:
+    def _on_path(self, version: str) -> ReplaySite | None:
         """Find an etcd of the same minor version that has its restore tool."""
         for directory in os.get_exec_path():
-            program = shutil.which("etcd", path=directory)
-            actual = _version_of(program) if program else ""
+            binary = shutil.which("etcd", path=directory)
+            actual = _version_of(binary) if binary else ""
             is_suitable = minor(actual) == minor(version) or not self.is_version_known
             if (
-                program
+                binary
                 and actual
                 and is_suitable
-                and (site := self._site(program, actual))
+                and (site := self._site(binary, actual))
             ):
                 return site
         return None
 
-    def _download(self, version: str) -> Site:
-        need = f"{self._need(version)}, and no suitable etcd is on the PATH"
-        if minor(version) not in NEWEST:
-            message = f"{need}; etcdops does not know that version"
-            raise EtcdFailed(message, hint=self._advice(version))
+    def _download(self, version: str) -> ReplaySite:
+        requirement = (
+            f"{self._version_requirement(version)}, and no suitable etcd is on the PATH"
+        )
+        if minor(version) not in LATEST_PATCHES:
+            message = f"{requirement}; etcdops does not know that version"
+            raise EtcdFailed(message, hint=self._download_hint(version))
         cache = self.run.cache
         with self.run.ui.transfer("download") as progress:
             archives = ReleaseArchives(ReleaseSection(), Path, cache, progress)
             try:
-                folder = local_binaries(cache, version, archives.obtain)
+                directory = local_binaries(cache, version, archives.obtain)
             except OpsError as error:
-                message = f"{need}; could not download it: {error.message}"
-                raise EtcdFailed(message, hint=self._advice(version)) from None
-        if not folder:
+                message = f"{requirement}; could not download it: {error.message}"
+                raise EtcdFailed(message, hint=self._download_hint(version)) from None
+        if not directory:
             raise EtcdFailed(
-                f"{need}; the official release does not run on this machine",
+                f"{requirement}; the official release does not run on this machine",
                 hint="copy the data to a Linux with glibc on x86_64 or aarch64",
             )
-        return Site(version, str(folder), str(self.work))
+        return ReplaySite(version, str(directory), str(self.work))
 
-    def _given_for(self, version: str) -> Site:
-        program, actual = self._given
+    def _explicit_site(self, version: str) -> ReplaySite:
+        program, actual = self._explicit_binary
         if not actual:
             raise UsageError(
                 f"--etcd={self.program} is neither an etcd that runs on this machine"
                 " nor an archive with one",
-                hint=self._advice(version),
+                hint=self._download_hint(version),
             )
-        what = f"--etcd is {actual}, but {self._need(version)}"
+        what = f"--etcd is {actual}, but {self._version_requirement(version)}"
         if self.is_version_known and minor(actual) != minor(version):
             if parse_version(actual) < parse_version(version):
-                raise UsageError(what, hint=self._advice(version))
+                raise UsageError(what, hint=self._download_hint(version))
             self.run.ui.warn(f"{what}; an older etcd may not start with the result")
         if site := self._sites.get(actual) or self._site(program, actual):
             return site
         raise UsageError(
             f"no {releases.restore_tool(actual)} is next to {program} or on the PATH",
-            hint=self._advice(actual),
+            hint=self._download_hint(actual),
         )
 
     @cached_property
-    def _given(self) -> tuple[str, str]:
+    def _explicit_binary(self) -> tuple[str, str]:
         """The path of the etcd that --etcd refers to, and its version or ''."""
-        word = os.path.expanduser(self.program or "")  # noqa: PTH111 - keeps a ./
-        path = Path(word)
+        argument = os.path.expanduser(self.program or "")  # noqa: PTH111 - keeps a ./
+        path = Path(argument)
         if path.is_file() and unpack.is_compressed(path):
             path = self._unpack(path)
-        program = shutil.which(path / "etcd" if path.is_dir() else word) or ""
+        program = shutil.which(path / "etcd" if path.is_dir() else argument) or ""
         return program, program and _version_of(program)
 
     def _unpack(self, archive: Path) -> Path:
         """Extract the binaries into the cache, where the restore can still use them."""
         with file_errors(archive, "read"):
-            folder = self.run.cache.absolute() / "programs" / sha256_of(archive)[:16]
-        private_folder(folder)
-        with file_errors(folder), tempfile.TemporaryDirectory(dir=folder) as new:
+            directory = self.run.cache.absolute() / "programs" / sha256_of(archive)[:16]
+        create_private_dir(directory)
+        with file_errors(directory), tempfile.TemporaryDirectory(dir=directory) as new:
 
             def target_of(name: str, start: bytes) -> Path | None:
                 target = Path(new, PurePosixPath(name).name)
                 is_wanted = target.name in BINARIES and not target.exists()
                 return target if is_wanted else None
 
-            unpack.extract(archive, folder, target_of)
+            unpack.extract(archive, directory, target_of)
             for binary in Path(new).iterdir():
                 binary.chmod(0o755)
-                binary.replace(folder / binary.name)
-        return folder
+                binary.replace(directory / binary.name)
+        return directory
 
-    def _site(self, program: str, version: str) -> Site | None:
+    def _site(self, binary: str, version: str) -> ReplaySite | None:
         """Link etcd and its restore tool into one directory; None without the tool."""
-        etcd = Path(program).absolute()
+        etcd = Path(binary).absolute()
         name = releases.restore_tool(version)
-        folders = [str(etcd.parent), str(etcd.resolve().parent), *os.get_exec_path()]
-        if not (tool := shutil.which(name, path=os.pathsep.join(folders))):
+        directories = [
+            str(etcd.parent),
+            str(etcd.resolve().parent),
+            *os.get_exec_path(),
+        ]
+        if not (tool := shutil.which(name, path=os.pathsep.join(directories))):
             return None
-        folder = Path(tempfile.mkdtemp(prefix="programs-", dir=self.work))
-        (folder / "etcd").symlink_to(etcd)
-        (folder / name).symlink_to(Path(tool).absolute())
-        return Site(version, str(folder), str(self.work))
+        directory = Path(tempfile.mkdtemp(prefix="programs-", dir=self.work))
+        (directory / "etcd").symlink_to(etcd)
+        (directory / name).symlink_to(Path(tool).absolute())
+        return ReplaySite(version, str(directory), str(self.work))
 
 
-def _version_of(program: str) -> str:
+def _version_of(binary: str) -> str:
     """'' if it is no etcd."""
     with suppress(OSError, subprocess.SubprocessError):
-        said = subprocess.run(
-            [program, "--version"],
+        completed = subprocess.run(
+            [binary, "--version"],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             env=ENVIRONMENT,
             timeout=60,
             check=True,
         )
-        if version := re.search(rb"^etcd Version: (\d+\.\d+\.\d+)", said.stdout, re.M):
+        if version := re.search(
+            rb"^etcd Version: (\d+\.\d+\.\d+)", completed.stdout, re.M
+        ):
             return version[1].decode()
     return ""

@@ -11,13 +11,13 @@ from etcdops.formats.etcd_files.damaged_database import (
 )
 from etcdops.formats.etcd_state.users import Users
 from etcdops.recovery.data_dir.last_changes import (
-    Context,
+    DatabaseContext,
 )
 from etcdops.recovery.data_dir.readable_history import (
     ReadableHistory,
 )
 from etcdops.recovery.data_dir.snapshot_position import has_last_put
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 
 AUTH_BUCKETS = b"auth", b"authUsers", b"authRoles"
 
@@ -43,48 +43,48 @@ class ReadableBuckets:
         return {int.from_bytes(id_) for id_ in self.leases or ()}
 
     @property
-    def context(self) -> Context:
+    def context(self) -> DatabaseContext:
         users = Users.from_buckets(*self.auth) if self.auth else Users()
         # A lease missing from an outdated page must not cost its keys.
-        return Context(None, users, self.has_alarm)
+        return DatabaseContext(None, users, self.has_alarm)
 
 
-def read_buckets(wal: FolderWal, history: ReadableHistory) -> ReadableBuckets:
+def read_buckets(wal: ScannedWal, history: ReadableHistory) -> ReadableBuckets:
     """Take each bucket from the newest root page through which it can be read.
 
     If etcd starts on an outdated root page, it creates empty buckets in it. Older root
     pages often survive among the free pages.
     """
     roots = _root_pages(wal, history)
-    other = ReadableBuckets(entry=roots[0][0] if roots else 0)
+    buckets = ReadableBuckets(entry=roots[0][0] if roots else 0)
     for entry, path, commit in roots:
         with DamagedDatabase(path, commit) as db:
-            if entry == other.entry:
-                other.has_alarm = bool(db.intact_bucket(b"alarm"))
-            if other.leases is None:
-                other.leases = db.intact_bucket(b"lease")
+            if entry == buckets.entry:
+                buckets.has_alarm = bool(db.intact_bucket(b"alarm"))
+            if buckets.leases is None:
+                buckets.leases = db.intact_bucket(b"lease")
             auth = [db.intact_bucket(name) for name in AUTH_BUCKETS]
-        if other.auth is None and None not in auth:
-            other.auth = [bucket or {} for bucket in auth]
-            other.auth_entry = entry
-    if other.leases is None:
-        other.notes.append(
+        if buckets.auth is None and None not in auth:
+            buckets.auth = [bucket or {} for bucket in auth]
+            buckets.auth_entry = entry
+    if buckets.leases is None:
+        buckets.notes.append(
             "the database's leases could not be read, so only the WAL's are known"
         )
-    if other.auth is None:
-        other.notes.append(
+    if buckets.auth is None:
+        buckets.notes.append(
             "users, roles and the authentication setting could not be read, so only"
             " their changes in the WAL are applied; authentication may be disabled"
         )
-    elif wal.reach_from(other.auth_entry) < wal.last:
-        other.notes.append(
+    elif wal.last_reachable_from(buckets.auth_entry) < wal.last:
+        buckets.notes.append(
             "users, roles and leases may lack changes that the WAL has lost"
         )
-    return other
+    return buckets
 
 
 def _root_pages(
-    wal: FolderWal, history: ReadableHistory
+    wal: ScannedWal, history: ReadableHistory
 ) -> list[tuple[int, Path, Meta]]:
     """List the root pages, the best first, each with its last applied entry."""
     roots = []

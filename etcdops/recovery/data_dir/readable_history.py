@@ -10,21 +10,21 @@ from itertools import chain, groupby
 from operator import itemgetter
 from pathlib import Path
 
-from etcdops.formats.etcd_files.bbolt import Database, Meta, NoDatabase
+from etcdops.formats.etcd_files.bbolt import Database, Meta, NotADatabase
 from etcdops.formats.etcd_files.bbolt_writer import Item
 from etcdops.formats.etcd_files.damaged_database import (
     DamagedDatabase,
-    Readable,
+    ReadableExtent,
     find_readable,
     seems_zeroed,
 )
 from etcdops.formats.etcd_files.read_keys import count_keys
-from etcdops.formats.etcd_state.keys import Stored
+from etcdops.formats.etcd_state.keys import MvccRecord
 from etcdops.recovery.data_dir.commits import unverified_values
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
-ENOUGH_KEYS = 0.9  # as a share of the keys in an earlier snapshot
+MIN_READABLE_KEY_SHARE = 0.9  # as a share of the keys in an earlier snapshot
 
 Gap = tuple[int, int | None]  # the readable revisions around it; None if none follows
 
@@ -58,31 +58,38 @@ class ReadableHistory:
         assert self.database
         with DamagedDatabase(self.database, self.commit) as db:
             numbers = (
-                int.from_bytes(place[:8]) for place, _ in db.scan(self.end, None)
+                int.from_bytes(revision_key[:8])
+                for revision_key, _ in db.scan(self.end, None)
             )
             beyond = [number for number in numbers if number > self.end]
         if not beyond:
             return False
         return beyond[0] <= revision or len(beyond) > sum(1 for _ in self.in_tree())
 
-    def replace_suspects(self, wal: FolderWal) -> None:
+    def replace_suspects(self, wal: ScannedWal) -> None:
         """Prefer an earlier copy to a value that seems to have lost a page."""
         if not self.database or not self.commit:
             return
         suspects = unverified_values(self.database, self.commit, wal)
         self.suspect_keys = {key for key, _ in suspects}
-        if not (places := {suspect.place for _, suspect in suspects}):
+        if not (revision_keys := {suspect.revision_key for _, suspect in suspects}):
             return
-        current = {place: data for place, data in self.in_tree() if place in places}
+        current = {
+            revision_key: data
+            for revision_key, data in self.in_tree()
+            if revision_key in revision_keys
+        }
         with DamagedDatabase(self.database, self.commit) as db:
-            for place, data in db.large_records():
-                if current.get(place, data) != data and not seems_zeroed(data):
-                    self.replacements[place] = data
+            for revision_key, data in db.large_records():
+                if current.get(revision_key, data) != data and not seems_zeroed(data):
+                    self.replacements[revision_key] = data
 
     def records(self) -> Iterator[Item]:
         sources = self.in_tree(), self._in_earlier(), self._in_other_pages()
-        for place, copies in groupby(merge(*sources, key=itemgetter(0)), itemgetter(0)):
-            yield place, self.replacements.get(place, next(copies)[1])
+        for revision_key, copies in groupby(
+            merge(*sources, key=itemgetter(0)), itemgetter(0)
+        ):
+            yield revision_key, self.replacements.get(revision_key, next(copies)[1])
 
     def in_tree(self) -> Iterator[Item]:
         if self.database:
@@ -107,26 +114,30 @@ class ReadableHistory:
             # The gaps are unknown. Using all of an old snapshot brings back every key
             # that was deleted since, which is worthwhile only after a large loss.
             records = self._in_other_pages(), self.in_tree()
-            keys = {hash(Stored.FromString(data).key) for _, data in chain(*records)}
-            is_large = len(keys) < ENOUGH_KEYS * count_keys(self.earlier.path)
+            keys = {
+                hash(MvccRecord.FromString(data).key) for _, data in chain(*records)
+            }
+            is_large = len(keys) < MIN_READABLE_KEY_SHARE * count_keys(
+                self.earlier.path
+            )
             ranges = [(1 if is_large else self.end, None)]
         with Database(self.earlier.path) as db:
-            for place, record in db.bucket(b"key"):
-                revision = int.from_bytes(place[:8])
+            for revision_key, record in db.bucket(b"key"):
+                revision = int.from_bytes(revision_key[:8])
                 while (ranges[0][1] or revision) < revision:
                     del ranges[0]
                 if revision >= ranges[0][0]:
-                    yield place, record
+                    yield revision_key, record
 
 
 def open_history(database: Path | None, earlier: Snapshot | None) -> ReadableHistory:
     """Choose the commit with the least damage, or the previous one if they tie."""
-    readable: dict[Meta, Readable] = {}
+    readable: dict[Meta, ReadableExtent] = {}
     if database:
-        with suppress(NoDatabase), DamagedDatabase(database) as db:
+        with suppress(NotADatabase), DamagedDatabase(database) as db:
             for commit in reversed(db.commits() or [db.meta]):
-                whole = db.to_end_of_file(commit)
-                readable[whole] = find_readable(database, whole)
+                extended = db.to_end_of_file(commit)
+                readable[extended] = find_readable(database, extended)
     if not readable:
         return ReadableHistory(None, None, earlier, [], 1)
 

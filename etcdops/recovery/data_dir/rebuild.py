@@ -15,14 +15,14 @@ from etcdops.recovery.data_dir.comparison import (
     compare,
     have_same_state,
 )
-from etcdops.recovery.data_dir.replay_plan import plan_folder
-from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.data_dir.replay_plan import plan_data_dir
+from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.start_points import (
-    BEST_EFFORT,
+    BEST_EFFORT_HINT,
     LATEST,
     PREVIOUS,
-    ReplayStart,
-    no_start,
+    StartPoint,
+    no_start_point_error,
 )
 from etcdops.recovery.plan.recovery_target import END
 from etcdops.recovery.replay import replay
@@ -30,11 +30,11 @@ from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
-from etcdops.recovery.store.witnesses import Contradiction
+from etcdops.recovery.store.witnesses import ReplayMismatch
 
 
 @dataclass(frozen=True)
-class Rebuilt:
+class RebuildResult:
     """A snapshot, and the evidence for and against it.
 
     Attributes:
@@ -47,11 +47,11 @@ class Rebuilt:
     """
 
     saved: SavedData
-    start: ReplayStart
+    start: StartPoint
     committed: int
     comparison: RecordComparison = field(default_factory=RecordComparison)
     findings: tuple[str, ...] = ()
-    same_from: ReplayStart | None = None
+    confirming_start: StartPoint | None = None
     disagreement: str = ""
 
     @property
@@ -63,8 +63,8 @@ class Rebuilt:
     def doubts(self) -> list[str]:
         """The reasons why the result is unconfirmed; empty if it is confirmed."""
         start = self.start
-        if start.unproven and not self.reproduces_database:
-            return [f"nothing verifies {start.unproven}", *self.findings]
+        if start.unverified_assumption and not self.reproduces_database:
+            return [f"nothing verifies {start.unverified_assumption}", *self.findings]
         if start.has_checksums:
             return []
         doubts = [*self.findings, *filter(None, [start.doubt])]
@@ -81,20 +81,20 @@ class Rebuilt:
         return doubts
 
 
-def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
+def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
     """Rebuild the cluster right after ``revision``, or as far as the WAL reaches."""
     wanted = revision or END
-    plan = plan_folder(source.starts, source.wal, wanted)
+    plan = plan_data_dir(source.starts, source.wal, wanted)
     if not revision:
-        source.sites.find(source.release)  # if it is missing, report that only once
-    result = _from_best(source, plan.to_replay, wanted)
+        source.locator.find(source.release)  # if it is missing, report that only once
+    result = _replay_best_start(source, plan.to_replay, wanted)
     if result and revision in (None, result.saved.info.revision):
         return result
-    by_trust = sorted(plan.to_rewind, key=_distrust)
+    by_trust = sorted(plan.to_rewind, key=_risk_rank)
     if rewound := next(_results(source, by_trust, partial(_rewind, wanted)), None):
         return rewound
     if result:
-        why = source.wal.trouble_after(result.saved.last_entry) or "it ends there"
+        why = source.wal.problem_after(result.saved.last_entry) or "it ends there"
         raise Refused(
             f"the WAL reaches only revision {result.saved.info.revision}, not {wanted}:"
             f" {why}",
@@ -102,7 +102,7 @@ def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
             kind="log-does-not-reach",
         )
     if plan.to_replay or plan.to_rewind:
-        raise no_start()
+        raise no_start_point_error()
     raise Refused(
         f"revision {wanted} is from before {source.starts[-1]}, whose history no longer"
         " has it",
@@ -111,21 +111,21 @@ def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
     )
 
 
-def start_for_history(source: FolderSource) -> ReplayStart:
+def start_for_history(source: DataDirSource) -> StartPoint:
     """Return the start from which a replay shows the most changes.
 
     The database's previous commit is only a fallback. It has no more history than the
     latest, and an unfinished commit may have overwritten its pages.
     """
-    ui = source.sites.run.ui
+    ui = source.locator.run.ui
 
-    def rank(start: ReplayStart) -> tuple[int, bool]:
+    def rank(start: StartPoint) -> tuple[int, bool]:
         is_previous = start.snapshot is not None and start.snapshot.name == PREVIOUS
-        return -source.wal.reach_from(start.entry), is_previous
+        return -source.wal.last_reachable_from(start.entry), is_previous
 
     earliest_first = source.starts[::-1]
     for start in sorted(earliest_first, key=rank):
-        if not start.snapshot or not start.is_own_database:
+        if not start.snapshot or not start.is_member_database:
             return start
         try:
             findings = _audit(source, start, start.snapshot.path, start.entry)
@@ -135,28 +135,33 @@ def start_for_history(source: FolderSource) -> ReplayStart:
         for finding in findings:
             ui.warn(f"{start} may be damaged: {finding}")
         return start
-    raise no_start()
+    raise no_start_point_error()
 
 
-def _distrust(start: ReplayStart) -> tuple[bool, bool, bool, bool]:
+def _risk_rank(start: StartPoint) -> tuple[bool, bool, bool, bool]:
     """Sort starts so that the one least likely to be damaged comes first."""
-    is_own = start.is_own_database
-    return bool(start.unproven), not start.has_checksums, is_own, _is_latest(start)
+    is_own = start.is_member_database
+    return (
+        bool(start.unverified_assumption),
+        not start.has_checksums,
+        is_own,
+        _is_latest(start),
+    )
 
 
-def _is_latest(start: ReplayStart) -> bool:
+def _is_latest(start: StartPoint) -> bool:
     return start.snapshot is not None and start.snapshot.name == LATEST
 
 
-def _from_best(
-    source: FolderSource, starts: list[ReplayStart], wanted: int
-) -> Rebuilt | None:
+def _replay_best_start(
+    source: DataDirSource, starts: list[StartPoint], wanted: int
+) -> RebuildResult | None:
     """Replay from the best start, and check the result against the latest commit."""
 
-    def reach(start: ReplayStart) -> int:
-        return source.wal.reach_from(start.entry)
+    def reach(start: StartPoint) -> int:
+        return source.wal.last_reachable_from(start.entry)
 
-    ranked = sorted(starts, key=lambda start: (-reach(start), _distrust(start)))
+    ranked = sorted(starts, key=lambda start: (-reach(start), _risk_rank(start)))
     from_start = partial(_replay, wanted)
     if not (first := next(_results(source, ranked, from_start), None)):
         return None
@@ -169,7 +174,7 @@ def _from_best(
     try:
         second = next(_results(source, latest, from_start), None)
     except EtcdFailed as error:
-        source.sites.run.ui.warn(f"no comparison with {LATEST}: {error.message}")
+        source.locator.run.ui.warn(f"no comparison with {LATEST}: {error.message}")
         return first
     if not second:
         return first
@@ -178,10 +183,10 @@ def _from_best(
     # A replay from an empty cluster does not record the cluster version.
     is_better = not first.start.snapshot and not first.comparison.different
     saved = second.saved if is_better else first.saved
-    return replace(first, saved=saved, same_from=second.start)
+    return replace(first, saved=saved, confirming_start=second.start)
 
 
-def choose(earlier: Rebuilt, latest: Rebuilt) -> Rebuilt:
+def choose(earlier: RebuildResult, latest: RebuildResult) -> RebuildResult:
     """Choose between two results that disagree, and record the reason."""
     chosen = earlier
     if earlier.start.has_checksums:
@@ -205,58 +210,62 @@ def choose(earlier: Rebuilt, latest: Rebuilt) -> Rebuilt:
 
 
 def _results(
-    source: FolderSource,
-    starts: list[ReplayStart],
-    build: Callable[[FolderSource, ReplayStart], Rebuilt],
-) -> Iterator[Rebuilt]:
+    source: DataDirSource,
+    starts: list[StartPoint],
+    build: Callable[[DataDirSource, StartPoint], RebuildResult],
+) -> Iterator[RebuildResult]:
     """Yield the result of each start, and skip those that turn out to be damaged."""
     for start in starts:
         try:
-            yield _compared(source, build(source, start))
-        except (EtcdFailed, DamagedData, Contradiction) as error:
-            is_about_data = isinstance(error, EtcdCrashed | DamagedData | Contradiction)
+            yield _compare_with_database(source, build(source, start))
+        except (EtcdFailed, DamagedData, ReplayMismatch) as error:
+            is_about_data = isinstance(
+                error, EtcdCrashed | DamagedData | ReplayMismatch
+            )
             is_damaged = is_about_data and not start.has_checksums
             # A different start may work, for example if it needs no older release.
-            can_go_on = isinstance(error, EtcdFailed) and start != starts[-1]
-            if not (is_damaged or can_go_on):
+            can_continue = isinstance(error, EtcdFailed) and start != starts[-1]
+            if not (is_damaged or can_continue):
                 raise
-            source.sites.run.ui.warn(f"{start} is not used: {error.message}")
+            source.locator.run.ui.warn(f"{start} is not used: {error.message}")
 
 
-def _replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
-    sites = source.sites
-    target = sites.work / f"from-{source.starts.index(start)}.db"
-    last_committed = min(source.wal.committed, source.wal.reach_from(start.entry))
+def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildResult:
+    locator = source.locator
+    target = locator.work / f"from-{source.starts.index(start)}.db"
+    last_committed = min(
+        source.wal.committed, source.wal.last_reachable_from(start.entry)
+    )
 
-    def save(wal: WalReplay[EtcdReplayer]) -> Rebuilt:
+    def save(wal: WalReplay[EtcdReplayer]) -> RebuildResult:
         # No entry makes more than one revision, so these steps stop in time.
         for _ in range(start.entry, last_committed):
             steps = min(wanted - wal.revision, last_committed + 1 - wal.next_entry)
             if steps <= 0:
                 break
-            wal.go_to(0, wal.next_entry - 1 + steps)
+            wal.advance_to(0, wal.next_entry - 1 + steps)
         committed = wal.revision
-        wal.go_to(wanted)
+        wal.advance_to(wanted)
         saved = replace(wal.replayer.save(target), last_entry=wal.next_entry - 1)
-        return Rebuilt(saved, start, committed)
+        return RebuildResult(saved, start, committed)
 
-    sites.run.ui.step(f"Replay from {start}")
+    locator.run.ui.step(f"Replay from {start}")
     try:
-        result = replay.by_etcd(sites, start.recording(source.wal), save)
-    except Contradiction as contradiction:
-        contradiction.hint = "pass the release that wrote the data as --etcd"
+        result = replay.replay_with_etcd(locator, start.replay_input(source.wal), save)
+    except ReplayMismatch as mismatch:
+        mismatch.hint = "pass the release that wrote the data as --etcd"
         raise
     findings = _audit(source, start, result.saved.path, result.saved.last_entry)
     return replace(result, findings=findings)
 
 
-def _rewind(revision: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+def _rewind(revision: int, source: DataDirSource, start: StartPoint) -> RebuildResult:
     assert start.snapshot
-    ui = source.sites.run.ui
+    ui = source.locator.run.ui
     ui.step(f"Go back in the history of {start}")
     findings = _audit(source, start, start.snapshot.path, start.entry)
     release = start.release(source.wal)
-    saved, leased = rewind(source.sites, start.snapshot, revision, release)
+    saved, leased = rewind(source.locator, start.snapshot, revision, release)
     ui.warn(
         f"users, roles and leases are those of revision {start.revision}: only keys"
         " have a history, and the WAL cannot be replayed from an earlier snapshot"
@@ -266,11 +275,11 @@ def _rewind(revision: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
             f"the leases of {leased:,} keys had expired, and get {LEASE_SECONDS} s"
             " again"
         )
-    return Rebuilt(saved, start, revision, findings=findings)
+    return RebuildResult(saved, start, revision, findings=findings)
 
 
 def _audit(
-    source: FolderSource, start: ReplayStart, snapshot: Path, last_entry: int
+    source: DataDirSource, start: StartPoint, snapshot: Path, last_entry: int
 ) -> tuple[str, ...]:
     """Return how a snapshot seems to contradict the WAL; raise if it certainly does."""
     if start.has_checksums:
@@ -282,23 +291,25 @@ def _audit(
     return tuple(finding.text for finding in findings)
 
 
-def _compared(source: FolderSource, result: Rebuilt) -> Rebuilt:
+def _compare_with_database(
+    source: DataDirSource, result: RebuildResult
+) -> RebuildResult:
     start = result.start
     if _is_latest(start):
         return result
     comparison = compare(result.saved, source.database)
     result = replace(result, comparison=comparison)
-    is_unverified = start.unproven and not result.reproduces_database
+    is_unverified = start.unverified_assumption and not result.reproduces_database
     is_refuted = comparison.contradicts or (comparison.different and is_unverified)
-    if is_refuted and not start.is_own_database:
+    if is_refuted and not start.is_member_database:
         hint = "pass a snapshot of this cluster as --base, and its release as --etcd"
-        if not start.unproven:
+        if not start.unverified_assumption:
             hint += "; if the database is wrong, remove it from a copy of the directory"
         raise Refused(
             f"{start} leads to different keys than the member had: from revision"
             f" {comparison.first_different} on, {comparison.different:,} records in the"
             f" database differ, and {source.wal}",
-            hint=f"{hint}; otherwise, {BEST_EFFORT}",
+            hint=f"{hint}; otherwise, {BEST_EFFORT_HINT}",
             kind="data-differs",
         )
     return result

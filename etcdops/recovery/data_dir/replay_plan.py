@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from etcdops.formats.etcd_files.wal import Beginning
-from etcdops.recovery.data_dir.start_points import ReplayStart
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.formats.etcd_files.wal import WalBeginning
+from etcdops.recovery.data_dir.start_points import StartPoint
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.plan.catalog import Catalog, Listing
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.member_wal import MemberWal, WalFile
@@ -26,16 +26,18 @@ NO_TIME = EARLIEST.time
 
 
 @dataclass(frozen=True)
-class FolderPlan:
+class DataDirPlan:
     """The starts from which a replay may reach the revision, and those that have it in
     their own history. Both keep the order of the starts."""
 
-    to_replay: list[ReplayStart] = field(default_factory=list)
-    to_rewind: list[ReplayStart] = field(default_factory=list)
+    to_replay: list[StartPoint] = field(default_factory=list)
+    to_rewind: list[StartPoint] = field(default_factory=list)
 
 
-def plan_folder(starts: list[ReplayStart], wal: FolderWal, revision: int) -> FolderPlan:
-    result = FolderPlan()
+def plan_data_dir(
+    starts: list[StartPoint], wal: ScannedWal, revision: int
+) -> DataDirPlan:
+    result = DataDirPlan()
     for start in starts:
         target = AtPoint(_timeline_of(start, wal), RecoveryPoint(revision))
         if plan := plan_or_none(NO_STORE, target, NO_DAMAGE):
@@ -43,14 +45,14 @@ def plan_folder(starts: list[ReplayStart], wal: FolderWal, revision: int) -> Fol
     return result
 
 
-def _timeline_of(start: ReplayStart, wal: FolderWal) -> Timeline:
+def _timeline_of(start: StartPoint, wal: ScannedWal) -> Timeline:
     member_wal = MemberWal(
         aside="",
-        folder="",
+        directory="",
         files=(WalFile(0, wal.first, NO_TIME),),
         # A snapshot gets no beginning. Otherwise the planner would fall back on the
         # empty cluster, which is a start of its own.
-        beginning=Beginning() if start.snapshot else wal.beginning,
+        beginning=WalBeginning() if start.snapshot else wal.beginning,
         since=NO_TIME,
         until=NO_TIME,
         history_since=None,
@@ -59,7 +61,7 @@ def _timeline_of(start: ReplayStart, wal: FolderWal) -> Timeline:
     return Timeline("", _backups_of(start), wals=[("", member_wal)])
 
 
-def _backups_of(start: ReplayStart) -> list[Manifest]:
+def _backups_of(start: StartPoint) -> list[Manifest]:
     if not start.snapshot:
         return []
     info = start.snapshot.info

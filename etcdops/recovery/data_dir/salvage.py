@@ -19,10 +19,10 @@ from etcdops.formats.etcd_files.bbolt_writer import Item, write_database
 from etcdops.formats.etcd_files.verify import seal
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.formats.etcd_state import snapshots
-from etcdops.formats.etcd_state.keys import PLACE, Keys, place_of
-from etcdops.formats.etcd_state.state import CHANGES_USERS
+from etcdops.formats.etcd_state.keys import REVISION_KEY, Keys, encode_revision
+from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
 from etcdops.output import count
-from etcdops.recovery.data_dir.audit import name_some
+from etcdops.recovery.data_dir.audit import format_sample_keys
 from etcdops.recovery.data_dir.last_changes import (
     LastChanges,
     find_last_changes,
@@ -38,11 +38,11 @@ from etcdops.recovery.data_dir.readable_history import (
     ReadableHistory,
     open_history,
 )
-from etcdops.recovery.data_dir.repeat_restore import highest_named_revision
-from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.data_dir.repeat_restore import highest_referenced_revision
+from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
-from etcdops.recovery.replay.etcd_requests import own_request
-from etcdops.recovery.replay.replay import BATCH
+from etcdops.recovery.replay.etcd_requests import root_request
+from etcdops.recovery.replay.replay import BATCH_BYTES
 from etcdops.recovery.replay.rewind import LEASE_SECONDS
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
@@ -51,24 +51,24 @@ MAX_RANGES = 10  # in a message
 
 
 @dataclass(frozen=True)
-class Salvaged:
+class SalvageResult:
     """A best-effort snapshot, and a description of each thing that it may lack."""
 
     saved: SavedData
     losses: list[str]
 
 
-def salvage(source: FolderSource, earlier: Snapshot | None) -> Salvaged:
+def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
     """Combine everything readable. ``earlier`` fills gaps in the database."""
-    source.sites.run.ui.step("Collect what is readable")
+    source.locator.run.ui.step("Collect what is readable")
     history = open_history(source.database, earlier)
     history.replace_suspects(source.wal)
-    other = read_buckets(source.wal, history)
-    changes = _find_changes(source, history, other)
+    readable_buckets = read_buckets(source.wal, history)
+    changes = _find_changes(source, history, readable_buckets)
     if _has_lost_oldest_keys(changes, history):
         history.distrust_tree()
-        changes = _find_changes(source, history, other)
-    with snapshots.empty_state(source.sites.work) as state:
+        changes = _find_changes(source, history, readable_buckets)
+    with snapshots.empty_state(source.locator.work) as state:
         state.keys.load(history.records())
         if not (next(state.keys.elements(), None) or changes.keys):
             raise Refused(
@@ -76,14 +76,14 @@ def salvage(source: FolderSource, earlier: Snapshot | None) -> Salvaged:
                 hint="restore a snapshot, or rebuild the data of a different member",
                 kind="no-earlier-backup",
             )
-        base = _write_base(source, state.keys, history, other)
+        base = _write_base(source, state.keys, history, readable_buckets)
         stored_leases = state.keys.count_by_lease()
-    source.sites.run.ui.step("Apply the WAL's last change to each key")
-    with etcd_replayer(source.sites, base, source.release) as etcd:
-        grants, unknown = _leases_to_grant(changes, other, stored_leases)
-        _send(etcd, _requests(source, changes, other, grants))
-        saved = etcd.save(source.sites.work / "salvaged.db", defragment=True)
-    losses = [*_lost_keys(source, history, changes), *other.notes]
+    source.locator.run.ui.step("Apply the WAL's last change to each key")
+    with etcd_replayer(source.locator, base, source.release) as etcd:
+        grants, unknown = _leases_to_grant(changes, readable_buckets, stored_leases)
+        _send(etcd, _requests(source, changes, readable_buckets, grants))
+        saved = etcd.save(source.locator.work / "salvaged.db", defragment=True)
+    losses = [*_lost_keys(source, history, changes), *readable_buckets.notes]
     # Each change is a request of its own, so each must have produced a revision.
     if (rejected := base.info.revision + len(changes.keys) - saved.info.revision) > 0:
         losses.append(f"etcd rejected the last change to {count(rejected, 'key')}")
@@ -93,16 +93,21 @@ def salvage(source: FolderSource, earlier: Snapshot | None) -> Salvaged:
             f" {LEASE_SECONDS} s after the restore unless a client renews them; their"
             " keys are then deleted"
         )
-    return Salvaged(saved, losses)
+    return SalvageResult(saved, losses)
 
 
 def _find_changes(
-    source: FolderSource, history: ReadableHistory, other: ReadableBuckets
+    source: DataDirSource, history: ReadableHistory, readable_buckets: ReadableBuckets
 ) -> LastChanges:
     wal = source.wal
-    ends_early = other.entry > wal.last or (bool(wal.bad_end) and not other.entry)
+    ends_early = readable_buckets.entry > wal.last or (
+        bool(wal.tail_problem) and not readable_buckets.entry
+    )
     return find_last_changes(
-        history.records(), wal.all_entries, other.context, ends_early=ends_early
+        history.records(),
+        wal.all_entries,
+        readable_buckets.context,
+        ends_early=ends_early,
     )
 
 
@@ -121,33 +126,42 @@ def _has_lost_oldest_keys(changes: LastChanges, history: ReadableHistory) -> boo
 
 
 def _write_base(
-    source: FolderSource, keys: Keys, history: ReadableHistory, other: ReadableBuckets
+    source: DataDirSource,
+    keys: Keys,
+    history: ReadableHistory,
+    readable_buckets: ReadableBuckets,
 ) -> Snapshot:
     """Put the readable data into the database of a new cluster."""
-    work = source.sites.work
+    work = source.locator.work
     empty = work / "empty.db"
-    with etcd_replayer(source.sites, None, source.release) as etcd:
+    with etcd_replayer(source.locator, None, source.release) as etcd:
         etcd.save(empty)
     with Database(empty) as db:
         buckets = {name: dict(db.bucket(name)) for name in db.buckets()}
     # Without any history, the data must be marked as compacted. That also makes etcd
     # continue after the highest revision that a client is known to have seen.
     revision = max(
-        highest_named_revision(source.wal),
-        *(int.from_bytes(place[:8]) for place, _ in _last(history.records())),
+        highest_referenced_revision(source.wal),
+        *(
+            int.from_bytes(revision_key[:8])
+            for revision_key, _ in _last(history.records())
+        ),
         1,
     )
     for mark in (b"scheduledCompactRev", b"finishedCompactRev"):
-        buckets[b"meta"][mark] = place_of(revision)
-    if source.sites.is_version_known:
+        buckets[b"meta"][mark] = encode_revision(revision)
+    if source.locator.is_version_known:
         version = f"{minor(source.release)}.0".encode()
         buckets[b"cluster"][b"clusterVersion"] = version
-    buckets[b"lease"] = other.leases or {}
-    buckets |= zip(AUTH_BUCKETS, other.auth or (), strict=False)
+    buckets[b"lease"] = readable_buckets.leases or {}
+    buckets |= zip(AUTH_BUCKETS, readable_buckets.auth or (), strict=False)
     items: dict[bytes, Iterable[Item]] = {
         name: sorted(bucket.items()) for name, bucket in buckets.items()
     }
-    items[b"key"] = ((one[: PLACE.size], one[PLACE.size :]) for one in keys.elements())
+    items[b"key"] = (
+        (element[: REVISION_KEY.size], element[REVISION_KEY.size :])
+        for element in keys.elements()
+    )
     path = work / "readable.db"
     require_free_space(work, source.database.stat().st_size if source.database else 0)
     write_database(path, items)
@@ -159,42 +173,46 @@ def _last(records: Iterable[Item]) -> Iterable[Item]:
 
 
 def _leases_to_grant(
-    changes: LastChanges, other: ReadableBuckets, stored: dict[int, int]
+    changes: LastChanges, readable_buckets: ReadableBuckets, stored: dict[int, int]
 ) -> tuple[dict[int, int], int]:
     """Return the TTL of each lease to add, and for how many the TTL is unknown."""
     used = set(stored)
     used.update(change.value.lease for change in changes.keys.values() if change.value)
-    unknown = used - {0} - other.lease_ids - changes.leases.keys()
+    unknown = used - {0} - readable_buckets.lease_ids - changes.leases.keys()
     grants = {lease: ttl for lease, ttl in changes.leases.items() if ttl is not None}
     return grants | dict.fromkeys(unknown, LEASE_SECONDS), len(unknown)
 
 
 def _requests(
-    source: FolderSource,
+    source: DataDirSource,
     changes: LastChanges,
-    other: ReadableBuckets,
+    readable_buckets: ReadableBuckets,
     grants: dict[int, int],
 ) -> Iterator[bytes]:
     for lease, ttl in grants.items():
-        yield own_request("lease grant", (1, ttl), (2, lease))
+        yield root_request("lease grant", (1, ttl), (2, lease))
     for key, (value, entry, _, _) in changes.keys.items():
         if not value:
-            yield own_request("delete", (1, key))
+            yield root_request("delete", (1, key))
         elif not entry:
-            yield own_request("put", (1, key), (3, value.lease), (5, 1))  # ignore_value
+            yield root_request(
+                "put", (1, key), (3, value.lease), (5, 1)
+            )  # ignore_value
     user_changes = []
     for logged in source.wal.all_entries():
         for put in puts_in(logged):
             value, entry, _, _ = changes.keys.get(put.key, (None, 0, False, False))
             if value and (entry, value.digest) == (logged.index, hash(put.value)):
-                yield own_request("put", (1, put.key), (2, put.value), (3, value.lease))
+                yield root_request(
+                    "put", (1, put.key), (2, put.value), (3, value.lease)
+                )
         request = parse_request(logged)
-        is_missing = logged.index > other.auth_entry
-        if request and request.kind in CHANGES_USERS and is_missing:
+        is_missing = logged.index > readable_buckets.auth_entry
+        if request and request.kind in AUTH_CHANGE_KINDS and is_missing:
             user_changes.append(logged.data)
     for lease, last_ttl in changes.leases.items():
-        if last_ttl is None and lease in other.lease_ids:
-            yield own_request("lease revoke", (1, lease))
+        if last_ttl is None and lease in readable_buckets.lease_ids:
+            yield root_request("lease revoke", (1, lease))
     yield from user_changes
 
 
@@ -204,7 +222,7 @@ def _send(etcd: EtcdReplayer, requests: Iterable[bytes]) -> None:
     for request in requests:
         batch.append(request)
         size += len(request)
-        if size > BATCH:
+        if size > BATCH_BYTES:
             etcd.send(batch)
             batch = []
             size = 0
@@ -212,7 +230,7 @@ def _send(etcd: EtcdReplayer, requests: Iterable[bytes]) -> None:
 
 
 def _lost_keys(
-    source: FolderSource, history: ReadableHistory, changes: LastChanges
+    source: DataDirSource, history: ReadableHistory, changes: LastChanges
 ) -> Iterator[str]:
     wal = source.wal
     others = f"the WAL and {history.earlier.name}" if history.earlier else "the WAL"
@@ -233,12 +251,12 @@ def _lost_keys(
         if keys := sorted(history.suspect_keys - changes.keys.keys()):
             yield (
                 f"the value of {count(len(keys), 'key')} may be damaged; an earlier"
-                f" copy was used where one exists ({name_some(keys)})"
+                f" copy was used where one exists ({format_sample_keys(keys)})"
             )
-    for before, after in pairwise(wal.stretches):
+    for before, after in pairwise(wal.ranges):
         yield f"WAL entries {before.stop} to {after.start - 1} could not be read"
-    if wal.bad_end:
-        yield f"the last writes may be missing: {wal.bad_end}"
+    if wal.tail_problem:
+        yield f"the last writes may be missing: {wal.tail_problem}"
     if changes.keys:
         assumed = sum(not change.is_certain for change in changes.keys.values())
         text = (

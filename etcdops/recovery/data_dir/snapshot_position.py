@@ -15,32 +15,36 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_state.users import UnsupportedRequest
 from etcdops.recovery.data_dir.last_changes import puts_in
-from etcdops.recovery.data_dir.wal_scan import FolderWal
-from etcdops.recovery.replay.etcd_requests import LEFT_OUT
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.etcd_requests import SKIPPED_KINDS
 from etcdops.recovery.replay.python_replayer import python_replayer
-from etcdops.recovery.replay.replay_input import MAY_WRITE
+from etcdops.recovery.replay.replay_input import WRITE_KINDS
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
-MOST_TRIED = 1000  # requests; they are held in memory
+MAX_BUFFERED_REQUESTS = 1000  # requests; they are held in memory
 LAST_PUTS = 20  # of a snapshot, among which one must be distinctive
 
 
-class PlaceInWal(Enum):
+class PositionVerdict(Enum):
     """Whether a snapshot was taken at the entry of this WAL whose number it has."""
 
-    PROVEN = auto()
+    VERIFIED = auto()
     UNKNOWN = auto()
     REFUTED = auto()
 
 
-def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> PlaceInWal:
+def check_position(
+    wal: ScannedWal, end: int, snapshot: Snapshot, work: Path
+) -> PositionVerdict:
     """The snapshot's last put must be among the entries up to ``end``, and no write
     after it. If it is compacted, later puts may be gone: then the compaction must."""
     compacted = snapshot.info.compact_revision or 0
-    changes = (one for one in read_changes(snapshot.path) if one.changed > compacted)
-    puts = deque((one for one in changes if one.version), maxlen=LAST_PUTS)
+    changes = (
+        change for change in read_changes(snapshot.path) if change.changed > compacted
+    )
+    puts = deque((change for change in changes if change.version), maxlen=LAST_PUTS)
     if puts:
         is_last = partial(_may_write, change=puts[-1])
     else:
@@ -48,22 +52,26 @@ def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> PlaceI
     # 3.4 records the number of an entry only when keys change
     later = takewhile(lambda entry: not puts_in(entry), wal.entries_from(end + 1))
     if not any(map(is_last, chain(wal.entries_up_to(end), later))):
-        return PlaceInWal.REFUTED if has_puts_up_to(wal, end) else PlaceInWal.UNKNOWN
+        return (
+            PositionVerdict.REFUTED
+            if has_puts_up_to(wal, end)
+            else PositionVerdict.UNKNOWN
+        )
     ends_with_deletion = bool(puts) and puts[-1].changed < snapshot.info.revision
     if not ends_with_deletion and _has_write_after(
         is_last, wal.entries_up_to(end), snapshot, work
     ):
-        return PlaceInWal.REFUTED
-    if puts and not _has_single_put(wal, end, puts):
-        return PlaceInWal.UNKNOWN
-    return PlaceInWal.PROVEN
+        return PositionVerdict.REFUTED
+    if puts and not _has_unique_put(wal, end, puts):
+        return PositionVerdict.UNKNOWN
+    return PositionVerdict.VERIFIED
 
 
-def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:
+def _has_unique_put(wal: ScannedWal, end: int, puts: Sequence[KeyValue]) -> bool:
     """Whether the last of these puts that the WAL does not repeat is up to ``end``.
     What clients write again and again, they have also written to an earlier cluster."""
     logged: list[list[int]] = [[] for _ in puts]
-    for entry in wal.entries_up_to(wal.reach_from(end)):
+    for entry in wal.entries_up_to(wal.last_reachable_from(end)):
         for put, indexes in zip(puts, logged, strict=True):
             if len(indexes) < 2 and _may_write(entry, put):
                 indexes.append(entry.index)
@@ -71,14 +79,14 @@ def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:
     return any(index <= end for index in single)
 
 
-def has_last_put(snapshot: Snapshot, wal: FolderWal, end: int) -> bool:
+def has_last_put(snapshot: Snapshot, wal: ScannedWal, end: int) -> bool:
     """Whether the snapshot has the last put up to the entry ``end`` already."""
     last = deque(filter(puts_in, wal.entries_up_to(end)), maxlen=1)
-    changes = (one for one in read_changes(snapshot.path) if one.version)
-    return any(_may_write(entry, one) for entry in last for one in changes)
+    changes = (change for change in read_changes(snapshot.path) if change.version)
+    return any(_may_write(entry, change) for entry in last for change in changes)
 
 
-def has_puts_up_to(wal: FolderWal, end: int) -> bool:
+def has_puts_up_to(wal: ScannedWal, end: int) -> bool:
     return any(map(puts_in, wal.entries_up_to(end)))
 
 
@@ -89,19 +97,22 @@ def _has_write_after(
     work: Path,
 ) -> bool:
     """Return whether an entry after the database's last write would change it."""
-    requests: deque[Request] = deque(maxlen=MOST_TRIED)
+    requests: deque[Request] = deque(maxlen=MAX_BUFFERED_REQUESTS)
     is_after_last = False
     for entry in entries:
         if is_last(entry):
             is_after_last = True
             requests.clear()
         elif is_after_last and (request := parse_request(entry)):
-            if request.kind in MAY_WRITE:
+            if request.kind in WRITE_KINDS:
                 requests.append(request)
-            elif request.kind not in LEFT_OUT:
+            elif request.kind not in SKIPPED_KINDS:
                 requests.clear()  # they have met other leases, users or alarms
     if requests:
-        with suppress(Doubt, DecodeError), python_replayer(database, work) as replayer:
+        with (
+            suppress(UnsupportedRequest, DecodeError),
+            python_replayer(database, work) as replayer,
+        ):
             return any(map(replayer.state.apply, requests))
     return False
 

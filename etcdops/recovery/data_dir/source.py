@@ -10,26 +10,26 @@ from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor
-from etcdops.formats.etcd_files.bbolt import NoDatabase
+from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS, minor
+from etcdops.formats.etcd_files.bbolt import NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase
-from etcdops.recovery.data_dir.files import open_data_folder
-from etcdops.recovery.data_dir.local_etcd import LocalSites
+from etcdops.recovery.data_dir.files import open_data_dir
+from etcdops.recovery.data_dir.local_etcd import LocalEtcdLocator
 from etcdops.recovery.data_dir.start_points import (
-    ReplayStart,
-    Starts,
-    find_starts,
+    StartPoint,
+    StartPoints,
+    find_start_points,
     newest_release,
 )
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import Tolerates, read_file, require_file
+from etcdops.recovery.snapshots.snapshot_file import Tolerance, read_file, require_file
 from etcdops.recovery.snapshots.snapshot_ref import LocalFile
 from etcdops.remote.runs.run import Run
 
 
 @dataclass(frozen=True)
-class FolderFlags:
+class DataDirFlags:
     """The data folder, --base and --etcd, as they were typed."""
 
     data: str
@@ -38,7 +38,7 @@ class FolderFlags:
 
 
 @dataclass(frozen=True)
-class FolderSource:
+class DataDirSource:
     """An open data directory.
 
     Attributes:
@@ -50,62 +50,66 @@ class FolderSource:
     """
 
     database: Path | None
-    wal: FolderWal
-    candidates: Starts
-    sites: LocalSites
+    wal: ScannedWal
+    candidates: StartPoints
+    locator: LocalEtcdLocator
     base: Snapshot | None = None
     release: str = ""
     is_forced: bool = False
 
     @property
-    def starts(self) -> list[ReplayStart]:
+    def starts(self) -> list[StartPoint]:
         """The usable starts. Raises ``Refused`` if there is none."""
         if not self.candidates.usable:
             raise self.candidates.refusal
         return self.candidates.usable
 
 
-def typed_path(word: str, flag: str) -> Path:
-    if not word:  # as from an unset variable
+def parse_path_argument(argument: str, flag: str) -> Path:
+    if not argument:  # as from an unset variable
         raise UsageError(f"{flag} is empty")
-    path = Path(word).expanduser() if word.startswith("~/") else Path(word)
+    path = Path(argument).expanduser() if argument.startswith("~/") else Path(argument)
     with file_errors(path, "read"):
         path.exists()  # raises if the name is too long, or the folder is closed to us
     return path
 
 
 @contextmanager
-def open_source(run: Run, flags: FolderFlags, work: Path) -> Iterator[FolderSource]:
+def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSource]:
     base = None
     if flags.base is not None:
-        base = LocalFile(flags.base, typed_path(flags.base, "--base"))
-    with open_data_folder(typed_path(flags.data, "--data"), work) as folder:
+        base = LocalFile(flags.base, parse_path_argument(flags.base, "--base"))
+    with open_data_dir(parse_path_argument(flags.data, "--data"), work) as directory:
         run.ui.step(f"Read {flags.data}")
-        wal = FolderWal.read(folder.wal_files)
+        wal = ScannedWal.read(directory.wal_files)
         run.ui.line(str(wal))
         is_forced = False
         snapshot = None
         if base:
             require_file(base)
-            is_forced = bool(folder.database and base.path.samefile(folder.database))
+            is_forced = bool(
+                directory.database and base.path.samefile(directory.database)
+            )
             if not is_forced:
-                snapshot = read_file(run.ui, base, work, Tolerates.NO_SHA256)
-        release = _last_release(folder.database, wal, snapshot)
-        sites = LocalSites(
+                snapshot = read_file(run.ui, base, work, Tolerance.NO_SHA256)
+        release = _last_release(directory.database, wal, snapshot)
+        locator = LocalEtcdLocator(
             run, work, program=flags.etcd, is_version_known=bool(release)
         )
-        starts = find_starts(folder, wal, snapshot, sites, is_forced=is_forced)
-        release = release or NEWEST[SUPPORTED_MINORS[-1]]
-        yield FolderSource(
-            folder.database, wal, starts, sites, snapshot, release, is_forced
+        starts = find_start_points(
+            directory, wal, snapshot, locator, is_forced=is_forced
+        )
+        release = release or LATEST_PATCHES[SUPPORTED_MINORS[-1]]
+        yield DataDirSource(
+            directory.database, wal, starts, locator, snapshot, release, is_forced
         )
 
 
-def _last_release(database: Path | None, wal: FolderWal, base: Snapshot | None) -> str:
+def _last_release(database: Path | None, wal: ScannedWal, base: Snapshot | None) -> str:
     """Return a release of the cluster's last minor version; '' if that is unknown."""
     versions = [base.info.cluster_version] if base else []
     if database:
-        with suppress(NoDatabase), DamagedDatabase(database) as db:
+        with suppress(NotADatabase), DamagedDatabase(database) as db:
             for commit in chain(db.commits(), db.root_pages()):
                 with DamagedDatabase(database, commit) as root:
                     cluster = dict(root.bucket(b"cluster"))

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from etcdops.errors import DamagedData, Refused
-from etcdops.formats.etcd.releases import BUMP, NEWEST, SUPPORTED_MINORS, minor
-from etcdops.formats.etcd_files.bbolt import Database, Meta, NoDatabase
+from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES, SUPPORTED_MINORS, minor
+from etcdops.formats.etcd_files.bbolt import Database, Meta, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import find_readable
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.data_dir import commits
@@ -20,35 +20,35 @@ from etcdops.recovery.data_dir.repeat_restore import (
     unreached_revision,
 )
 from etcdops.recovery.data_dir.snapshot_position import (
-    PlaceInWal,
+    PositionVerdict,
+    check_position,
     has_last_put,
     has_puts_up_to,
-    place_of,
 )
-from etcdops.recovery.data_dir.wal_scan import FolderWal
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.first_entry import first_entries
-from etcdops.recovery.replay.replay_input import Recording
+from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 LATEST = "the database's latest commit"
 PREVIOUS = "the database's previous commit"
-BEST_EFFORT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
+BEST_EFFORT_HINT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
 # A new cluster has the version 3.0 until all of its members have started.
-MINOR = re.compile(r"3\.[1-9][0-9]?")
+MINOR_VERSION = re.compile(r"3\.[1-9][0-9]?")
 
 
 @dataclass(frozen=True)
-class ReplayStart:
+class StartPoint:
     """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty.
 
-    ``unproven``: what must be true for that, but is not known, and what follows if not.
+    ``unverified_assumption``: what must be true for that, but is not known, and what follows if not.
     ``doubt``: a sign of damage that is too weak to rule out this start.
     """
 
     snapshot: Snapshot | None
     entry: int = 0
-    unproven: str = ""
+    unverified_assumption: str = ""
     doubt: str = ""
 
     @property
@@ -56,34 +56,37 @@ class ReplayStart:
         return self.snapshot.info.revision if self.snapshot else 1
 
     @property
-    def is_own_database(self) -> bool:
+    def is_member_database(self) -> bool:
         return self.snapshot is not None and self.snapshot.name in (LATEST, PREVIOUS)
 
     @property
     def has_checksums(self) -> bool:
         """Whether damage to this start would have been detected with certainty."""
         is_raw = self.snapshot is not None and self.snapshot.info.raw
-        return not (self.is_own_database or is_raw)
+        return not (self.is_member_database or is_raw)
 
     def __str__(self) -> str:
         if not self.snapshot:
             return "the first entry of the WAL"
         return f"{self.snapshot.name} (revision {self.revision}, entry {self.entry})"
 
-    def release(self, wal: FolderWal) -> str:
+    def release(self, wal: ScannedWal) -> str:
         """The newest known release of the minor version that the cluster had then."""
         own = minor(self.snapshot.info.cluster_version) if self.snapshot else ""
         later = [name for entry, name in wal.versions.items() if entry > self.entry]
         earlier = reversed(wal.versions.values())
-        return newest_release(own, *later, *earlier) or NEWEST[SUPPORTED_MINORS[-1]]
+        return (
+            newest_release(own, *later, *earlier)
+            or LATEST_PATCHES[SUPPORTED_MINORS[-1]]
+        )
 
-    def recording(self, wal: FolderWal) -> Recording:
+    def replay_input(self, wal: ScannedWal) -> ReplayInput:
         releases = {
-            entry: NEWEST[version]
+            entry: LATEST_PATCHES[version]
             for entry, version in wal.versions.items()
-            if version in NEWEST
+            if version in LATEST_PATCHES
         }
-        return Recording(
+        return ReplayInput(
             self.snapshot,
             self.release(wal),
             wal.entries_from,
@@ -93,93 +96,97 @@ class ReplayStart:
 
 
 @dataclass(frozen=True)
-class Starts:
+class StartPoints:
     """The usable starts, or the ``refusal`` that explains why there is none."""
 
-    usable: list[ReplayStart]
+    usable: list[StartPoint]
     refusal: Refused
 
 
 def newest_release(*minors: str) -> str:
     """Return the newest known release of the first real minor version, or ''."""
-    version = next(filter(MINOR.fullmatch, minors), "")
-    return version and NEWEST.get(version, f"{version}.0")
+    version = next(filter(MINOR_VERSION.fullmatch, minors), "")
+    return version and LATEST_PATCHES.get(version, f"{version}.0")
 
 
-def find_starts(
-    folder: MemberFiles,
-    wal: FolderWal,
+def find_start_points(
+    directory: MemberFiles,
+    wal: ScannedWal,
     base: Snapshot | None,
-    sites: Sites,
+    locator: EtcdLocator,
     *,
     is_forced: bool = False,
-) -> Starts:
+) -> StartPoints:
     """Find the usable starts, in this order: the database's latest commit, its previous
     commit, the ``base``, and the first entry of the WAL. Unproven starts come last.
 
     If the database ``is_forced``, its latest commit is used whatever it contains.
     """
-    ui = sites.run.ui
-    starts = _own_commits(folder.database, wal, sites, is_forced=is_forced)
-    refusal = no_start()
+    ui = locator.run.ui
+    starts = _from_member_database(
+        directory.database, wal, locator, is_forced=is_forced
+    )
+    refusal = no_start_point_error()
     if too_old := [start for start in starts if start.entry + 1 < wal.first]:
         starts = [start for start in starts if start not in too_old]
         if not starts:
-            refusal = _too_old(too_old[0], wal)
+            refusal = _too_old_error(too_old[0], wal)
             ui.warn(f"{too_old[0]} is not used: the WAL starts at entry {wal.first}")
     if base:
-        outcome = _from_base(base, folder, wal, sites)
-        if isinstance(outcome, ReplayStart):
+        outcome = _from_base(base, directory, wal, locator)
+        if isinstance(outcome, StartPoint):
             starts.append(outcome)
         else:
             refusal = outcome
             if starts or (wal.beginning.is_empty and wal.first == 1):
                 ui.warn(f"--base is not used: {outcome.message}")
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
-        starts.append(ReplayStart(None))
+        starts.append(StartPoint(None))
     starts = [_with_skipped_entries(start, wal) for start in starts]
-    return Starts(sorted(starts, key=lambda start: bool(start.unproven)), refusal)
+    return StartPoints(
+        sorted(starts, key=lambda start: bool(start.unverified_assumption)), refusal
+    )
 
 
-def no_start() -> Refused:
+def no_start_point_error() -> Refused:
     return Refused(
         "cannot rebuild the exact state: the database has no usable commit, and the WAL"
         " does not reach back to an empty cluster",
-        hint=f"pass your newest snapshot as --base, or {BEST_EFFORT}",
+        hint=f"pass your newest snapshot as --base, or {BEST_EFFORT_HINT}",
         kind="no-earlier-backup",
     )
 
 
-def _too_old(start: ReplayStart, wal: FolderWal) -> Refused:
+def _too_old_error(start: StartPoint, wal: ScannedWal) -> Refused:
     return Refused(
         f"the database is intact, but ends at entry {start.entry} (revision"
         f" {start.revision}), and {wal}; it can be restored as it is, but would lack"
         " all of those writes",
-        hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT}",
+        hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT_HINT}",
         kind="no-earlier-backup",
     )
 
 
-def _with_skipped_entries(start: ReplayStart, wal: FolderWal) -> ReplayStart:
+def _with_skipped_entries(start: StartPoint, wal: ScannedWal) -> StartPoint:
     """The replay guesses where a database of etcd 3.4 ends, and a data folder has no
     recorded revisions that would confirm it."""
-    last = first_entries(start.recording(wal))[0] - 1
-    if last <= start.entry or start.unproven:
+    last = first_entries(start.replay_input(wal))[0] - 1
+    if last <= start.entry or start.unverified_assumption:
         return start
     return replace(
         start,
-        unproven=(
+        unverified_assumption=(
             f"that etcd had refused all writes in the entries {start.entry + 1} to"
             f" {last}, for an alarm or a lease; if not, they are missing"
         ),
     )
 
 
-def _own_commits(
-    database: Path | None, wal: FolderWal, sites: Sites, *, is_forced: bool
-) -> list[ReplayStart]:
+def _from_member_database(
+    database: Path | None, wal: ScannedWal, locator: EtcdLocator, *, is_forced: bool
+) -> list[StartPoint]:
     """Return the usable commits of the database, and report the others."""
-    ui = sites.run.ui
+    ui = locator.run.ui
     if not database:
         ui.warn("the database is missing")
         return []
@@ -187,11 +194,11 @@ def _own_commits(
         metas = db.commits()
     if not metas:
         ui.warn("the database is not used: both of its meta pages are damaged")
-    starts: list[ReplayStart] = []
+    starts: list[StartPoint] = []
     for name, meta in zip([LATEST, PREVIOUS], metas, strict=False):
-        copy = sites.work / f"commit-{len(starts)}.db"
+        copy = locator.work / f"commit-{len(starts)}.db"
         try:
-            starts.append(_own_commit(name, database, meta, copy, wal, is_forced))
+            starts.append(_from_commit(name, database, meta, copy, wal, is_forced))
         except DamagedData as damage:
             copy.unlink(missing_ok=True)
             ui.warn(f"{name} is not used: {damage.message}")
@@ -206,13 +213,13 @@ def _own_commits(
     return starts
 
 
-def _own_commit(
-    name: str, database: Path, meta: Meta, copy: Path, wal: FolderWal, is_forced: bool
-) -> ReplayStart:
+def _from_commit(
+    name: str, database: Path, meta: Meta, copy: Path, wal: ScannedWal, is_forced: bool
+) -> StartPoint:
     if not is_forced:
         commits.require_readable(database, meta)
     snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
-    start = ReplayStart(snapshot, last_entry_in(copy))
+    start = StartPoint(snapshot, last_entry_in(copy))
     if not start.entry and start.revision == 1:
         raise DamagedData("it is empty, like a database that etcd has just created")
     if commits.is_before_restart(start.entry, wal):
@@ -233,25 +240,29 @@ def _own_commit(
 
 
 def _from_base(
-    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
-) -> ReplayStart | Refused:
+    snapshot: Snapshot, directory: MemberFiles, wal: ScannedWal, locator: EtcdLocator
+) -> StartPoint | Refused:
     """Where in the WAL the snapshot belongs, or why the WAL does not go on from it.
 
     A snapshot does not have the id of its cluster. Members get the same ids again if a
     cluster is set up or restored with the same addresses, and entries the same numbers.
     """
-    base = ReplayStart(snapshot, last_entry_in(snapshot.path))
+    base = StartPoint(snapshot, last_entry_in(snapshot.path))
     members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
     if members and wal.members and members.isdisjoint(wal.members):
         why = "it has other members"
     else:
-        place = place_of(wal, base.entry, snapshot, sites.work)
-        why = "its last write is not in the WAL" if place is PlaceInWal.REFUTED else ""
-        if place is PlaceInWal.PROVEN:
+        verdict = check_position(wal, base.entry, snapshot, locator.work)
+        why = (
+            "its last write is not in the WAL"
+            if verdict is PositionVerdict.REFUTED
+            else ""
+        )
+        if verdict is PositionVerdict.VERIFIED:
             return base
     is_restored = wal.beginning.has_first_entry and not wal.beginning.is_empty
     if is_restored and (why or not _may_have_puts_of(wal, snapshot, base)):
-        return _from_restore(snapshot, folder, wal, sites)
+        return _from_restore(snapshot, directory, wal, locator)
     if why:
         raise Refused(
             f"{base} is from a different cluster, or from before a restore: {why}, and"
@@ -260,44 +271,44 @@ def _from_base(
             kind="snapshot-of-other-cluster",
         )
     if not _is_reached(base, wal):
-        return _out_of_reach(base, wal, folder.database)
+        return _unreachable_base_error(base, wal, directory.database)
     return replace(
         base,
-        unproven=(
+        unverified_assumption=(
             f"that {snapshot.name} is a snapshot of this cluster; if it is from before"
             " a restore, or from a different cluster, writes are missing"
         ),
     )
 
 
-def _may_have_puts_of(wal: FolderWal, snapshot: Snapshot, base: ReplayStart) -> bool:
+def _may_have_puts_of(wal: ScannedWal, snapshot: Snapshot, base: StartPoint) -> bool:
     """If not, it does no harm to replay the whole WAL onto the snapshot."""
-    end = wal.reach_from(wal.first)
+    end = wal.last_reachable_from(wal.first)
     if base.entry <= end:
         return has_puts_up_to(wal, base.entry)
     return _is_reached(base, wal) or has_last_put(snapshot, wal, end)
 
 
 def _from_restore(
-    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
-) -> ReplayStart | Refused:
+    snapshot: Snapshot, directory: MemberFiles, wal: ScannedWal, locator: EtcdLocator
+) -> StartPoint | Refused:
     """The WAL begins with a restore, which may have been of this snapshot."""
-    bumps = seems_bumped(snapshot, wal, folder.database)
-    site = sites.find(ReplayStart(snapshot).release(wal))
+    bumps = seems_bumped(snapshot, wal, directory.database)
+    site = locator.find(StartPoint(snapshot).release(wal))
     restored = restore_again(site, snapshot, "restored.db", BUMP if bumps else 0)
-    if revision := unreached_revision(restored, wal, sites.work):
+    if revision := unreached_revision(restored, wal, locator.work):
         return Refused(
             f"the WAL begins with a restore, but does not go on from {snapshot.name}:"
             f" a client names revision {revision} before the replay has come so far",
             hint=(
                 "keep the data directory, because its WAL has later writes; pass a"
                 " snapshot from after that restore, or the restored one if"
-                f" --bump-revision was {BUMP} or not given; otherwise, {BEST_EFFORT}"
+                f" --bump-revision was {BUMP} or not given; otherwise, {BEST_EFFORT_HINT}"
             ),
             kind="log-does-not-reach",
         )
     how = f"with --bump-revision={BUMP}" if bumps else "without --bump-revision"
-    return ReplayStart(
+    return StartPoint(
         restored,
         last_entry_in(restored.path),
         f"that this cluster was restored from {snapshot.name}, {how}; after another"
@@ -305,29 +316,34 @@ def _from_restore(
     )
 
 
-def _is_reached(base: ReplayStart, wal: FolderWal) -> bool:
-    return any(one.start - 1 <= base.entry < one.stop for one in wal.stretches)
+def _is_reached(base: StartPoint, wal: ScannedWal) -> bool:
+    return any(
+        entry_range.start - 1 <= base.entry < entry_range.stop
+        for entry_range in wal.ranges
+    )
 
 
-def _out_of_reach(base: ReplayStart, wal: FolderWal, database: Path | None) -> Refused:
+def _unreachable_base_error(
+    base: StartPoint, wal: ScannedWal, database: Path | None
+) -> Refused:
     message = f"the WAL does not continue from {base}: {wal}"
-    if wal.bad_end and wal.files:
-        message += f"; {wal.bad_end}"
+    if wal.tail_problem and wal.files:
+        message += f"; {wal.tail_problem}"
     reached = 0
     if database:
-        with suppress(NoDatabase):
+        with suppress(NotADatabase):
             reached = find_readable(database).info.revision
     if reached > base.revision:
         message += f"; the database has later writes, up to revision {reached}"
     hint = (
         "restoring this snapshot would lose writes that are still readable; pass a"
-        f" newer one as --base, or {BEST_EFFORT}"
+        f" newer one as --base, or {BEST_EFFORT_HINT}"
     )
     if base.entry > wal.last and reached <= base.revision:
         hint = (
             "keep the data directory; if the cluster was restored after this snapshot"
             " was taken, the WAL has later writes: pass a newer snapshot, or omit"
-            f" --base and {BEST_EFFORT}; otherwise nothing readable is newer than the"
+            f" --base and {BEST_EFFORT_HINT}; otherwise nothing readable is newer than the"
             " snapshot, and you can restore it as it is"
         )
     return Refused(message, hint=hint, kind="log-does-not-reach")

@@ -14,49 +14,51 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.recovery.data_dir.files import BROKEN
 from etcdops.recovery.replay.etcd_requests import new_cluster_version
-from etcdops.recovery.replay.replay_input import Logged
-from etcdops.recovery.repository.wal_reader import FILE_SIZE, has_more
+from etcdops.recovery.replay.replay_input import LoggedRequest
+from etcdops.recovery.repository.wal_reader import FILE_SIZE, has_trailing_data
 
 
 @dataclass
-class FolderWal:
-    """``stretches``: the indexes of its entries, with a gap between any two of them.
+class ScannedWal:
+    """``ranges``: the indexes of its entries, with a gap between any two of them.
 
     ``committed``: the last entry of which it says that. ``versions``: the minor release
     of the cluster from an entry on. ``members``: the lowest 16 bits of the id of each
-    member that has taken a request. ``bad_end``: why entries may be missing after its
+    member that has taken a request. ``tail_problem``: why entries may be missing after its
     last one. ``is_torn``: it ends with a record that was not written in full.
     ``damaged_files``: the names of the files with a damaged region.
     ``compactions``: the entries that request one.
     """
 
     files: Sequence[Path]
-    beginning: wal.Beginning = field(default_factory=wal.Beginning)
-    stretches: list[range] = field(default_factory=list)
+    beginning: wal.WalBeginning = field(default_factory=wal.WalBeginning)
+    ranges: list[range] = field(default_factory=list)
     committed: int = 0
     versions: dict[int, str] = field(default_factory=dict)
     members: set[int] = field(default_factory=set)
-    bad_end: str = "the data directory has no WAL"
+    tail_problem: str = "the data directory has no WAL"
     is_torn: bool = False
     damaged_files: set[str] = field(default_factory=set)
     compactions: list[int] = field(default_factory=list)
 
     @classmethod
-    def read(cls, files: Sequence[Path]) -> FolderWal:
+    def read(cls, files: Sequence[Path]) -> ScannedWal:
         self = cls(files)
         for file in files[:1]:
             with file_errors(file, "read"), file.open("rb") as stream:
                 self.beginning = wal.read_beginning(stream)
         for entry in self._entries():
-            self._note(entry)
+            self._record_entry(entry)
         own = {self.beginning.member_id & 0xFFFF}
         self.members = (self.members | own) - {0}
         return self
 
     def __str__(self) -> str:
-        if not self.stretches:
+        if not self.ranges:
             return "the WAL has no entry that can be read"
-        spans = [f"{one.start} to {one[-1]}" for one in self.stretches]
+        spans = [
+            f"{entry_range.start} to {entry_range[-1]}" for entry_range in self.ranges
+        ]
         if len(spans) > 3:
             spans[1:-1] = ["..."]
         damage = ", ".join(sorted(self.damaged_files))
@@ -65,30 +67,40 @@ class FolderWal:
 
     @property
     def first(self) -> int:
-        return self.stretches[0].start if self.stretches else 0
+        return self.ranges[0].start if self.ranges else 0
 
     @property
     def last(self) -> int:
-        return self.stretches[-1][-1] if self.stretches else 0
+        return self.ranges[-1][-1] if self.ranges else 0
 
-    def reach_from(self, entry: int) -> int:
+    def last_reachable_from(self, entry: int) -> int:
         """The last entry to which it leads from the state after ``entry``."""
-        return next((one[-1] for one in self.stretches if entry + 1 in one), entry)
+        return next(
+            (
+                entry_range[-1]
+                for entry_range in self.ranges
+                if entry + 1 in entry_range
+            ),
+            entry,
+        )
 
-    def trouble_after(self, entry: int) -> str:
+    def problem_after(self, entry: int) -> str:
         """Why a replay that has ended with ``entry`` may lack writes; '' if not."""
-        if later := next((one for one in self.stretches if one.start > entry), None):
+        if later := next(
+            (entry_range for entry_range in self.ranges if entry_range.start > entry),
+            None,
+        ):
             return (
                 f"the WAL is damaged or has a gap after entry {entry}, so its entries"
                 f" {later.start} to {self.last} cannot be replayed"
             )
-        if entry > self.last and not self.bad_end:
+        if entry > self.last and not self.tail_problem:
             return f"the WAL ends with entry {self.last}, before the database's {entry}"
-        return self.bad_end
+        return self.tail_problem
 
     def entries_from(self, first: int) -> Iterator[WalEntry]:
         """Up to the next gap. The last ones may not be committed."""
-        wanted = range(first, self.reach_from(first - 1) + 1)
+        wanted = range(first, self.last_reachable_from(first - 1) + 1)
         for entry in self._entries() if wanted else ():
             if entry.index == first:
                 yield entry
@@ -106,9 +118,9 @@ class FolderWal:
 
     def entries_up_to(self, last: int) -> Iterator[WalEntry]:
         """Yield the entries that lead to ``last`` without a gap."""
-        for stretch in self.stretches:
-            if last in stretch:
-                entries = self.entries_from(stretch.start)
+        for entry_range in self.ranges:
+            if last in entry_range:
+                entries = self.entries_from(entry_range.start)
                 yield from takewhile(lambda entry: entry.index <= last, entries)
 
     def _entries(self) -> Iterator[WalEntry]:
@@ -119,7 +131,7 @@ class FolderWal:
                     self.committed = max(self.committed, entry.index)
                     yield entry
                 if file == self.files[-1]:
-                    self._look_at_end(file, stream, reader)
+                    self._inspect_tail(file, stream, reader)
                 elif _is_torn(stream, reader):
                     reader.tail.clear()  # the lost records may have replaced them
         yield from reader.tail
@@ -144,30 +156,30 @@ class FolderWal:
             stream.seek(start)
             reader.ends_in_damage = True
 
-    def _look_at_end(self, file: Path, stream: BinaryIO, reader: EntryReader) -> None:
+    def _inspect_tail(self, file: Path, stream: BinaryIO, reader: EntryReader) -> None:
         size = file.stat().st_size
         is_read_to_end = stream.tell() == size  # etcd keeps zeros ready there
-        self.bad_end = ""
-        if reader.ends_in_damage or has_more(stream) or not reader.end:
-            self.bad_end = f"the WAL is damaged in its last file, {file.name}"
+        self.tail_problem = ""
+        if reader.ends_in_damage or has_trailing_data(stream) or not reader.end:
+            self.tail_problem = f"the WAL is damaged in its last file, {file.name}"
         elif FILE_SIZE <= reader.end == size:
-            self.bad_end = f"the WAL's file after {file.name} is missing"
+            self.tail_problem = f"the WAL's file after {file.name} is missing"
         elif is_read_to_end and not _was_repaired(file):
-            self.bad_end = f"the WAL's last file, {file.name}, seems to be cut off"
-        self.is_torn = not self.bad_end and _is_torn(stream, reader)
+            self.tail_problem = f"the WAL's last file, {file.name}, seems to be cut off"
+        self.is_torn = not self.tail_problem and _is_torn(stream, reader)
 
-    def _note(self, entry: WalEntry) -> None:
-        stretches = self.stretches
-        if stretches and entry.index == stretches[-1].stop:
-            stretches[-1] = range(stretches[-1].start, entry.index + 1)
+    def _record_entry(self, entry: WalEntry) -> None:
+        ranges = self.ranges
+        if ranges and entry.index == ranges[-1].stop:
+            ranges[-1] = range(ranges[-1].start, entry.index + 1)
         elif entry.index > self.last:
-            stretches.append(range(entry.index, entry.index + 1))
+            ranges.append(range(entry.index, entry.index + 1))
         if not (request := parse_request(entry)):
             return
         self.members.add(request.member)
         if request.kind == "compact":
             self.compactions.append(entry.index)
-        if version := new_cluster_version(Logged(entry.data, request)):
+        if version := new_cluster_version(LoggedRequest(entry.data, request)):
             self.versions[entry.index + 1] = version
 
 
@@ -187,14 +199,14 @@ def _was_repaired(file: Path) -> bool:
     original = file.with_name(file.name + BROKEN)
     if not original.is_file():
         return False
-    before = FolderWal.read([original])
+    before = ScannedWal.read([original])
     with file_errors(file, "read"), file.open("rb") as stream:
         now = wal.read(stream)
-    is_complete = not before.bad_end and not before.damaged_files
+    is_complete = not before.tail_problem and not before.damaged_files
     return is_complete and now.position.index >= before.last
 
 
 def _is_torn(stream: BinaryIO, reader: EntryReader) -> bool:
     """Whether anything but zeros follows the last complete record."""
     stream.seek(reader.end)
-    return has_more(stream)
+    return has_trailing_data(stream)

@@ -21,21 +21,21 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.member_wal import TIMES, WALS
-from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.plan.planner import Plan, PlanRefused
 from etcdops.recovery.plan.recovery_target import (
     AtPoint,
     AtTime,
+    PointTarget,
     Target,
-    Wanted,
 )
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.last_seen import (
     known_loss,
@@ -47,7 +47,7 @@ from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import AccessDenied
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 
 
 class PlanFailed(Exception):
@@ -85,8 +85,8 @@ class Executor:
             backups.repository.require_store()
             return cls.of_store(backups, *ids)
         run = backups.run
-        run.announce_look()
-        views = ask_members(run, also=(WALS, TIMES, *rollback.PROBES))
+        run.announce_inspection()
+        views = query_members(run, also=(WALS, TIMES, *rollback.PROBES))
         for line in reason_lines(views.errors.values()):
             run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
         repository = backups.repository
@@ -100,22 +100,22 @@ class Executor:
             )
         loss = known_loss(run.config)
         catalog = with_hosts(stored, views, on_hosts, loss, run.now())
-        return cls(backups, stored, replace(catalog, silent=list(views.errors)))
+        return cls(backups, stored, replace(catalog, unresponsive=list(views.errors)))
 
     def plan(self, target: Target) -> Plan:
-        """The best one without the known damage; ``Refusal`` if none is left."""
+        """The best one without the known damage; ``PlanRefused`` if none is left."""
         if isinstance(target, AtTime):
             self.read_times_around(target)
-        if isinstance(target, Wanted) and target.backup:
+        if isinstance(target, PointTarget) and target.backup:
             named = self.named or self.backups.find(target.backup)
             target = self._in_named_backup(target, named)
         try:
             return planner.plan(self.catalog, target, self.damage)
-        except Refusal as why:
+        except PlanRefused as why:
             if self.named and isinstance(target, AtPoint):
                 return Plan(target.timeline, target.point, no_wal=why)
             if error := self.no_access:
-                raise for_lack_of_access(why, error) from None
+                raise access_denied_refusal(why, error) from None
             raise
 
     @property
@@ -130,20 +130,22 @@ class Executor:
         try:
             yield
         except PlanFailed as failed:
-            denials = (one for one in failed.errors if isinstance(one, AccessDenied))
+            denials = (
+                error for error in failed.errors if isinstance(error, AccessDenied)
+            )
             self._denied = next(denials, self._denied)
-            self._learn(failed.damage)
+            self._record_damage(failed.damage)
 
-    def _learn(self, damage: Damage) -> None:
+    def _record_damage(self, damage: Damage) -> None:
         if any(gap in self.damage.gaps for gap in damage.gaps):
             raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
         for name, why in damage.files.items():
             self.backups.run.ui.warn(f"{why}; going on without {name}")
         self.damage |= damage
 
-    def _in_named_backup(self, target: Wanted, named: Snapshot) -> AtPoint:
+    def _in_named_backup(self, target: PointTarget, named: Snapshot) -> AtPoint:
         self.named = named
-        known = revision_times.recorded(named.manifest, self.stored.own_backups)
+        known = revision_times.from_backup(named.manifest, self.stored.own_backups)
         info = named.info
         point = target.choose(known, info.compact_revision or 1, info.revision)
         id_ = named.manifest.cluster_id if named.manifest else "unknown"
@@ -185,13 +187,13 @@ class Executor:
 
     def _snapshot_of_running(self, timeline: Timeline) -> Snapshot | None:
         run = self.backups.run
-        taken = self.backups.of_running
+        taken = self.backups.live_snapshots
         if timeline.running and timeline.id not in taken:
             run.ui.step("Take a snapshot of the running cluster: no backup is as new")
             path = self.backups.work / f"running-{timeline.id}.db"
             try:
-                manifest = create.snapshot_as_it_is(
-                    run, Answers(timeline.running), path
+                manifest = create.snapshot_best_effort(
+                    run, HostResults(timeline.running), path
                 )
             except (HostError, HostsFailed, DiskFull) as error:
                 path.unlink(missing_ok=True)  # the WAL may still lead there
@@ -202,11 +204,11 @@ class Executor:
         return taken.get(timeline.id)
 
     @cached_property
-    def sites(self) -> Sites:
+    def locator(self) -> EtcdLocator:
         """Where a real etcd can replay."""
-        return Sites(self.backups.run, self.backups.work)
+        return EtcdLocator(self.backups.run, self.backups.work)
 
-    def warn_of_old_timeline(self, plan: Plan) -> None:
+    def warn_if_old_timeline(self, plan: Plan) -> None:
         newest = [timeline.id for timeline in self.catalog.followed[:1]]
         if not self.named and plan.timeline.id not in newest:
             self.backups.run.ui.warn(
@@ -215,14 +217,14 @@ class Executor:
             )
 
 
-def for_lack_of_access(why: Refusal, error: OpsError) -> Refusal:
+def access_denied_refusal(why: PlanRefused, error: OpsError) -> PlanRefused:
     """Its advice is to repair the access, and not to give up writes."""
     message = f"{error}; that does not mean that any data is lost"
-    refusal = Refusal(message, kind=why.kind, hint=error.hint)
+    refusal = PlanRefused(message, kind=why.kind, hint=error.hint)
     refusal.exit_code = error.exit_code
     return refusal
 
 
-def has_keys_of(snapshot: Snapshot, revision: int) -> bool:
+def history_includes(snapshot: Snapshot, revision: int) -> bool:
     """Whether the history in a snapshot has this revision."""
     return (snapshot.info.compact_revision or 0) <= revision <= snapshot.info.revision

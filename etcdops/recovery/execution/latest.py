@@ -6,19 +6,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from etcdops.errors import OpsError
-from etcdops.recovery.execution.executor import Executor, for_lack_of_access
+from etcdops.recovery.execution.executor import Executor, access_denied_refusal
 from etcdops.recovery.plan import planner
-from etcdops.recovery.plan.omitted_writes import backups_passed_over
-from etcdops.recovery.plan.planner import Plan, Refusal
-from etcdops.recovery.plan.recovery_target import AtRevision, command_for
+from etcdops.recovery.plan.omitted_writes import skipped_backup_warnings
+from etcdops.recovery.plan.planner import Plan, PlanRefused
+from etcdops.recovery.plan.recovery_target import AtRevision, restore_command_for
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, SnapshotRef
 from etcdops.recovery.store.manifest import Manifest, describe_age
 from etcdops.remote.runs.run import Run
 
 
-def find_snapshot(backups: Backups, stored: Stored) -> Snapshot:
+def find_snapshot(backups: Backups, stored: SnapshotRef) -> Snapshot:
     """Fetch and verify one snapshot. `latest` is the newest backup of the chosen
     timeline here, without the WAL after it."""
     if isinstance(stored, Latest):
@@ -32,7 +32,7 @@ def latest_backup(executor: Executor) -> Manifest:
     with explaining_refusals(executor):
         backup = planner.latest_backup(catalog, planner.chosen_timeline(catalog))
     _require_last_backup(executor, None)
-    for why in backups_passed_over(catalog, backup):
+    for why in skipped_backup_warnings(catalog, backup):
         executor.backups.run.ui.warn(why)
     return backup
 
@@ -52,12 +52,12 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
         run.ui.warn(f"{what}; ignored")
     try:
         yield
-    except Refusal as why:
+    except PlanRefused as why:
         if error := executor.no_access:
-            raise for_lack_of_access(why, error) from None
+            raise access_denied_refusal(why, error) from None
         if why.kind == "no-backup":
             _require_last_backup(executor, None)
-            hint = f"{why.hint}; {newer_on_hosts(run)}"
+            hint = f"{why.hint}; {newer_on_hosts_hint(run)}"
             if run.config.copy_of and executor.backups.repository.is_own:
                 hint = f"`inv restore latest --of-cluster={run.config.copy_of.cluster}`"
             raise OpsError(why.message, hint=hint) from None
@@ -71,27 +71,27 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
     all of its writes."""
     last = executor.backups.repository.last_backup
     # It also counts as gone if it is damaged.
-    why = last and last.why_gone(
-        one.document for one in executor.stored.listing.backups
+    why = last and last.missing_backup_reason(
+        backup.document for backup in executor.stored.listing.backups
     )
     if not why or not last:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id
     if not (plan and is_same and plan.end.revision >= last.manifest.revision):
-        way = "name the backup that you want instead of latest: `inv snapshot.list`"
+        hint = "name the backup that you want instead of latest: `inv snapshot.list`"
         if plan and plan.timeline.id:
             furthest = AtRevision(plan.end.revision, timeline=plan.timeline.id)
-            way = f"restore the furthest that it has: {command_for(furthest)}; or {way}"
+            hint = f"restore the furthest that it has: {restore_command_for(furthest)}; or {hint}"
         denial = executor.backups.store.denied.get(last.manifest.document)
-        raise denial or OpsError(why, hint=f"mount its disk; or {way}")
+        raise denial or OpsError(why, hint=f"mount its disk; or {hint}")
 
 
-def warn_of_doubts(backups: Backups, name: str, latest: Manifest) -> None:
+def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> None:
     """Warn if the ``latest`` data may not be the newest, or not this cluster's."""
     run = backups.run
     age = run.now() - latest.taken
     if age > run.config.backup.schedule.every:
-        run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts(run)}")
+        run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts_hint(run)}")
     if backups.repository.is_own and not latest.addresses & run.config.peer_hosts:
         run.ui.warn(
             f"{name} was made when the members had other addresses than in config.yaml:"
@@ -99,7 +99,7 @@ def warn_of_doubts(backups: Backups, name: str, latest: Manifest) -> None:
         )
 
 
-def newer_on_hosts(run: Run) -> str:
+def newer_on_hosts_hint(run: Run) -> str:
     """Where there may be newer backups than those in the store."""
     return (
         "if backups are scheduled, the hosts may have newer ones:"

@@ -11,15 +11,15 @@ from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
-    Tolerates,
+    Tolerance,
     encrypted_backup_in,
     open_file,
 )
-from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile, SnapshotRef
 from etcdops.remote.runs.run import Run
 
 
-def plain_file(run: Run, stored: Stored) -> LocalFile | None:
+def plain_file(run: Run, stored: SnapshotRef) -> LocalFile | None:
     """``stored``, if it is a file that can be read without config.yaml."""
     if isinstance(stored, Backup) and not run.has_config:  # there is no store
         stored = LocalFile(stored.word, Path(stored.word))
@@ -30,15 +30,18 @@ def plain_file(run: Run, stored: Stored) -> LocalFile | None:
 
 @contextmanager
 def open_snapshot(
-    run: Run, stored: Stored, tolerates: Tolerates = Tolerates.NO_SHA256, id_: str = ""
+    run: Run,
+    stored: SnapshotRef,
+    tolerates: Tolerance = Tolerance.NO_SHA256,
+    id_: str = "",
 ) -> Iterator[Snapshot]:
     """``id_`` is the id of this cluster, if known."""
-    with _advice_that_works(run):
+    with _adjust_hint_without_config(run):
         if file := plain_file(run, stored):
             with open_file(run.ui, file, tolerates) as snapshot:
                 yield snapshot
             return
-    if tolerates is Tolerates.DAMAGE:
+    if tolerates is Tolerance.DAMAGE:
         raise UsageError(
             "--allow-damage reads only a file that is not encrypted",
             hint="copy the backup from the store, and name that file",
@@ -48,7 +51,7 @@ def open_snapshot(
 
 
 @contextmanager
-def _advice_that_works(run: Run) -> Iterator[None]:
+def _adjust_hint_without_config(run: Run) -> Iterator[None]:
     """Without config.yaml, there are no backups to list."""
     try:
         yield

@@ -13,19 +13,19 @@ from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.execution.executor import Executor, PlanFailed
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.recovery_target import END, AtRevision, command_for
+from etcdops.recovery.plan.recovery_target import END, AtRevision, restore_command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay import replay
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import Replayer, WalReplay
-from etcdops.recovery.replay.replay_input import Recording
+from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import entry_of, is_stopped
 from etcdops.recovery.store.archive.segments import RELEASE
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.witnesses import AuthWitness, Contradiction, Witness
+from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
 
 T = TypeVar("T")
 
@@ -55,13 +55,13 @@ class PlanReplay:
 
     def save(self) -> SavedData:
         """The cluster at the end of the plan, as a real etcd makes it."""
-        return self.by_etcd(self._save)
+        return self.replay_with_etcd(self._save)
 
     def _save(self, wal: WalReplay[EtcdReplayer]) -> SavedData:
         end = self._plan.end
-        self.go_to_end(wal)
+        self.advance_to_end(wal)
         path = self._executor.backups.work / f"revision-{wal.revision}.db"
-        saved = wal.replayer.save(path, goes_on=not end.is_end)
+        saved = wal.replayer.save(path, keep_running=not end.is_end)
         saved = replace(saved, last_entry=wal.next_entry - 1)
         self.confirm(wal)
         base = wal.base and wal.base.info
@@ -77,31 +77,33 @@ class PlanReplay:
             )
         return saved
 
-    def by_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
+    def replay_with_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
         """For all that a cluster gets, or a test restore judges. ``work`` may be called
         again."""
-        with self._recording(needs_witnesses=True) as recording:
-            sites = self._executor.sites
-            return replay.by_etcd(
-                sites, recording, work, trusts_wal=self._run.trusts_wal
+        with self._replay_input(needs_witnesses=True) as replay_input:
+            locator = self._executor.locator
+            return replay.replay_with_etcd(
+                locator, replay_input, work, trusts_wal=self._run.trusts_wal
             )
 
-    def to_look(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
+    def replay_for_inspection(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
         """For what is only shown. ``work`` may be called again."""
-        with self._recording(needs_witnesses=not self._later) as recording:
-            return replay.to_look(self._executor.sites, recording, work)
+        with self._replay_input(needs_witnesses=not self._later) as replay_input:
+            return replay.replay_for_inspection(
+                self._executor.locator, replay_input, work
+            )
 
     @property
     def trouble(self) -> str:
         """At the end of the WAL: why later writes may be missing, or ''."""
         return self._reader.trouble
 
-    def go_to_end(self, wal: WalReplay[Replayer]) -> None:
+    def advance_to_end(self, wal: WalReplay[Replayer]) -> None:
         """``PlanFailed`` if the WAL does not lead to the end of the plan."""
         end = self._plan.end
-        wal.go_to(end.revision, end.entry)
+        wal.advance_to(end.revision, end.entry)
         if end.is_end and wal.next_entry > end.entry:
-            wal.require(Witness(end.time, end.revision))
+            wal.require_revision(Witness(end.time, end.revision))
         elif end.is_end or wal.revision < end.revision < END:
             gap = self._reader.gap_after(wal.revision)
             raise PlanFailed(Damage(gaps=[gap]), self._reader.errors)
@@ -114,8 +116,8 @@ class PlanReplay:
         if not self._plan.end.is_end:
             wal.confirm(self._later)
         ui = self._run.ui
-        if wal.contradiction:
-            ui.warn(f"the result may be wrong: {wal.contradiction.message}")
+        if wal.mismatch:
+            ui.warn(f"the result may be wrong: {wal.mismatch.message}")
             return
         witnesses = wal.witnesses
         plan = self._plan
@@ -123,11 +125,11 @@ class PlanReplay:
         verdict = witnesses.verdict(
             revision, partial(revision_times.time_of, known=known)
         )
-        is_confirmed = witnesses.proof or witnesses.proven.revision >= revision
+        is_confirmed = witnesses.evidence or witnesses.verified.revision >= revision
         (ui.line if is_confirmed else ui.warn)(verdict)
 
     @contextmanager
-    def _recording(self, *, needs_witnesses: bool) -> Iterator[Recording]:
+    def _replay_input(self, *, needs_witnesses: bool) -> Iterator[ReplayInput]:
         timeline = self._plan.timeline
         base = self._plan.base
         releases = self._archive.releases
@@ -138,7 +140,7 @@ class PlanReplay:
             filter(RELEASE.fullmatch, nearest), self._run.config.cluster.version
         )
         members = base.members if base else self._run.config.members
-        recording = Recording(
+        replay_input = ReplayInput(
             self._base,
             release,
             partial(self._entries, needs_witnesses),
@@ -146,11 +148,11 @@ class PlanReplay:
             releases,
             has_one_member=len(members) == 1,
         )
-        self._run.ui.step(f"Replay the WAL since {recording.origin}")
+        self._run.ui.step(f"Replay the WAL since {replay_input.origin}")
         try:
-            yield recording
-        except Contradiction as contradiction:
-            contradiction.hint = self._advice(contradiction.held.revision)
+            yield replay_input
+        except ReplayMismatch as mismatch:
+            mismatch.hint = self._mismatch_hint(mismatch.last_good.revision)
             raise
 
     def _entries(self, needs_witnesses: bool, first: int) -> Iterator[WalEntry | None]:
@@ -173,19 +175,19 @@ class PlanReplay:
             witnesses.append(witness_of(self._later.manifest))
         return witnesses
 
-    def _advice(self, held: int) -> str:
+    def _mismatch_hint(self, last_good: int) -> str:
         run = self._run
         has_several = len(self._executor.catalog.timelines) > 1
         timeline = self._plan.timeline.id if has_several else ""
-        back = command_for(AtRevision(held, timeline=timeline))
+        restore_command = restore_command_for(AtRevision(last_good, timeline=timeline))
         if run.task in ("restore", "recover"):
             return (
-                f"to go back to that point: {back}; to take what the WAL gives,"
+                f"to go back to that point: {restore_command}; to take what the WAL gives,"
                 f" although it may be wrong: `{run.command} --trust-wal`"
             )
         return (
             "while the cluster runs, compare its members and make a new backup:"
-            f" `inv check-data`; `inv backup`; to go back to that point: {back}"
+            f" `inv check-data`; `inv backup`; to go back to that point: {restore_command}"
         )
 
 
@@ -203,7 +205,7 @@ def witness_of(backup: Manifest) -> Witness:
 
 def _releases_of(timeline: Timeline) -> dict[int, str]:
     """Which release ran from which entry on, as backups and members tell it."""
-    releases = {entry_of(one) + 1: one.etcd_version for one in timeline.bases}
+    releases = {entry_of(backup) + 1: backup.etcd_version for backup in timeline.bases}
     for view in timeline.running.values():
         if view.status:
             releases[view.status.applied + 1] = view.status.version

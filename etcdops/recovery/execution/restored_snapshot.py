@@ -14,19 +14,22 @@ from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.users import Users
 from etcdops.output import count, printable
-from etcdops.recovery.execution.executor import Executor, has_keys_of
+from etcdops.recovery.execution.executor import Executor, history_includes
 from etcdops.recovery.execution.latest import (
     explaining_refusals,
     plan_latest,
-    warn_of_doubts,
+    warn_if_stale_or_foreign,
 )
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.member_wal import FOREVER
-from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_left_out
+from etcdops.recovery.plan.omitted_writes import (
+    omitted_write_reasons,
+    skipped_backup_warnings,
+)
 from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.recovery_target import EndOfWal, Wanted
+from etcdops.recovery.plan.recovery_target import EndOfWal, PointTarget
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdFailed
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import WalReplay
@@ -37,28 +40,28 @@ from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import RevisionTime
-from etcdops.recovery.store.witnesses import Contradiction
+from etcdops.recovery.store.witnesses import ReplayMismatch
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 
-MOST_TIMES = 5000  # records in a manifest, whose size is limited
+MAX_REVISION_TIMES = 5000  # records in a manifest, whose size is limited
 NEARLY_FULL = 0.8  # of the quota
 
 
-def snapshot_at(backups: Backups, target: Wanted) -> Snapshot:
+def snapshot_at(backups: Backups, target: PointTarget) -> Snapshot:
     """All of the cluster as it was at a time or right after a revision."""
     executor = Executor.with_hosts(backups, target.timeline)
     while True:
         with executor.attempt():
             snapshot = _at_point(executor, executor.plan(target))
             break
-    _show_left_out(executor, snapshot, backups.run.ui.line)
+    _show_omitted_writes(executor, snapshot, backups.run.ui.line)
     return snapshot
 
 
 def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
     """One snapshot without any WAL, after a warning of what that leaves out."""
-    _show_left_out(Executor.of_store(backups), snapshot, backups.run.ui.warn)
+    _show_omitted_writes(Executor.of_store(backups), snapshot, backups.run.ui.warn)
     return snapshot
 
 
@@ -73,20 +76,20 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
                 snapshot = _at_end(executor, plan_latest(executor, target))
                 break
     assert snapshot.manifest  # it is from the store
-    for why in backups_passed_over(executor.stored, snapshot.manifest):
+    for why in skipped_backup_warnings(executor.stored, snapshot.manifest):
         run.ui.warn(why)
-    warn_of_doubts(backups, snapshot.name, snapshot.manifest)
-    _show_left_out(executor, snapshot, run.ui.warn)
+    warn_if_stale_or_foreign(backups, snapshot.name, snapshot.manifest)
+    _show_omitted_writes(executor, snapshot, run.ui.warn)
     return snapshot
 
 
-def _show_left_out(
+def _show_omitted_writes(
     executor: Executor, snapshot: Snapshot, show: Callable[[str], None]
 ) -> None:
     catalog = executor.stored
     manifest = snapshot.manifest
     id_ = manifest.cluster_id if manifest else "unknown"
-    for reason in writes_left_out(
+    for reason in omitted_write_reasons(
         catalog, id_, snapshot.info.revision, executor.damage
     ):
         show(reason.text)
@@ -100,7 +103,7 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     if plan.replays:
         saved = _within_quota(executor, PlanReplay(executor, plan).save())
         name = _name_at_end(plan.base.name, saved)
-        snapshot = _described(name, saved, plan.base, plan.end.time)
+        snapshot = _build_snapshot(name, saved, plan.base, plan.end.time)
     else:
         snapshot = executor.fetch(plan.base)
     if plan.end.is_end and plan.end.time > plan.base.taken:
@@ -118,8 +121,8 @@ def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
     quota = quota_in_config(executor.backups.run.config.cluster.all_settings)
     if not quota or saved.info.size < NEARLY_FULL * quota:
         return saved
-    snapshot = _described(saved.path.name, saved, None, None)
-    with editing(executor.sites, snapshot, saved.release) as editor:
+    snapshot = _build_snapshot(saved.path.name, saved, None, None)
+    with edit_snapshot(executor.locator, snapshot, saved.release) as editor:
         editor.drop_history()
         return replace(editor.save(saved.path), last_entry=saved.last_entry)
 
@@ -137,29 +140,35 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
         raise
     except OpsError as why:
         # One of the two is wrong. Only the user can say that it is the WAL.
-        differs = isinstance(why, Contradiction)
-        has_keys = later and has_keys_of(later, end.revision)
+        differs = isinstance(why, ReplayMismatch)
+        has_keys = later and history_includes(later, end.revision)
         if not later or not has_keys or (differs and not executor.named):
             raise
-        saved = _without_wal(executor, end.revision, later, why)
-    executor.warn_of_old_timeline(plan)
-    run.ui.line(f"back to {end.words}")
+        saved = _rewind_keys(executor, end.revision, later, why)
+    executor.warn_if_old_timeline(plan)
+    run.ui.line(f"back to {end.description}")
     if later:
-        for change in later_changes(*map(snapshots.users_in, (saved.path, later.path))):
+        for change in describe_auth_changes(
+            *map(snapshots.users_in, (saved.path, later.path))
+        ):
             run.ui.line(f"taken back: {printable(change)}")
-    source = later.manifest if later else plan.base or _manifest_of(run, plan.timeline)
+    source = (
+        later.manifest
+        if later
+        else plan.base or _placeholder_manifest(run, plan.timeline)
+    )
     known = plan.timeline.times([plan.later] if plan.later else [])
     taken = end.time or revision_times.time_of(end.revision, known)
     origin = executor.named.name if executor.named else run.config.cluster.name
     # a recorded entry may be a write later than the revision of the plan
     name = f"{origin} at revision {saved.info.revision}"
-    snapshot = _described(name, saved, source, taken)
+    snapshot = _build_snapshot(name, saved, source, taken)
     # It has a SHA-256 now, but damage in a database without one may have come along.
     raw = later is not None and later.info.raw
     return replace(snapshot, info=replace(snapshot.info, raw=raw))
 
 
-def _without_wal(
+def _rewind_keys(
     executor: Executor, revision: int, later: Snapshot, why: OpsError
 ) -> SavedData:
     """The keys of a revision with the users and leases of ``later``."""
@@ -170,7 +179,7 @@ def _without_wal(
     # the cluster may drop this history at any time
     if manifest and is_new and not run.dry_run:
         backups.repository.add_rescue(later.path, manifest)
-    saved, short_lived = rewind(executor.sites, later, revision)
+    saved, short_lived = rewind(executor.locator, later, revision)
     when = time_args.show(manifest.taken) if manifest else later.name
     run.ui.warn(
         f"only the keys go back; users, roles, passwords and leases are those of"
@@ -185,15 +194,15 @@ def _without_wal(
     return _within_quota(executor, saved)
 
 
-def later_changes(then: Users, later: Users) -> list[str]:
+def describe_auth_changes(earlier: Users, later: Users) -> list[str]:
     """What has happened to users and roles in between, such as 'user anna was added'.
 
     Passwords are not compared: etcd 3.4 hashes each with another salt on each member.
     """
     changes = []
     for kind, old, new in (
-        ("user", then.users, later.users),
-        ("role", then.roles, later.roles),
+        ("user", earlier.users, later.users),
+        ("role", earlier.roles, later.roles),
     ):
         for name in sorted({*old, *new}):
             what = (
@@ -211,7 +220,11 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
     """
     run = executor.backups.run
     timeline = executor.catalog.timeline(id_)
-    known = [one for one in timeline.times(timeline.backups[-1:]) if one.time < FOREVER]
+    known = [
+        revision_time
+        for revision_time in timeline.times(timeline.backups[-1:])
+        if revision_time.time < FOREVER
+    ]
     written = [wal.written for _, wal in timeline.wals]
     written += [record.time for record in known[-1:]]
 
@@ -219,11 +232,11 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
         replay: PlanReplay, wal: WalReplay[EtcdReplayer]
     ) -> tuple[str, SavedData]:
         if survivor:
-            wal.go_to(survivor.info.revision)
+            wal.advance_to(survivor.info.revision)
             wal.compare(survivor)
-        replay.go_to_end(wal)
+        replay.advance_to_end(wal)
         replay.confirm(wal)
-        _warn_of_lost_writes(run, wal.revision, replay.trouble, known)
+        _warn_about_lost_writes(run, wal.revision, replay.trouble, known)
         saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
         return _name_at_end(wal.origin, saved), saved
 
@@ -231,15 +244,15 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
         with executor.attempt():
             plan = executor.plan(EndOfWal(timeline))
             replay = PlanReplay(executor, plan)
-            name, saved = replay.by_etcd(partial(to_end, replay))
+            name, saved = replay.replay_with_etcd(partial(to_end, replay))
             break
-    source = plan.base or _manifest_of(run, timeline)
-    times = revision_times.as_lines(known[-MOST_TIMES:])
+    source = plan.base or _placeholder_manifest(run, timeline)
+    times = revision_times.format_records(known[-MAX_REVISION_TIMES:])
     source = source.model_copy(update={"times": times})
-    return _described(name, _within_quota(executor, saved), source, max(written))
+    return _build_snapshot(name, _within_quota(executor, saved), source, max(written))
 
 
-def _warn_of_lost_writes(
+def _warn_about_lost_writes(
     run: Run, revision: int, trouble: str, known: Sequence[RevisionTime]
 ) -> None:
     if trouble:
@@ -255,8 +268,8 @@ def _name_at_end(origin: str, saved: SavedData) -> str:
     return f"{origin} with the WAL up to revision {saved.info.revision}"
 
 
-def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
-    """For what only the WAL has given; ``_described`` adds the rest."""
+def _placeholder_manifest(run: Run, timeline: Timeline) -> Manifest:
+    """For what only the WAL has given; ``_build_snapshot`` adds the rest."""
     cluster = run.config.cluster
     scheme = "https" if cluster.tls else "http"
     return Manifest(
@@ -269,7 +282,7 @@ def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
         revision=0,
         # by their addresses, later runs know it for a backup of this cluster
         members=tuple(
-            RecordedMember("0", member.name, (member.for_peers.url(scheme),))
+            RecordedMember("0", member.name, (member.peer_endpoint.url(scheme),))
             for member in run.config.members
         ),
         size=0,
@@ -280,12 +293,12 @@ def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
     )
 
 
-def rewritten(snapshot: Snapshot, saved: SavedData) -> Snapshot:
+def edited_snapshot(snapshot: Snapshot, saved: SavedData) -> Snapshot:
     """What was ``saved`` after a change of ``snapshot``."""
-    return _described(snapshot.name, saved, snapshot.manifest, None)
+    return _build_snapshot(snapshot.name, saved, snapshot.manifest, None)
 
 
-def _described(
+def _build_snapshot(
     name: str, saved: SavedData, source: Manifest | None, taken: datetime | None
 ) -> Snapshot:
     """The new snapshot, with a manifest if its ``source`` has one."""

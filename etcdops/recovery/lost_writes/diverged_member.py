@@ -12,9 +12,9 @@ from itertools import takewhile
 from pathlib import Path
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, OpsError, Reason, cause, raise_local
+from etcdops.errors import HostsFailed, OpsError, Reason, cause, raise_local_error
 from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
-from etcdops.formats.etcd.why_unhealthy import is_no_member
+from etcdops.formats.etcd.why_unhealthy import is_non_member
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.output import count
 from etcdops.recovery.plan.member_wal import WALS, MemberWal
@@ -22,15 +22,15 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.workspace import workspace
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
 # The kinds of requests that a client misses if they are lost begin so.
 WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
 READS = (" get", " list")
-FILES = 3  # of a member's WAL, in which its newest writes are searched
-GIVE_UP = (
+MAX_FILES_SEARCHED = 3  # of a member's WAL, in which its newest writes are searched
+DISCARD_DATA_HINT = (
     "or, if nobody needs these writes, on that host: `systemctl stop etcd`;"
     f" `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
@@ -43,16 +43,16 @@ def warn(run: Run, names: Collection[str]) -> None:
     the members ``names`` have more."""
     if not names:
         return
-    views = ask_members(run, queries="health status", also=[WALS])
+    views = query_members(run, queries="health status", also=[WALS])
     for reason in filter(None, (find(run, views, name) for name in names)):
         run.ui.warn(str(reason))
 
 
-def of_former_members(run: Run, views: Views) -> Iterator[Reason]:
+def find_in_former_members(run: Run, views: Views) -> Iterator[Reason]:
     """The writes of members that the cluster has thrown out, as force-new-cluster
     does."""
     for name in views:
-        if not is_no_member(name, _serving(views, name)):
+        if not is_non_member(name, _serving(views, name)):
             continue
         try:
             yield from filter(None, [find(run, views, name)])
@@ -64,7 +64,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
     """Compare the WAL of ``name`` with those of the members that serve. The ``views``
     have the answers to ``WALS``."""
     wal = _own_wal(views, name)
-    if not wal or views[name].waits_for_disk or _serves_with_all(views, name):
+    if not wal or views[name].waits_for_disk or _shares_leader(views, name):
         return None
     timeline = _timeline(views, name, wal)
     if not timeline.running:
@@ -75,23 +75,23 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
                 name, partial(_newest_writes, run, wal=wal, work=work)
             )
         except HostsFailed as error:  # it may be replaced for just this reason
-            raise_local(error.reasons)
+            raise_local_error(error.reasons)
             run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
             return None
-        lacking = _lacking(run, timeline, work, writes) if writes else 0
-    if not lacking:
+        missing = _count_missing(run, timeline, work, writes) if writes else 0
+    if not missing:
         return None
     return Reason(
         "writes are missing in the cluster, and its data may be all that is left of"
-        f" them: its WAL has {count(lacking, 'acknowledged write')} or more that the"
+        f" them: its WAL has {count(missing, 'acknowledged write')} or more that the"
         " cluster lacks",
         "to continue with its data, after saving the cluster's data in a backup:"
-        f" `inv restore {name}`; {GIVE_UP}",
+        f" `inv restore {name}`; {DISCARD_DATA_HINT}",
         name,
     )
 
 
-def is_of_older_cluster(views: Views, name: str) -> bool:
+def is_from_older_cluster(views: Views, name: str) -> bool:
     """Whether its data is from before a restore or a recovery."""
     wal = _own_wal(views, name)
     if not wal or not _serving(views, name):
@@ -106,11 +106,11 @@ def _own_wal(views: Views, name: str) -> MemberWal | None:
 
 def _serving(views: Views, name: str) -> Views:
     """The other members that have a quorum."""
-    silent = [other for other, view in views.items() if not view.has_quorum]
-    return views.without([name, *silent, *views.errors])
+    no_quorum = [other for other, view in views.items() if not view.has_quorum]
+    return views.without([name, *no_quorum, *views.errors])
 
 
-def _serves_with_all(views: Views, name: str) -> bool:
+def _shares_leader(views: Views, name: str) -> bool:
     own = views[name].status
     leaders = {status.leader for status in statuses_of(_serving(views, name)).values()}
     return views[name].has_quorum and own is not None and leaders == {own.leader}
@@ -130,7 +130,7 @@ def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
 def _newest_writes(run: Run, host: Host, wal: MemberWal, work: Path) -> Writes:
     """The committed writes in the newest file of the WAL that has any. Entries that are
     not committed do not count: a new leader may replace them."""
-    for file in reversed(wal.files[-FILES:]):
+    for file in reversed(wal.files[-MAX_FILES_SEARCHED:]):
         require_free_space(work, FILE_SIZE)
         path = work / "own.wal"
         fetch_wal_file(run.ui, host, wal, file.number, path)
@@ -151,19 +151,21 @@ def _writes_in(entries: Iterable[WalEntry]) -> Writes:
     }
 
 
-def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
+def _count_missing(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
     """How many of ``writes`` the WALs of the cluster are known to lack."""
     last = max(writes)
-    chain = WalReader(run, timeline, work, last)
-    entry = next(chain.entries(), None)
+    reader = WalReader(run, timeline, work, last)
+    entry = next(reader.entries(), None)
     if entry and hash(entry.data) == writes[last]:
         return 0
-    if not entry and (chain.trouble or not timeline.wals):
+    if not entry and (reader.trouble or not timeline.wals):
         run.ui.line("no other WAL reaches back to its last write: only revisions count")
         return 0
-    begin = min(wal.files[0].first_entry for _, wal in timeline.wals)
-    chain = WalReader(run, timeline, work, max(min(writes), begin))
-    theirs = _writes_in(takewhile(lambda entry: entry.index <= last, chain.entries()))
-    end = chain.next_entry if chain.trouble else last + 1  # a gap ends the count
-    known = [index for index in writes if begin <= index < end]
-    return max(1, sum(theirs.get(index) != writes[index] for index in known))
+    start = min(wal.files[0].first_entry for _, wal in timeline.wals)
+    reader = WalReader(run, timeline, work, max(min(writes), start))
+    cluster_writes = _writes_in(
+        takewhile(lambda entry: entry.index <= last, reader.entries())
+    )
+    end = reader.next_entry if reader.trouble else last + 1  # a gap ends the count
+    known = [index for index in writes if start <= index < end]
+    return max(1, sum(cluster_writes.get(index) != writes[index] for index in known))

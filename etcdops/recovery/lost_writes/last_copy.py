@@ -8,11 +8,11 @@ from etcdops.errors import OpsError, Reason, Refused
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
 
-def refuse_to_set_aside(run: Run, name: str) -> str:
+def refuse_if_last_copy(run: Run, name: str) -> str:
     """``Refused`` if only the member ``name`` has some writes of this cluster.
 
     If its data is from before a restore or recovery, and has writes that no backup has,
@@ -20,11 +20,11 @@ def refuse_to_set_aside(run: Run, name: str) -> str:
     """
     with open_repository(run) as repository:
         _refuse(_after_rollback(repository, name))
-        views = ask_members(run, queries="health status", also=[WALS])
+        views = query_members(run, queries="health status", also=[WALS])
         _refuse(diverged_member.find(run, views, name))
-        if not diverged_member.is_of_older_cluster(views, name):
+        if not diverged_member.is_from_older_cluster(views, name):
             return ""
-        loss = _beyond_backups(repository, name)
+        loss = _writes_without_backup(repository, name)
     if loss:
         run.ui.warn(loss)
     return loss
@@ -43,11 +43,11 @@ def _refuse(reason: Reason | None) -> None:
 def _after_rollback(repository: Repository, name: str) -> Reason | None:
     """The cluster lacks writes that the data of this member may have."""
     run = repository.run
-    views = ask_members(run, queries="health status", also=rollback.PROBES)
+    views = query_members(run, queries="health status", also=rollback.PROBES)
     view = views.get(name)
-    if not view or (view.has_quorum and not rollback.of_members_ahead(views)):
+    if not view or (view.has_quorum and not rollback.members_ahead(views)):
         return None  # its host cannot be changed now, or it has the same as the others
-    answers = rollback.read_data(run, [name])
+    answers = rollback.read_data_marks(run, [name])
     data = answers.get(name)
     # an etcd that hangs does not tell what it has
     if not (data or view.hangs or answers.errors):
@@ -59,20 +59,20 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
     reason = missing.reason
     return Reason(
         f"its data may be all that is left of them: {reason.message}",
-        f"{reason.hint}; {diverged_member.GIVE_UP}; then the same command again",
+        f"{reason.hint}; {diverged_member.DISCARD_DATA_HINT}; then the same command again",
         name,
     )
 
 
-def _beyond_backups(repository: Repository, name: str) -> str:
+def _writes_without_backup(repository: Repository, name: str) -> str:
     """What the data of an older cluster has beyond its newest backup; '' if nothing."""
-    data = rollback.read_data(repository.run, [name]).get(name)
+    data = rollback.read_data_marks(repository.run, [name]).get(name)
     if not data:
         return ""
     saved = 0
     with suppress(OpsError):
-        backups = map(rollback.of_backup, repository.manifests())
-        ours = (one.revision for one in backups if one.cluster_id == data.cluster_id)
+        backups = map(rollback.mark_from_backup, repository.manifests())
+        ours = (mark.revision for mark in backups if mark.cluster_id == data.cluster_id)
         saved = max(ours, default=0)
     if data.revision <= saved:
         return ""

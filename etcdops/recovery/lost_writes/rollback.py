@@ -17,18 +17,18 @@ from etcdops import host_scripts
 from etcdops.errors import HostError, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
-from etcdops.host_results import Answers
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.host_results import HostResults
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.last_seen import FellBehind, LastBackup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.snapshots.take_snapshot import DATABASE_SIZE
 from etcdops.recovery.store.manifest import Manifest, by_age
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host, Limit, seconds_for
+from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
 
 # Seconds to read the database of a member that does not run: for a look at the cluster,
 # and before that data is given up. In the second case a large database gets more.
@@ -41,27 +41,27 @@ class ClusterRollback:
     """The cluster is at ``revision``, and was at that of ``furthest`` before."""
 
     revision: int
-    furthest: Reached
+    furthest: HighWaterMark
     command: str  # brings back most of the missing writes; '' if there is no backup
 
     @property
     def reason(self) -> Reason:
         before = f"{self.furthest.revision} before ({self.furthest.source})"
-        fall = f"the cluster is at revision {self.revision}, but was at {before}"
+        description = f"the cluster is at revision {self.revision}, but was at {before}"
         if since := self.furthest.behind_since:
-            fall = (
+            description = (
                 f"the cluster was at revision {before}, and had fallen behind that on"
                 f" {since:%F %H:%M} UTC"
             )
         return Reason(
             "writes are missing, because old data has come back, for example after a"
-            f" VM snapshot rollback: {fall}",
+            f" VM snapshot rollback: {description}",
             self.command or "look for a backup from before: `inv snapshot.list`",
         )
 
 
-def of_backup(backup: Manifest) -> Reached:
-    return Reached(
+def mark_from_backup(backup: Manifest) -> HighWaterMark:
+    return HighWaterMark(
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
@@ -79,20 +79,20 @@ def _scheduled(views: Mapping[str, View]) -> list[Manifest]:
     return [schedule.newest for schedule in schedules if schedule.newest]
 
 
-def _parse_record(report: Report) -> Reached | None:
+def _parse_record(report: Report) -> HighWaterMark | None:
     """A host reports '17215778106634974307 211', and perhaps the time since when the
     cluster is behind that."""
     cluster, revision, since, *_ = [*report.get("reached", "").split(), "", "", ""]
     if not (cluster.isdigit() and revision.isdigit()):
         return None
-    return Reached(int(cluster), int(revision), "", optional_time(since))
+    return HighWaterMark(int(cluster), int(revision), "", optional_time(since))
 
 
 RECORD = Probe(_parse_record, host_scripts.HIGHEST_REVISION)
 PROBES = (SCHEDULE, RECORD)  # what ``find`` reads in the views
 
 
-def of_records(views: Mapping[str, View]) -> list[Reached]:
+def marks_from_records(views: Mapping[str, View]) -> list[HighWaterMark]:
     """How far each host has seen the cluster come."""
     return [
         replace(record, source=f"record of {name}")
@@ -101,8 +101,8 @@ def of_records(views: Mapping[str, View]) -> list[Reached]:
     ]
 
 
-def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
-    return Reached(
+def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
+    return HighWaterMark(
         cluster_id,
         revision,
         f"data of {name}",
@@ -113,7 +113,7 @@ def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
     )
 
 
-def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
+def members_ahead(views: Mapping[str, View]) -> dict[str, HighWaterMark]:
     """By name, the members that have changes which others lack, although these have
     applied as much of the log.
 
@@ -131,57 +131,63 @@ def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
         )
 
     return {
-        name: _of_data(name, status.cluster_id, status.revision)
+        name: _mark_from_data(name, status.cluster_id, status.revision)
         for name, status in statuses.items()
         if any(is_ahead(status, other) for other in statuses.values())
     }
 
 
 def compare(
-    views: Mapping[str, View], reached: Sequence[Reached], own: Iterable[Manifest] = ()
+    views: Mapping[str, View],
+    reached: Sequence[HighWaterMark],
+    own: Iterable[Manifest] = (),
 ) -> ClusterRollback | None:
     """None if the cluster is as far as it has ever been, or if nobody can tell: without
     a quorum, the members that are away may have the rest.
 
     ``own``: the backups of this cluster, whatever id it had.
     """
-    ahead = of_members_ahead(views)
+    ahead = members_ahead(views)
     now: dict[int, int] = {}
     for name, view in views.items():
         if view.has_quorum and view.status and name not in ahead:
             id_ = view.status.cluster_id
             now[id_] = max(view.status.revision, now.get(id_, 0))
     behind = [
-        one
-        for one in reached
-        if one.cluster_id in now
-        and (one.behind_since or one.revision > now[one.cluster_id])
+        mark
+        for mark in reached
+        if mark.cluster_id in now
+        and (mark.behind_since or mark.revision > now[mark.cluster_id])
     ]
     if not behind:
         return None
     furthest = max(behind, key=attrgetter("revision"))
     revision = now[furthest.cluster_id]
-    furthest = replace(furthest, fell_to=max(one.fell_to for one in behind))
+    furthest = replace(furthest, fell_to=max(mark.fell_to for mark in behind))
 
-    def has_missing_writes(one: Reached) -> bool:
-        if one.taken and furthest.was_lost_with(one.taken, one.revision):
+    def has_missing_writes(mark: HighWaterMark) -> bool:
+        if mark.taken and furthest.covers_lost_writes(mark.taken, mark.revision):
             return True
-        return one.revision > revision or one.revision == furthest.revision
+        return mark.revision > revision or mark.revision == furthest.revision
 
     useful = [
-        one
-        for one in reached
-        if one.command
-        and one.cluster_id == furthest.cluster_id
-        and has_missing_writes(one)
+        mark
+        for mark in reached
+        if mark.command
+        and mark.cluster_id == furthest.cluster_id
+        and has_missing_writes(mark)
     ]
-    newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
+    newest = max(
+        useful, key=lambda mark: (mark.revision, bool(mark.taken)), default=None
+    )
     if not newest or newest.taken:  # what a member has now is newer than any backup
-        newest = _under_later_id(newest or furthest, own) or newest
+        newest = _newer_backup_with_other_id(newest or furthest, own) or newest
     return ClusterRollback(revision, furthest, newest.command if newest else "")
 
 
-def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
+def _newer_backup_with_other_id(
+    best: HighWaterMark, own: Iterable[Manifest]
+) -> HighWaterMark | None:
     """The newest backup with another id, if it is newer than ``best``.
 
     A restore gives the cluster a new id. But the old id comes back with old data, and
@@ -191,26 +197,26 @@ def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
     later = [
         backup
         for backup in own
-        if of_backup(backup).cluster_id != best.cluster_id
+        if mark_from_backup(backup).cluster_id != best.cluster_id
         and (
             backup.taken > best.taken if best.taken else backup.revision > best.revision
         )
     ]
-    return of_backup(max(later, key=by_age)) if later else None
+    return mark_from_backup(max(later, key=by_age)) if later else None
 
 
 def find(
     repository: Repository,
     views: Views,
     backups: Sequence[Manifest] = (),
-    read: Mapping[str, Reached | None] = {},
+    read: Mapping[str, HighWaterMark | None] = {},
 ) -> ClusterRollback | None:
     """Compare the cluster with its ``backups``, the last one that this machine has
     made, the hosts' records, the data of members that do not serve, and what an earlier
     run has found.
 
     ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
-    read only if writes seem to be missing. ``read``: what ``read_data`` has
+    read only if writes seem to be missing. ``read``: what ``read_data_marks`` has
     said already.
     """
     run = repository.run
@@ -218,28 +224,28 @@ def find(
     seen = FellBehind.read(run.config)
     known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
     reached = [
-        *of_records(views),
-        *of_members_ahead(views).values(),
+        *marks_from_records(views),
+        *members_ahead(views).values(),
         *filter(None, read.values()),
-        *_silent_members(run, views, read),
+        *_unresponsive_member_marks(run, views, read),
         *([seen.furthest] if seen else []),
     ]
-    if not compare(views, [*map(of_backup, known), *reached]):
+    if not compare(views, [*map(mark_from_backup, known), *reached]):
         return None
     # The cluster may have come that far only after its members were asked. After a
     # successful health check, a member has everything from before that.
-    ask_members(run, list(views))
+    query_members(run, list(views))
     if not backups:
         with suppress(OpsError):
             known += repository.manifests()
-    reached = [*map(of_backup, known), *reached]
+    reached = [*map(mark_from_backup, known), *reached]
     own = [
         backup
         for backup in known
         if (backup.cluster, backup.purpose) == (run.config.cluster.name, "backup")
         and backup.addresses & run.config.peer_hosts
     ]
-    missing = compare(ask_members(run, list(views)), reached, own)
+    missing = compare(query_members(run, list(views)), reached, own)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)
     return missing
@@ -250,27 +256,29 @@ def _remember(run: Run, missing: ClusterRollback) -> None:
     furthest = replace(missing.furthest, command="")
     if not furthest.behind_since:
         furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
-    FellBehind(furthest=furthest).try_to_write(run.config)
+    FellBehind(furthest=furthest).try_write(run.config)
 
 
-def _silent_members(run: Run, views: Views, read: Collection[str]) -> list[Reached]:
+def _unresponsive_member_marks(
+    run: Run, views: Views, read: Collection[str]
+) -> list[HighWaterMark]:
     names = [name for name, view in views.items() if not (view.status or name in read)]
     if not names or not has_quorum(views):
         return []
-    return [*filter(None, read_data(run, names, QUICK_SECONDS).values())]
+    return [*filter(None, read_data_marks(run, names, QUICK_SECONDS).values())]
 
 
-def read_data(
+def read_data_marks(
     run: Run, names: Sequence[str], seconds: int = 0
-) -> Answers[Reached | None]:
-    """``data_of`` these members. Warns of each one for which that stays unknown."""
-    answers = run.fleet.try_all(lambda host: data_of(host, seconds), names)
+) -> HostResults[HighWaterMark | None]:
+    """``read_data_mark`` these members. Warns of each one for which that stays unknown."""
+    answers = run.fleet.try_all(lambda host: read_data_mark(host, seconds), names)
     for error in answers.errors.values():
         run.ui.warn(f"{error}, so it is unknown whether only it has some writes")
     return answers
 
 
-def data_of(host: Host, seconds: int = 0) -> Reached | None:
+def read_data_mark(host: Host, seconds: int = 0) -> HighWaterMark | None:
     """How far the data of the member on ``host`` goes, whether it serves or not; None
     if it has none that etcd can read.
 
@@ -278,9 +286,9 @@ def data_of(host: Host, seconds: int = 0) -> Reached | None:
     its database decides.
     """
     if not seconds:
-        seconds = READ_SECONDS + seconds_for(int(host.run(DATABASE_SIZE).stdout))
+        seconds = READ_SECONDS + timeout_for_size(int(host.run(DATABASE_SIZE).stdout))
     done = host.run_with_credentials(
-        host_scripts.DATA_REVISION, str(seconds), timeout=Limit(seconds)
+        host_scripts.DATA_REVISION, str(seconds), timeout=TimeoutPolicy(seconds)
     )
     values = Report(done.stdout)
     if not values.get("revision") and done.seconds >= seconds:
@@ -288,6 +296,6 @@ def data_of(host: Host, seconds: int = 0) -> Reached | None:
     try:
         # metrics may have it as 1.2e+06
         revision = int(float(values["revision"]))
-        return _of_data(host.name, int(values["cluster"], 16), revision)
+        return _mark_from_data(host.name, int(values["cluster"], 16), revision)
     except (KeyError, ValueError):
         return None

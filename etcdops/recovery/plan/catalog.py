@@ -15,15 +15,15 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_history import TimelineHistory, history_of
 from etcdops.recovery.plan.timeline_record import OVERLAP, TimelineRecord
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import ArchiveFile, is_stopped
-from etcdops.recovery.store.key_check import KeyFit
-from etcdops.recovery.store.manifest import FILE_NAME, Manifest, by_age, is_ahead
+from etcdops.recovery.store.key_check import KeyCheck
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest, by_age, is_future_dated
 from etcdops.recovery.store.revision_times import RevisionTime
 
 
@@ -37,8 +37,10 @@ class Listing:
     records: Sequence[TimelineRecord] = ()  # of the clusters with our name
     unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
     archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
-    keys: KeyFit = field(default_factory=KeyFit)
-    why_gone: str = ""  # the last backup of the control machine, if the store lacks it
+    keys: KeyCheck = field(default_factory=KeyCheck)
+    missing_backup_reason: str = (
+        ""  # the last backup of the control machine, if the store lacks it
+    )
     is_missing: bool = False  # its folder does not exist, and may not be mounted
     unsent: Sequence[TimelineRecord] = ()  # they wait on the control machine
     # why one of the ``unreadable`` backups may be whole: we may not read it
@@ -46,7 +48,9 @@ class Listing:
 
     def with_records(self, unsent: Iterable[TimelineRecord]) -> Listing:
         names = {record.name for record in self.records}
-        return replace(self, unsent=[one for one in unsent if one.name not in names])
+        return replace(
+            self, unsent=[record for record in unsent if record.name not in names]
+        )
 
     @property
     def unreadable_backups(self) -> list[RevisionTime]:
@@ -76,7 +80,7 @@ class Catalog:
     # For `latest`: ``history.chosen`` without the records that other folders lack
     chosen_in_store: Sequence[str] = ()
     from_future: Collection[str] = ()  # names of backups that are dated in the future
-    silent: Sequence[str] = ()  # the hosts that were asked, and did not answer
+    unresponsive: Sequence[str] = ()  # the hosts that were asked, and did not answer
 
     def timeline(self, id_: str) -> Timeline:
         return self.timelines.get(id_) or Timeline(id_)
@@ -104,8 +108,8 @@ class Catalog:
         """The oldest first. A timeline that is chosen again also gets the time in
         between, if its WAL has that."""
         periods: list[Period] = []
-        for timeline, begin, end in self._turns:
-            own = [n for n, one in enumerate(periods) if one.timeline is timeline]
+        for timeline, begin, end in self._chosen_periods:
+            own = [n for n, period in enumerate(periods) if period.timeline is timeline]
             if own and timeline.has_wal_between(periods[own[-1]].end, begin):
                 periods[own[-1] :] = [periods[own[-1]]._replace(end=end)]
             else:
@@ -113,12 +117,12 @@ class Catalog:
         return periods
 
     @cached_property
-    def _turns(self) -> list[Period]:
+    def _chosen_periods(self) -> list[Period]:
         """The oldest first. A timeline has no files from after it was replaced."""
-        begins = self._begins()
+        starts = self._switch_times()
         spans = [
             (id_, begin, end)
-            for (id_, begin), (_, end) in pairwise([*begins, ("", FOREVER)])
+            for (id_, begin), (_, end) in pairwise([*starts, ("", FOREVER)])
         ]
         replaced = {id_: end for id_, _, end in spans}
         replaced |= dict.fromkeys(self.history.chosen, FOREVER)
@@ -128,20 +132,24 @@ class Catalog:
     @property
     def followed(self) -> list[Timeline]:
         """The timelines that have ever been the chosen one, the newest first."""
-        newest_first = (turn.timeline for turn in reversed(self._turns))
+        newest_first = (period.timeline for period in reversed(self._chosen_periods))
         return list({timeline.id: timeline for timeline in newest_first}.values())
 
     @property
     def unchosen_running(self) -> list[Timeline]:
         """The timelines that run on the hosts instead of the chosen one."""
-        running = [one for one in self.timelines.values() if one.running]
-        return [] if any(self.history.accepts(one.id) for one in running) else running
+        running = [timeline for timeline in self.timelines.values() if timeline.running]
+        return (
+            []
+            if any(self.history.accepts(timeline.id) for timeline in running)
+            else running
+        )
 
     def addresses_of(self, id_: str) -> set[str]:
         """Those of its members: in its last backup, or else in its record."""
         if bases := self.timeline(id_).bases:
             return bases[-1].addresses
-        own = (one for one in self.history.records if one.cluster_id == id_)
+        own = (record for record in self.history.records if record.cluster_id == id_)
         return {address for record in own for address in record.addresses}
 
     def chosen_elsewhere(self, here: Collection[str]) -> dict[str, str]:
@@ -154,14 +162,14 @@ class Catalog:
             if own and here and own.isdisjoint(here)
         }
 
-    def _begins(self) -> list[tuple[str, datetime]]:
+    def _switch_times(self) -> list[tuple[str, datetime]]:
         """Which timeline became the chosen one when.
 
         The hosts decide that for the time of which the store knows nothing.
         """
         switches = self.history.switches if self.history.has_data else []
         recorded = {record.cluster_id for record in switches}
-        begins = [
+        starts = [
             (timeline.id, timeline.began)
             for timeline in sorted(self.timelines.values(), key=_by_recency)
             if timeline.id not in recorded
@@ -170,13 +178,13 @@ class Catalog:
         ]
         for record in switches:
             id_ = record.cluster_id
-            is_first = id_ not in dict(begins)
+            is_first = id_ not in dict(starts)
             first_known = self.timeline(id_).began if is_first else FOREVER
-            if begins and record.cause == "backup":  # both may have run side by side
-                replaced = self.timeline(begins[-1][0]).until(record.began)
+            if starts and record.cause == "backup":  # both may have run side by side
+                replaced = self.timeline(starts[-1][0]).until(record.began)
                 first_known = max(first_known, replaced.last_stored + OVERLAP)
-            begins.append((id_, min(record.began, first_known)))
-        return begins
+            starts.append((id_, min(record.began, first_known)))
+        return starts
 
 
 def _by_recency(timeline: Timeline) -> tuple[datetime, int, int]:
@@ -194,35 +202,37 @@ def catalog_of(
     stored = _by_timeline(backups, listing.archive)
     records = [*listing.records, *listing.unsent]
     recorded = {record.cluster_id for record in records}
-    named = {id_: one for id_, one in stored.items() if one.backups or id_ in recorded}
-    marks = {*config.peer_hosts, *filter(None, ids)}
-    unreadable = [one.time for one in listing.unreadable_backups if one.revision > 1]
-    history = history_of(records, named, marks, unreadable)
-    in_store = history_of(listing.records, named, marks, unreadable)
+    named = {
+        id_: item for id_, item in stored.items() if item.backups or id_ in recorded
+    }
+    identifiers = {*config.peer_hosts, *filter(None, ids)}
+    unreadable = [item.time for item in listing.unreadable_backups if item.revision > 1]
+    history = history_of(records, named, identifiers, unreadable)
+    in_store = history_of(listing.records, named, identifiers, unreadable)
     own = sorted(named.keys() & {record.cluster_id for record in history.records})
-    timelines = {id_: _keep_apart(named[id_]) for id_ in own}
-    from_future = {backup.name for backup in backups if is_ahead(backup, now)}
+    timelines = {id_: _resolve_rollback(named[id_]) for id_ in own}
+    from_future = {backup.name for backup in backups if is_future_dated(backup, now)}
     return Catalog(name, listing, history, timelines, in_store.chosen, from_future)
 
 
 def _by_timeline(
     backups: Iterable[Manifest], archive: Iterable[ArchiveFile]
 ) -> dict[str, Timeline]:
-    backups_of = defaultdict(list)
-    archive_of = defaultdict(list)
+    backups_by_id = defaultdict(list)
+    archive_by_id = defaultdict(list)
     for backup in sorted(backups, key=by_age):
-        backups_of[backup.cluster_id].append(backup)
+        backups_by_id[backup.cluster_id].append(backup)
     for file in sorted(archive):
-        archive_of[file.cluster_id].append(file)
-    ids = sorted({*backups_of, *archive_of})
-    return {id_: Timeline(id_, backups_of[id_], archive_of[id_]) for id_ in ids}
+        archive_by_id[file.cluster_id].append(file)
+    ids = sorted({*backups_by_id, *archive_by_id})
+    return {id_: Timeline(id_, backups_by_id[id_], archive_by_id[id_]) for id_ in ids}
 
 
 def with_hosts(
     catalog: Catalog,
     views: Mapping[str, View],
     on_hosts: Iterable[Manifest],
-    loss: Reached | None,
+    loss: HighWaterMark | None,
     now: datetime,
 ) -> Catalog:
     """The catalog with the members, their WAL, and the backups ``on_hosts``.
@@ -252,7 +262,7 @@ def with_hosts(
             wals=[(host, wal) for host, wal in wals if wal.cluster_id == id_],
             running={host: views[host] for host in running if running[host] == id_},
         )
-        timeline = _keep_apart(timeline)
+        timeline = _resolve_rollback(timeline)
         if loss and id_ == f"{loss.cluster_id:x}":
             timeline = _without_lost_writes(timeline, loss)
         if timeline.running or timeline.backups or timeline.wals:
@@ -261,7 +271,7 @@ def with_hosts(
     return replace(catalog, timelines=timelines)
 
 
-def _keep_apart(timeline: Timeline) -> Timeline:
+def _resolve_rollback(timeline: Timeline) -> Timeline:
     """After a VM snapshot rollback, the archive has other writes under the same
     numbers than the hosts and later backups. What the hosts have counts until it is
     replaced."""
@@ -269,8 +279,10 @@ def _keep_apart(timeline: Timeline) -> Timeline:
     if not end:
         return timeline
     # A later backup shows it even if no archiver has run since then.
-    has_less = any(timeline.went_back(end, one, OVERLAP) for one in timeline.bases)
-    if not (is_stopped(timeline.archive) or has_less):
+    has_rolled_back = any(
+        timeline.shows_rollback(end, base, OVERLAP) for base in timeline.bases
+    )
+    if not (is_stopped(timeline.archive) or has_rolled_back):
         return timeline
     if timeline.running or not all(wal.aside for _, wal in timeline.wals):
         return replace(timeline, archive=[])
@@ -278,7 +290,7 @@ def _keep_apart(timeline: Timeline) -> Timeline:
     return replace(timeline, backups=before, wals=[])
 
 
-def _without_lost_writes(timeline: Timeline, loss: Reached) -> Timeline:
+def _without_lost_writes(timeline: Timeline, loss: HighWaterMark) -> Timeline:
     since = loss.behind_since or FOREVER
     serving = {host for host, view in timeline.running.items() if view.has_quorum}
     return replace(
@@ -287,7 +299,7 @@ def _without_lost_writes(timeline: Timeline, loss: Reached) -> Timeline:
         backups=[
             backup
             for backup in timeline.backups
-            if not loss.was_lost_with(backup.taken, backup.revision)
+            if not loss.covers_lost_writes(backup.taken, backup.revision)
         ],
         archive=[file for file in timeline.archive if file.end.time >= since],
         wals=[
@@ -303,7 +315,7 @@ def _member_times(
 ) -> list[RevisionTime]:
     if is_stopped(timeline.archive):
         return []
-    known = revision_times.recorded_by_members(
+    known = revision_times.from_member_records(
         text
         for view in views.values()
         if TIMES in view.probed

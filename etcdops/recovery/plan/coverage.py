@@ -11,7 +11,7 @@ from etcdops.recovery.plan.recovery_target import END
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
-    End,
+    WalPosition,
     end_of,
     furthest,
     ranges_of,
@@ -24,7 +24,7 @@ class Gap:
     """A replay of this timeline has found no entry after ``end``."""
 
     timeline: str
-    end: End
+    end: WalPosition
     why: str
 
     def is_after(self, base: Manifest | None) -> bool:
@@ -62,30 +62,30 @@ class Coverage:
         self.timeline = timeline
         self.damage = damage
         self.gaps = [gap for gap in damage.gaps if gap.timeline == timeline.id]
-        self.backups = [one for one in timeline.backups if self._is_usable(one)]
-        self.bases = [one for one in timeline.bases if self._is_usable(one)]
-        self.archive = [one for one in timeline.archive if self._is_usable(one)]
+        self.backups = [file for file in timeline.backups if self._is_usable(file)]
+        self.bases = [file for file in timeline.bases if self._is_usable(file)]
+        self.archive = [file for file in timeline.archive if self._is_usable(file)]
         self.ranges = ranges_of(self.archive, self.bases)
 
     def _is_usable(self, file: Manifest | ArchiveFile) -> bool:
         # to make thousands of names takes time
         return not self.damage.files or file.name not in self.damage.files
 
-    def end_from(self, base: Manifest) -> End:
+    def end_from(self, base: Manifest) -> WalPosition:
         """How far the store alone leads from a backup."""
         end = own = end_of(base)
-        place = bisect(self.ranges, own.entry + 1, key=attrgetter("first"))
-        if place and own.entry <= self.ranges[place - 1].end.entry:
-            end = self.ranges[place - 1].end
+        index = bisect(self.ranges, own.entry + 1, key=attrgetter("first"))
+        if index and own.entry <= self.ranges[index - 1].end.entry:
+            end = self.ranges[index - 1].end
         end = min([end, *(gap.end for gap in self.gaps if gap.is_after(base))])
         return furthest([own, end])
 
     @property
-    def end(self) -> End:
+    def end(self) -> WalPosition:
         """How far the store alone leads at most. There must be a base."""
         return furthest([*map(self.end_from, self.bases)])
 
-    def leads_to(self, revision: int, base: Manifest | None) -> bool:
+    def reaches_revision(self, revision: int, base: Manifest | None) -> bool:
         """Only a replay shows where the WAL on a host ends, so that counts as whole
         until a gap is known."""
         wals = [wal for _, wal in self.timeline.wals]

@@ -7,7 +7,7 @@ from datetime import datetime
 
 
 @dataclass(frozen=True)
-class Reached:
+class HighWaterMark:
     """The ``source`` shows that the cluster with this id was at ``revision``.
 
     ``behind_since``: when it was first seen to have fallen behind that; it may have
@@ -22,7 +22,7 @@ class Reached:
     taken: datetime | None = None  # if it is a backup
     fell_to: int = 0  # the revision at which it was first seen behind that, if known
 
-    def was_lost_with(self, taken: datetime, revision: int) -> bool:
+    def covers_lost_writes(self, taken: datetime, revision: int) -> bool:
         """Whether a backup of this time and revision has some of the lost writes."""
         since = self.behind_since
         return since is not None and taken < since and revision > self.fell_to

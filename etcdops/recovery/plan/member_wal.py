@@ -38,9 +38,9 @@ class MemberWal:
     """
 
     aside: str
-    folder: str
+    directory: str
     files: tuple[WalFile, ...]
-    beginning: wal.Beginning
+    beginning: wal.WalBeginning
     since: datetime
     until: datetime
     history_since: datetime | None
@@ -67,11 +67,11 @@ class MemberWal:
 
 def _parse_wals(report: Report) -> list[MemberWal]:
     wals = (_parse_wal(*fields) for fields in report.of_kind("log"))
-    return [one for one in wals if one]
+    return [member_wal for member_wal in wals if member_wal]
 
 
 def _parse_wal(
-    aside: str, folder: str, listing: str, records: str, *heads: str
+    aside: str, directory: str, listing: str, records: str, *heads: str
 ) -> MemberWal | None:
     """``listing`` is such as '1798259417 NAME,1798259420 NAME,'. ``records`` has the id
     of a cluster, and the times of its first record with a history, and without.
@@ -80,7 +80,7 @@ def _parse_wal(
         name: datetime.fromtimestamp(int(seconds), UTC)
         for seconds, name in re.findall(r"([0-9]+) ([^,]*),", listing)
     }
-    files = _without_gap(
+    files = _newest_contiguous(
         [
             WalFile(int(match["number"], 16), int(match["entry"], 16), time)
             for name, time in times.items()
@@ -90,7 +90,7 @@ def _parse_wal(
     oldest, newest = (
         wal.read_beginning(io.BytesIO(base64.b64decode(head))) for head in heads
     )
-    beginning = oldest if oldest.cluster_id else wal.Beginning(newest.cluster_id)
+    beginning = oldest if oldest.cluster_id else wal.WalBeginning(newest.cluster_id)
     if not files or not beginning.cluster_id:
         return None
     # A file was written last when the next one began.
@@ -104,7 +104,7 @@ def _parse_wal(
     history_since = optional_time(history)
     return MemberWal(
         aside,
-        folder,
+        directory,
         tuple(files),
         beginning,
         since,
@@ -114,13 +114,13 @@ def _parse_wal(
     )
 
 
-def _without_gap(files: list[WalFile]) -> list[WalFile]:
+def _newest_contiguous(files: list[WalFile]) -> list[WalFile]:
     """The newest of the ``files`` that follow each other."""
     files = sorted(files)
     return [
         file
-        for after_it, file in enumerate(reversed(files))
-        if file.number + after_it == files[-1].number
+        for newer_count, file in enumerate(reversed(files))
+        if file.number + newer_count == files[-1].number
     ][::-1]
 
 

@@ -10,15 +10,24 @@ from etcdops.errors import Reason
 from etcdops.output import count
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
-from etcdops.recovery.plan.planner import OTHERS, Refusal, describe, plan
-from etcdops.recovery.plan.recovery_target import AtRevision, Typed, command_for
+from etcdops.recovery.plan.planner import (
+    OTHER_BACKUPS_HINT,
+    PlanRefused,
+    describe_timeline,
+    plan,
+)
+from etcdops.recovery.plan.recovery_target import (
+    AtRevision,
+    CommandLineTarget,
+    restore_command_for,
+)
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.plan.timeline_record import LONGEST_RESTORE, OVERLAP
+from etcdops.recovery.plan.timeline_record import MAX_RESTORE_DURATION, OVERLAP
 from etcdops.recovery.snapshots.snapshot_ref import Latest
-from etcdops.recovery.store.manifest import Manifest, describe_other
+from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
 
 
-def writes_left_out(
+def omitted_write_reasons(
     catalog: Catalog, id_: str, revision: int, damage: Damage
 ) -> Iterator[Reason]:
     """What a restore of timeline ``id_`` up to ``revision`` does not have: later writes
@@ -27,26 +36,28 @@ def writes_left_out(
     The ``catalog`` is that of the store alone. A write is one revision.
     """
     if all(record.cluster_id != id_ for record in catalog.history.records):
-        yield from _writes_perhaps_left_out(catalog, damage)
+        yield from _possibly_omitted_writes(catalog, damage)
         return
     for timeline in catalog.timelines.values():
         if timeline.id == id_:
             writes = _writes_after(timeline, revision)
             where = f"after revision {revision}"
         else:
-            writes = _writes_beside(catalog, timeline, id_)
+            writes = _writes_on_other_timeline(catalog, timeline, id_)
             where = f"of timeline {timeline.id}"
         if writes:
-            way = _way_to_end(catalog, timeline, damage)
-            yield Reason(f"this leaves out {writes} {where}", way)
+            hint = _restore_hint(catalog, timeline, damage)
+            yield Reason(f"this leaves out {writes} {where}", hint)
 
 
-def _writes_perhaps_left_out(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
+def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
     """Nobody knows which of them a snapshot of unknown origin has."""
     for timeline in map(catalog.timeline, catalog.history.chosen):
         if timeline.has_data:
-            way = _way_to_end(catalog, timeline, damage)
-            yield Reason(f"this may lack writes of timeline {describe(timeline)}", way)
+            hint = _restore_hint(catalog, timeline, damage)
+            yield Reason(
+                f"this may lack writes of timeline {describe_timeline(timeline)}", hint
+            )
 
 
 def _writes_after(timeline: Timeline, revision: int) -> str:
@@ -54,7 +65,7 @@ def _writes_after(timeline: Timeline, revision: int) -> str:
     return count(writes, "stored write") if writes > 0 else ""
 
 
-def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
+def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> str:
     """The writes of an ``other`` timeline that the one with this id does not have."""
     history = catalog.history
     before = other.until(catalog.timeline(id_).began).stored_revision
@@ -62,37 +73,35 @@ def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
     if fork and fork.parent == other.id:  # also if the new hosts' clocks were behind
         before = max(before, fork.fork_revision)
     # A timeline that nobody has chosen did not begin with the data of the chosen one.
-    is_stranger = all(one.cluster_id != id_ for one in history.switches)
-    if before and not (is_stranger and other.id in history.chosen):
+    was_never_chosen = all(record.cluster_id != id_ for record in history.switches)
+    if before and not (was_never_chosen and other.id in history.chosen):
         return _writes_after(other, before)
     first, _ = other.known_revisions()
-    began = min(one.order for one in history.records if one.cluster_id == other.id)
-    if other.bases and first > 1 and other.began - began > LONGEST_RESTORE:
+    began = min(
+        record.order for record in history.records if record.cluster_id == other.id
+    )
+    if other.bases and first > 1 and other.began - began > MAX_RESTORE_DURATION:
         return "all stored writes"  # retention has deleted what told its first revision
     return _writes_after(other, first)
 
 
-def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
+def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
     """It names the timeline, because another one is chosen after this restore."""
-    target: Typed = Latest(timeline.id)
+    target: CommandLineTarget = Latest(timeline.id)
     try:
         plan(catalog, target, damage)
-    except Refusal as why:
+    except PlanRefused as refusal:
         coverage = Coverage(timeline, damage)
         if not coverage.bases:
-            return f"not all of them can be restored; {OTHERS}"
+            return f"not all of them can be restored; {OTHER_BACKUPS_HINT}"
         target = AtRevision(coverage.end.revision, timeline=timeline.id)
-        if why.kind != "latest-unknown":
-            command = command_for(target)
+        if refusal.kind != "latest-unknown":
+            command = restore_command_for(target)
             return f"not all of them can be restored; the furthest is: {command}"
-    return (
-        f"to restore them, in place of the data of this restore: {command_for(target)}"
-    )
+    return f"to restore them, in place of the data of this restore: {restore_command_for(target)}"
 
 
-def command_to_undo(
-    catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}
-) -> str:
+def undo_command(catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}) -> str:
     """The command that brings back what the restore of timeline ``id_`` has replaced:
     its rescue backup, or on new hosts the timeline before. '' if there is none.
 
@@ -102,17 +111,17 @@ def command_to_undo(
     for before, record in pairwise(catalog.history.switches):
         if (record.cluster_id, record.cause) != (id_, "restore"):
             continue
-        since = max(before.began - OVERLAP, record.began - LONGEST_RESTORE)
+        since = max(before.began - OVERLAP, record.began - MAX_RESTORE_DURATION)
         for name, backup in backups.items():
             is_rescue = backup.purpose == "rescue" and backup.cluster_id != id_
             if is_rescue and since <= backup.taken:
                 return f"`inv restore {shlex.quote(name)}`"
         if before.cluster_id and catalog.timeline(before.cluster_id).has_data:
-            return command_for(Latest(before.cluster_id))
+            return restore_command_for(Latest(before.cluster_id))
     return ""
 
 
-def backups_passed_over(catalog: Catalog, latest: Manifest) -> Iterator[str]:
+def skipped_backup_warnings(catalog: Catalog, latest: Manifest) -> Iterator[str]:
     """Why backups that are dated later than the ``latest`` one are not it; the newest
     of each kind."""
     usable = {backup.name for backup in catalog.timeline(latest.cluster_id).backups}
@@ -121,22 +130,22 @@ def backups_passed_over(catalog: Catalog, latest: Manifest) -> Iterator[str]:
         if backup.cluster != catalog.cluster or backup.taken < latest.taken:
             continue
         if backup.cluster_id not in catalog.timelines:
-            why = f"is newer, but {describe_other(backup)}; ignored"
+            reason = f"is newer, but {describe_other_cluster(backup)}; ignored"
         elif backup.purpose == "rescue" and backup.revision > latest.revision:
-            why = (
+            reason = (
                 f"has later writes than {latest.name}: it is the data from before a"
                 " restore or a recover; if you need them, name it instead of latest"
             )
         elif backup.cluster_id == latest.cluster_id and backup.name not in usable:
-            why = (
+            reason = (
                 "is newer, but the cluster had lost writes before it; to go on without"
                 " those, name it instead of latest"
             )
         elif backup.name in catalog.from_future:
             is_ignored = backup.revision < latest.revision
             advice = "ignored, because its revision is not the highest"
-            why = f"is dated in the future; {advice if is_ignored else 'check that'}"
+            reason = f"is dated in the future; {advice if is_ignored else 'check that'}"
         else:
             continue
-        kinds.setdefault(why, backup.name)
-    return (f"{name} {why}" for why, name in kinds.items())
+        kinds.setdefault(reason, backup.name)
+    return (f"{name} {reason}" for reason, name in kinds.items())

@@ -21,20 +21,20 @@ from etcdops.recovery.plan.recovery_target import (
     AtPoint,
     AtRevision,
     ChangesSince,
+    CommandLineTarget,
     EndOfWal,
+    PointTarget,
     RecoveryPoint,
     Target,
-    Typed,
-    Wanted,
-    command_for,
     flags_of,
+    restore_command_for,
 )
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
-    End,
+    WalPosition,
     end_of,
     furthest,
 )
@@ -42,18 +42,25 @@ from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
 from etcdops.recovery.store.revision_times import by_revision
 from etcdops.remote.runs.time_args import show
 
-OTHERS = (
+OTHER_BACKUPS_HINT = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"
     " writes: `inv restore NAME`"
 )
-MISSING = "if the backups are there, mount its disk, or correct the path in config.yaml"
+MISSING_STORE_HINT = (
+    "if the backups are there, mount its disk, or correct the path in config.yaml"
+)
 
 
-class Refusal(Refused):
+class PlanRefused(Refused):
     """No plan leads to the target. Each of the ``alternatives`` has one."""
 
     def __init__(
-        self, message: str, *, kind: str, hint: str, alternatives: Sequence[Typed] = ()
+        self,
+        message: str,
+        *,
+        kind: str,
+        hint: str,
+        alternatives: Sequence[CommandLineTarget] = (),
     ) -> None:
         super().__init__(message, kind=kind, hint=hint)
         self.alternatives = alternatives
@@ -74,57 +81,57 @@ class Plan:
     # The backup to compare with. Without one, a running member gives a snapshot.
     later: Manifest | None = None
     # Why no WAL leads there. Then only the history in the later snapshot has the keys.
-    no_wal: Refusal | None = field(default=None, compare=False)
+    no_wal: PlanRefused | None = field(default=None, compare=False)
 
 
 def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
-    """Raises a ``Refusal`` if there is none."""
+    """Raises a ``PlanRefused`` if there is none."""
     if isinstance(target, Latest):
         return _plan_latest(catalog, target, damage)
-    if isinstance(target, Wanted):
-        return _plan_wanted(catalog, target, damage)
+    if isinstance(target, PointTarget):
+        return _plan_point_target(catalog, target, damage)
     coverage = Coverage(target.timeline, damage)
     match target:
         case AtPoint():
             return _plan_point(catalog, coverage, target.point)
         case ChangesSince():
             bases = _bases_for_changes(coverage, target)
-            return _replay(catalog, coverage, bases, RecoveryPoint(target.until))
+            return _plan_replay(catalog, coverage, bases, RecoveryPoint(target.until))
         case EndOfWal():
             bases = [*reversed(coverage.bases), None]
-            return _replay(catalog, coverage, bases, RecoveryPoint(END))
+            return _plan_replay(catalog, coverage, bases, RecoveryPoint(END))
 
 
 def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | None:
-    with suppress(Refusal):
+    with suppress(PlanRefused):
         return plan(catalog, target, damage)
     return None
 
 
 def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
-    """``Refusal`` if the store leaves in doubt which one that is."""
+    """``PlanRefused`` if the store leaves in doubt which one that is."""
     timelines = [catalog.timeline(id_) for id_ in catalog.chosen_in_store]
     if len(timelines) > 1:
-        raise _in_doubt(catalog, timelines, Latest(), damage)
+        raise _ambiguous_timeline_refusal(catalog, timelines, Latest(), damage)
     return timelines[0] if timelines else Timeline("")
 
 
 def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
-    """The backup of a timeline with the highest revision. ``Refusal`` if one with a
+    """The backup of a timeline with the highest revision. ``PlanRefused`` if one with a
     lower revision may have come after it."""
     if not timeline.bases:
-        raise _no_backup(catalog, timeline)
+        raise _no_backup_refusal(catalog, timeline)
     highest = timeline.bases[-1]
     for backup in reversed(timeline.bases):
-        is_later = timeline.went_back(end_of(highest), backup, CLOCK_SKEW)
+        is_later = timeline.shows_rollback(end_of(highest), backup, CLOCK_SKEW)
         if is_later and backup.name not in catalog.from_future:
-            raise _latest_unknown(catalog, timeline, backup)
+            raise _latest_unknown_refusal(catalog, timeline, backup)
     return highest
 
 
 def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
     """To the last write that the store has of a timeline, and never to less."""
-    timeline = _named(catalog, target) or chosen_timeline(catalog, damage)
+    timeline = _named_timeline(catalog, target) or chosen_timeline(catalog, damage)
     coverage = Coverage(timeline, damage)
     if at_fork := _plan_fork(catalog, coverage):
         return at_fork
@@ -132,24 +139,30 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
     stored = timeline.stored_end or newest
     revision = max([stored.revision, *_unreadable_revisions(catalog, target, newest)])
     if not coverage.bases:
-        raise _falls_short(catalog, coverage, None, revision)
+        raise _incomplete_refusal(catalog, coverage, None, revision)
     end = coverage.end
-    bases = [one for one in reversed(coverage.bases) if coverage.end_from(one) == end]
+    bases = [
+        backup
+        for backup in reversed(coverage.bases)
+        if coverage.end_from(backup) == end
+    ]
     # One that is dated after the end may be from after a rollback that nobody has seen.
-    base = next((one for one in bases if one.taken <= end.time), bases[0])
+    base = next((backup for backup in bases if backup.taken <= end.time), bases[0])
     # Users and leases change without a new revision.
-    lacks_entries = stored == timeline.archive_end and end.entry < stored.entry
-    if end.revision < revision or lacks_entries:
-        raise _falls_short(catalog, coverage, end, revision)
+    is_missing_entries = stored == timeline.archive_end and end.entry < stored.entry
+    if end.revision < revision or is_missing_entries:
+        raise _incomplete_refusal(catalog, coverage, end, revision)
     point = RecoveryPoint(end.revision, end.time, end.entry, is_end=True)
     replays = end.entry > end_of(base).entry
     return Plan(timeline, point, base, coverage.segments_after(base), replays)
 
 
-def _unreadable_revisions(catalog: Catalog, target: Latest, newest: End) -> list[int]:
+def _unreadable_revisions(
+    catalog: Catalog, target: Latest, newest: WalPosition
+) -> list[int]:
     """The revisions in the names of later backups whose manifests cannot be read."""
     named = () if target.timeline else catalog.listing.unreadable_backups
-    return [one.revision for one in named if one.time >= newest.time]
+    return [backup.revision for backup in named if backup.time >= newest.time]
 
 
 def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
@@ -161,49 +174,53 @@ def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
     point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
     # The rescue of a restore is what it has replaced, perhaps with other users.
     for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
-        lacks_entries = point.entry and end_of(backup).entry < point.entry
-        if backup.revision == point.revision and not lacks_entries:
+        is_missing_entries = point.entry and end_of(backup).entry < point.entry
+        if backup.revision == point.revision and not is_missing_entries:
             return Plan(parent.timeline, point, backup, replays=False)
-    with suppress(Refusal):
+    with suppress(PlanRefused):
         return _plan_point(catalog, parent, point)
     ends = [parent.end_from(base) for base in _bases_before(parent, point) if base]
     end = furthest(ends) if ends else None
-    raise _falls_short(catalog, parent, end, point.revision)
+    raise _incomplete_refusal(catalog, parent, end, point.revision)
 
 
-def _plan_wanted(catalog: Catalog, target: Wanted, damage: Damage) -> Plan:
-    timeline = _named(catalog, target) or _meant_timeline(catalog, target, damage)
+def _plan_point_target(catalog: Catalog, target: PointTarget, damage: Damage) -> Plan:
+    timeline = _named_timeline(catalog, target) or _resolve_timeline(
+        catalog, target, damage
+    )
     coverage = Coverage(timeline, damage)
     try:
-        return _plan_point(catalog, coverage, _point(coverage, target))
-    except Refused as why:
-        raise _with_alternatives(why, catalog, coverage, target) from None
+        return _plan_point(catalog, coverage, _resolve_point(coverage, target))
+    except Refused as refusal:
+        raise _with_alternatives(refusal, catalog, coverage, target) from None
 
 
-def _meant_timeline(catalog: Catalog, target: Wanted, damage: Damage) -> Timeline:
-    """``Refusal`` if the operator may as well mean another one. A missing file does not
+def _resolve_timeline(
+    catalog: Catalog, target: PointTarget, damage: Damage
+) -> Timeline:
+    """``PlanRefused`` if the operator may as well mean another one. A missing file does not
     decide that."""
     timeline = _timeline_with(catalog, target)
     chosen = catalog.history.chosen
-    in_doubt = map(catalog.timeline, chosen if timeline.id in chosen else ())
+    ambiguous = map(catalog.timeline, chosen if timeline.id in chosen else ())
     rivals = [
         rival
-        for rival in (*in_doubt, *catalog.unchosen_running)
+        for rival in (*ambiguous, *catalog.unchosen_running)
         if rival.id != timeline.id and _spans(rival, target)
     ]
     if not rivals:
         return timeline
     if len(rivals) == 1 and rivals[0].id in chosen and not _spans(timeline, target):
         return rivals[0]
-    raise _in_doubt(catalog, [timeline, *rivals], target, damage)
+    raise _ambiguous_timeline_refusal(catalog, [timeline, *rivals], target, damage)
 
 
-def _named(catalog: Catalog, target: Typed) -> Timeline | None:
+def _named_timeline(catalog: Catalog, target: CommandLineTarget) -> Timeline | None:
     if not target.timeline:
         return None
     ids = {*catalog.timelines, *catalog.history.chosen}
     if target.timeline not in ids:
-        raise Refusal(
+        raise PlanRefused(
             f"{catalog.cluster} has no timeline '{target.timeline}'",
             hint=f"its timelines: {', '.join(sorted(ids)) or 'none'}",
             kind="no-such-timeline",
@@ -211,31 +228,33 @@ def _named(catalog: Catalog, target: Typed) -> Timeline | None:
     return catalog.timeline(target.timeline)
 
 
-def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
+def _timeline_with(catalog: Catalog, target: PointTarget) -> Timeline:
     """The timeline that was the chosen one at a time; or the newest of those that come
     nearest to a revision."""
     if not catalog.periods and catalog.listing.is_missing:
-        raise _missing_folder(catalog)
+        raise _missing_dir_refusal(catalog)
     if not catalog.periods:
-        raise Refusal(
+        raise PlanRefused(
             f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
-            f" {_no_wal_on_hosts(catalog)}",
+            f" {_no_wal_reason(catalog)}",
             hint="`inv status`",
             kind="no-later-backup",
         )
     if isinstance(target, AtRevision):
-        return min(catalog.followed, key=lambda one: one.distance_to(target.revision))
-    begun = [period for period in catalog.periods if period.begin <= target.time]
-    return (begun[-1] if begun else catalog.periods[0]).timeline
+        return min(
+            catalog.followed, key=lambda timeline: timeline.distance_to(target.revision)
+        )
+    started = [period for period in catalog.periods if period.begin <= target.time]
+    return (started[-1] if started else catalog.periods[0]).timeline
 
 
-def _spans(timeline: Timeline, target: Wanted) -> bool:
+def _spans(timeline: Timeline, target: PointTarget) -> bool:
     if isinstance(target, AtRevision):
         return timeline.distance_to(target.revision) == 0
     return timeline.began <= target.time <= timeline.ended
 
 
-def _point(coverage: Coverage, target: Wanted) -> RecoveryPoint:
+def _resolve_point(coverage: Coverage, target: PointTarget) -> RecoveryPoint:
     timeline = coverage.timeline
     newest = END if timeline.ends_in_wal else timeline.revision
     if isinstance(target, AtRevision):
@@ -252,12 +271,12 @@ def _plan_point(catalog: Catalog, coverage: Coverage, point: RecoveryPoint) -> P
     timeline = coverage.timeline
     later = backup_after(coverage, point.revision)
     try:
-        replay = _replay(catalog, coverage, _bases_before(coverage, point), point)
-    except Refusal as why:
+        replay = _plan_replay(catalog, coverage, _bases_before(coverage, point), point)
+    except PlanRefused as refusal:
         has_keys = later and (later.compact_revision or 0) <= point.revision
         if not has_keys and not timeline.running:
             raise
-        return Plan(timeline, point, later=later, no_wal=why)
+        return Plan(timeline, point, later=later, no_wal=refusal)
     return replace(replay, later=later)
 
 
@@ -271,8 +290,12 @@ def backup_after(coverage: Coverage, revision: int) -> Manifest | None:
         if backup.revision >= revision
         and not (rolled_back and backup.taken < rolled_back)
     ]
-    with_it = (one for one in later if revision_times.oldest_in(one) <= revision)
-    return next(with_it, later[0] if later else None)
+    covering = (
+        backup
+        for backup in later
+        if revision_times.oldest_revision_in(backup) <= revision
+    )
+    return next(covering, later[0] if later else None)
 
 
 def _bases_before(coverage: Coverage, point: RecoveryPoint) -> list[Manifest | None]:
@@ -303,7 +326,7 @@ def _bases_for_changes(
     return [earlier[-1] if earlier else None, *later]
 
 
-def _replay(
+def _plan_replay(
     catalog: Catalog,
     coverage: Coverage,
     bases: Sequence[Manifest | None],
@@ -311,45 +334,51 @@ def _replay(
 ) -> Plan:
     """From the first of the ``bases`` from which the WAL leads to the point."""
     for base in bases:
-        if coverage.leads_to(point.revision, base):
+        if coverage.reaches_revision(point.revision, base):
             return Plan(coverage.timeline, point, base, coverage.segments_after(base))
     nearest = next(filter(None, bases), None)
     where = "its end" if point.revision == END else f"revision {point.revision}"
-    why = "; ".join(coverage.damage.reasons[:3]) or _no_wal_on_hosts(catalog)
+    reason = "; ".join(coverage.damage.reasons[:3]) or _no_wal_reason(catalog)
     if not nearest and not coverage.gaps:
-        raise Refusal(
+        raise PlanRefused(
             f"no usable backup is from before {where}, and no WAL goes back to the"
-            f" beginning of the cluster: {why}",
-            hint=OTHERS,
+            f" beginning of the cluster: {reason}",
+            hint=OTHER_BACKUPS_HINT,
             kind="no-earlier-backup",
         )
     origin = nearest.name if nearest else "the beginning of the cluster"
-    raise Refusal(
-        f"no WAL leads from {origin} to {where}: {why}",
-        hint=OTHERS,
+    raise PlanRefused(
+        f"no WAL leads from {origin} to {where}: {reason}",
+        hint=OTHER_BACKUPS_HINT,
         kind="log-does-not-reach",
     )
 
 
-def _no_wal_on_hosts(catalog: Catalog) -> str:
-    if catalog.silent:
-        return f"the WAL may be on {', '.join(catalog.silent)}, which did not answer"
+def _no_wal_reason(catalog: Catalog) -> str:
+    if catalog.unresponsive:
+        return (
+            f"the WAL may be on {', '.join(catalog.unresponsive)}, which did not answer"
+        )
     return "no host has that WAL"
 
 
 def _with_alternatives(
-    why: Refused, catalog: Catalog, coverage: Coverage, target: Wanted
-) -> Refusal:
+    refusal: Refused, catalog: Catalog, coverage: Coverage, target: PointTarget
+) -> PlanRefused:
     """Add the nearest revisions before and after the target that the store has."""
     ends = [*map(end_of, coverage.bases), *map(coverage.end_from, coverage.bases)]
     before = [end.revision for end in ends if target.is_after(end.record)]
     after = [end.revision for end in ends if not target.is_after(end.record)]
     nearest = sorted({max(before, default=0), min(after, default=0)} - {0})
-    targets = [_at_revision(catalog, coverage.timeline, one) for one in nearest]
-    hint = why.hint
+    targets = [
+        _at_revision(catalog, coverage.timeline, revision) for revision in nearest
+    ]
+    hint = refusal.hint
     if targets:
         hint += f"; the nearest in the store: {' and '.join(map(flags_of, targets))}"
-    return Refusal(why.message, kind=why.kind, hint=hint, alternatives=targets)
+    return PlanRefused(
+        refusal.message, kind=refusal.kind, hint=hint, alternatives=targets
+    )
 
 
 def _at_revision(catalog: Catalog, timeline: Timeline, revision: int) -> AtRevision:
@@ -358,33 +387,35 @@ def _at_revision(catalog: Catalog, timeline: Timeline, revision: int) -> AtRevis
     return AtRevision(revision, timeline="" if is_only else timeline.id)
 
 
-def _falls_short(
-    catalog: Catalog, coverage: Coverage, end: End | None, stored: int
-) -> Refusal:
+def _incomplete_refusal(
+    catalog: Catalog, coverage: Coverage, end: WalPosition | None, stored: int
+) -> PlanRefused:
     reasons = [*coverage.damage.reasons, *catalog.listing.unreadable]
-    why = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
+    reason = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
     hint = "while the cluster runs, protect it with a new backup: `inv backup`"
     if not end:
-        others = _other_timelines(catalog, coverage.timeline, coverage.damage)
-        return Refusal(why, hint=f"{hint}; {others}", kind="stored-log-broken")
+        others = _other_timelines_hint(catalog, coverage.timeline, coverage.damage)
+        return PlanRefused(reason, hint=f"{hint}; {others}", kind="stored-log-broken")
     target = _at_revision(catalog, coverage.timeline, end.revision)
-    return Refusal(
+    return PlanRefused(
         f"the store leads only to revision {end.revision} ({show(end.time)}), which"
-        f" lacks {count(stored - end.revision, 'later write')} of keys: {why}",
-        hint=f"{hint}; to restore what there is: {command_for(target)}",
+        f" lacks {count(stored - end.revision, 'later write')} of keys: {reason}",
+        hint=f"{hint}; to restore what there is: {restore_command_for(target)}",
         kind="stored-log-broken",
         alternatives=[target],
     )
 
 
-def _latest_unknown(catalog: Catalog, timeline: Timeline, later: Manifest) -> Refusal:
+def _latest_unknown_refusal(
+    catalog: Catalog, timeline: Timeline, later: Manifest
+) -> PlanRefused:
     target = _at_revision(catalog, timeline, Coverage(timeline, NO_DAMAGE).end.revision)
-    return Refusal(
+    return PlanRefused(
         f"it is unknown which backup is the latest: {later.name} is dated later than"
         f" {timeline.bases[-1].name}, but has a lower revision, so a clock was wrong or"
         " old data has come back",
         hint=(
-            f"the furthest is: {command_for(target)}; or name the backup that you want"
+            f"the furthest is: {restore_command_for(target)}; or name the backup that you want"
             " instead of latest: `inv snapshot.list`"
         ),
         kind="latest-unknown",
@@ -392,27 +423,29 @@ def _latest_unknown(catalog: Catalog, timeline: Timeline, later: Manifest) -> Re
     )
 
 
-def _other_timelines(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
+def _other_timelines_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
     """What to restore if nothing of a timeline can be."""
     for other in catalog.followed:
         coverage = Coverage(other, damage)
         if other.id not in ("", timeline.id) and coverage.bases:
             target = AtRevision(coverage.end.revision, timeline=other.id)
-            return f"the furthest is: {command_for(target)}; {OTHERS}"
-    return OTHERS
+            return (
+                f"the furthest is: {restore_command_for(target)}; {OTHER_BACKUPS_HINT}"
+            )
+    return OTHER_BACKUPS_HINT
 
 
-def _missing_folder(catalog: Catalog) -> Refusal:
+def _missing_dir_refusal(catalog: Catalog) -> PlanRefused:
     message = f"{catalog.listing.where}: the folder does not exist"
-    return Refusal(message, hint=MISSING, kind="no-backup")
+    return PlanRefused(message, hint=MISSING_STORE_HINT, kind="no-backup")
 
 
-def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
+def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
     if catalog.listing.is_missing:
-        return _missing_folder(catalog)
+        return _missing_dir_refusal(catalog)
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
     hint = "to make one: `inv backup`; if it has had backups, mount its disk"
-    others = _other_timelines(catalog, timeline, NO_DAMAGE)
+    others = _other_timelines_hint(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
     if unreadable := catalog.listing.unreadable:
         message += f" that can be used: {unreadable[0]}"
@@ -427,35 +460,48 @@ def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
             f"for a copy beside it: `inv restore latest --of-cluster={name}`; if it is"
             " lost, and these hosts replace it: `etcdops init --from=STORE`"
         )
-    return Refusal(message, hint=hint, kind="no-backup")
+    return PlanRefused(message, hint=hint, kind="no-backup")
 
 
-def _in_doubt(
-    catalog: Catalog, timelines: Sequence[Timeline], target: Typed, damage: Damage
-) -> Refusal:
+def _ambiguous_timeline_refusal(
+    catalog: Catalog,
+    timelines: Sequence[Timeline],
+    target: CommandLineTarget,
+    damage: Damage,
+) -> PlanRefused:
     # No flag names the timeline of backups that do not tell their id.
-    named = [replace(target, timeline=one.id) for one in timelines if one.id]
-    targets = [way for one in named for way in _ways_to(catalog, one, damage)]
-    commands = "; or ".join(map(command_for, targets))
-    return Refusal(
+    named = [
+        replace(target, timeline=candidate.id)
+        for candidate in timelines
+        if candidate.id
+    ]
+    targets = [
+        reachable
+        for candidate in named
+        for reachable in _reachable_targets(catalog, candidate, damage)
+    ]
+    commands = "; or ".join(map(restore_command_for, targets))
+    return PlanRefused(
         "it is unknown which timeline is meant:"
-        f" {' or '.join(map(describe, timelines))}",
-        hint=f"choose one: {commands}" if commands else OTHERS,
+        f" {' or '.join(map(describe_timeline, timelines))}",
+        hint=f"choose one: {commands}" if commands else OTHER_BACKUPS_HINT,
         kind="timeline-unknown",
         alternatives=targets,
     )
 
 
-def _ways_to(catalog: Catalog, target: Typed, damage: Damage) -> Sequence[Typed]:
+def _reachable_targets(
+    catalog: Catalog, target: CommandLineTarget, damage: Damage
+) -> Sequence[CommandLineTarget]:
     """The target if it has a plan; else for `latest` the furthest revision."""
     try:
         plan(catalog, target, damage)
-    except Refusal as why:
-        return why.alternatives if isinstance(target, Latest) else []
+    except PlanRefused as refusal:
+        return refusal.alternatives if isinstance(target, Latest) else []
     return [target]
 
 
-def describe(timeline: Timeline) -> str:
+def describe_timeline(timeline: Timeline) -> str:
     """Such as '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'."""
     if not timeline.stored_end:
         return f"{timeline.id} (without a backup)"

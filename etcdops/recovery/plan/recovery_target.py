@@ -17,10 +17,15 @@ from operator import attrgetter
 from etcdops.errors import Refused, UsageError
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile, Stored
+from etcdops.recovery.snapshots.snapshot_ref import (
+    Backup,
+    Latest,
+    LocalFile,
+    SnapshotRef,
+)
 from etcdops.recovery.store.revision_times import MAX_GAP, RevisionTime
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.time_args import parse_by_hosts, show
+from etcdops.remote.runs.time_args import parse_with_host_clocks, show
 
 END = sys.maxsize  # as a revision: as far as the WAL goes
 
@@ -42,7 +47,7 @@ class RecoveryPoint:
     note: str = ""
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         return f"revision {self.revision}{self.note}"
 
 
@@ -116,7 +121,7 @@ class AtTime:
         if len(matching) != 1:
             raise Refused(
                 f"it is unknown which revision the cluster had at {show(self.time)};"
-                f" {_nearest(self.time, known, covered)}",
+                f" {_describe_nearest(self.time, known, covered)}",
                 hint=(
                     "to see what happened when: `inv snapshot.changes`; then use"
                     " --revision=N"
@@ -161,12 +166,12 @@ class EndOfWal:
     timeline: Timeline
 
 
-Wanted = AtTime | AtRevision
-Typed = Wanted | Latest  # what a command line can say
-Target = Typed | AtPoint | ChangesSince | EndOfWal
+PointTarget = AtTime | AtRevision
+CommandLineTarget = PointTarget | Latest  # what a command line can say
+Target = CommandLineTarget | AtPoint | ChangesSince | EndOfWal
 
 
-def flags_of(target: Typed) -> str:
+def flags_of(target: CommandLineTarget) -> str:
     match target:
         case AtTime(time):
             flags = f"--at={time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
@@ -177,13 +182,13 @@ def flags_of(target: Typed) -> str:
     return f"{flags} --timeline={target.timeline}" if target.timeline else flags
 
 
-def command_for(target: Typed) -> str:
+def restore_command_for(target: CommandLineTarget) -> str:
     return f"`inv restore {flags_of(target)}`"
 
 
-def parse_wanted(
-    run: Run, backup: Stored | None, at: str | None, revision: str | None
-) -> Wanted | None:
+def parse_point_target(
+    run: Run, backup: SnapshotRef | None, at: str | None, revision: str | None
+) -> PointTarget | None:
     """What --at or --revision ask for; None without them.
 
     ``UsageError`` also for '': a script may have set no time, and does not mean the
@@ -197,7 +202,7 @@ def parse_wanted(
     if isinstance(backup, Latest):  # every backup and the WAL count then
         backup = None
     if at is not None:
-        return AtTime(parse_by_hosts(run, at, "--at"), backup, at)
+        return AtTime(parse_with_host_clocks(run, at, "--at"), backup, at)
     if revision is None:
         return None
     if not re.fullmatch("[1-9][0-9]{0,18}", revision):
@@ -213,14 +218,16 @@ def _between(
     return [record for record in known if oldest <= record.revision <= newest]
 
 
-def _nearest(
-    wanted: datetime, known: Sequence[RevisionTime], covered: Sequence[RevisionTime]
+def _describe_nearest(
+    target_time: datetime,
+    known: Sequence[RevisionTime],
+    covered: Sequence[RevisionTime],
 ) -> str:
     """The known records before and after a time, in words. ``covered``: those that the
     history still has."""
     by_time = sorted(known, key=attrgetter("time"))
-    before = [record for record in by_time if record.time <= wanted]
-    after = [record for record in by_time if record.time > wanted]
+    before = [record for record in by_time if record.time <= target_time]
+    after = [record for record in by_time if record.time > target_time]
     nearest = [
         str(record) if record in covered else f"{record} (compacted since)"
         for record in (*before[-1:], *after[:1])
@@ -231,12 +238,12 @@ def _nearest(
     return f"the nearest known {verb} {' and '.join(nearest)}"
 
 
-def _revisions_at(wanted: datetime, known: Sequence[RevisionTime]) -> set[int]:
+def _revisions_at(target_time: datetime, known: Sequence[RevisionTime]) -> set[int]:
     """The last known revision before a time; several if a clock went backwards."""
     revisions = set()
     for before, after in pairwise(known):
-        is_recent = wanted - before.time <= MAX_GAP
+        is_recent = target_time - before.time <= MAX_GAP
         is_unchanged = before.revision == after.revision
-        if before.time <= wanted < after.time and (is_recent or is_unchanged):
+        if before.time <= target_time < after.time and (is_recent or is_unchanged):
             revisions.add(before.revision)
     return revisions

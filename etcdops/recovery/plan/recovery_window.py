@@ -16,17 +16,17 @@ from etcdops.remote.hosts.revision_times import PERIOD
 from etcdops.remote.runs.time_args import show
 
 Span = tuple[datetime, datetime]
-GAPS_SHOWN = 3
+MAX_GAPS_SHOWN = 3
 
 
 def stored_window(catalog: Catalog, damage: Damage = NO_DAMAGE) -> list[Span]:
     """The spans in which the store alone has every write, the oldest first."""
     spans = []
-    for timeline, begin, end in catalog.periods:
+    for timeline, start, end in catalog.periods:
         for wal in Coverage(timeline, damage).ranges:
             first = wal.start.time if wal.start else FOREVER
             times = [first, *(file.end.time for file in wal.files)]
-            if times := [time for time in times if max(first, begin) <= time < end]:
+            if times := [time for time in times if max(first, start) <= time < end]:
                 spans.append((min(times), max(times)))
     return spans
 
@@ -36,20 +36,20 @@ def describe_window(spans: Sequence[Span]) -> str:
         return "the store has no WAL archive; only the hosts have the WAL"
     text = f"recovery window of the store: {show(spans[0][0])} to {show(spans[-1][1])}"
     gaps = [
-        f"from {show(end)} to {show(begin)}"
-        for (_, end), (begin, _) in pairwise(spans)
-        if end < begin
+        f"from {show(end)} to {show(start)}"
+        for (_, end), (start, _) in pairwise(spans)
+        if end < start
     ]
-    if len(gaps) > GAPS_SHOWN:
-        gaps[:-GAPS_SHOWN] = ["at earlier times"]
+    if len(gaps) > MAX_GAPS_SHOWN:
+        gaps[:-MAX_GAPS_SHOWN] = ["at earlier times"]
     return f"{text}, but not {', '.join(gaps)}" if gaps else text
 
 
 def window_document(spans: Iterable[Span]) -> list[dict[str, str]]:
-    return [{"from": begin.isoformat(), "to": end.isoformat()} for begin, end in spans]
+    return [{"from": start.isoformat(), "to": end.isoformat()} for start, end in spans]
 
 
-def how_far_back(
+def earliest_restore_time(
     catalog: Catalog, views: Mapping[str, View], damage: Damage = NO_DAMAGE
 ) -> datetime | None:
     """With the hosts, a restore can go back to any time since then; None if that is
@@ -59,16 +59,16 @@ def how_far_back(
     spans = stored_window(catalog, damage)
     for timeline in catalog.followed:
         backups = Coverage(timeline, damage).backups
-        spans += [(one.since, one.taken) for one in backups if one.since]
-        bases = [one.taken for one in backups if one.purpose == "backup"]
+        spans += [(backup.since, backup.taken) for backup in backups if backup.since]
+        bases = [backup.taken for backup in backups if backup.purpose == "backup"]
         bases += [time for time in scheduled if time >= (timeline.rolled_back or time)]
         spans += _spans_on_hosts(timeline, bases)
-    begin = FOREVER
+    start = FOREVER
     for first, last in sorted(spans, key=lambda span: span[1], reverse=True):
         # The first record of a timeline comes up to a minute late.
-        if begin - last <= 2 * PERIOD:
-            begin = min(begin, first)
-    return None if begin == FOREVER else begin
+        if start - last <= 2 * PERIOD:
+            start = min(start, first)
+    return None if start == FOREVER else start
 
 
 def _spans_on_hosts(timeline: Timeline, bases: Sequence[datetime]) -> Iterator[Span]:
@@ -79,11 +79,11 @@ def _spans_on_hosts(timeline: Timeline, bases: Sequence[datetime]) -> Iterator[S
                 end = wal.written
             elif wal.history_since:
                 yield wal.history_since, FOREVER
-        for begin in _begins_of(wal, bases):
-            yield begin, end
+        for start in _span_starts(wal, bases):
+            yield start, end
 
 
-def _begins_of(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime]:
+def _span_starts(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime]:
     """From when on the WAL of a member leads to revisions whose times are known."""
     recorded = wal.recorded_since
     if recorded and wal.is_complete:
@@ -97,8 +97,8 @@ def _begins_of(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime]:
             yield taken
 
 
-def describe_begin(begin: datetime | None) -> str:
+def describe_earliest_time(start: datetime | None) -> str:
     """Such as 'restore --at goes back to 2026-12-20 14:31'."""
-    if begin is None:
+    if start is None:
         return "it is not known how far back restore --at can go"
-    return f"restore --at goes back to {begin.astimezone():%Y-%m-%d %H:%M}"
+    return f"restore --at goes back to {start.astimezone():%Y-%m-%d %H:%M}"

@@ -14,14 +14,14 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from operator import attrgetter
 
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.recovery.plan.member_wal import FOREVER, MemberWal
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import (
     BUNDLE,
     ArchiveFile,
-    End,
+    WalPosition,
     WalRange,
     end_of,
     entry_of,
@@ -32,7 +32,7 @@ from etcdops.recovery.store.archive.file_names import (
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import EARLIEST, RevisionTime, by_revision
 
-NEARBY = 12  # backups on each side of a time whose records are searched for it
+NEARBY_BACKUPS = 12  # backups on each side of a time whose records are searched for it
 
 
 @dataclass(frozen=True)
@@ -61,11 +61,11 @@ class Timeline:
         return sorted(backups, key=by_revision)
 
     @cached_property
-    def archive_end(self) -> End | None:
+    def archive_end(self) -> WalPosition | None:
         return max((file.end for file in self.archive), default=None)
 
     @cached_property
-    def stored_end(self) -> End | None:
+    def stored_end(self) -> WalPosition | None:
         """The furthest that a backup or the archive has. Rescues do not count."""
         ends = [*map(end_of, self.bases), *filter(None, [self.archive_end])]
         return furthest(ends) if ends else None
@@ -87,7 +87,9 @@ class Timeline:
             time = min(time, self.archive[higher].end.time)
         return time
 
-    def went_back(self, end: End, backup: Manifest, skew: timedelta) -> bool:
+    def shows_rollback(
+        self, end: WalPosition, backup: Manifest, skew: timedelta
+    ) -> bool:
         """Whether a backup was made after ``end``, although it has a lower revision.
 
         Its date says that only if nothing else tells the order. Clocks may differ by
@@ -99,7 +101,7 @@ class Timeline:
             return backup.stored_revision >= end.revision
         return not self._wal_connects(backup, end)
 
-    def _wal_connects(self, backup: Manifest, end: End) -> bool:
+    def _wal_connects(self, backup: Manifest, end: WalPosition) -> bool:
         entry = entry_of(backup)
         # Each entry raises the revision by one at most.
         return end.revision - backup.revision <= end.entry - entry and any(
@@ -110,7 +112,7 @@ class Timeline:
     def revision(self) -> int:
         """The newest of which a member or a backup can give a snapshot."""
         statuses = [view.status for view in self.running.values() if view.status]
-        return max((one.revision for one in statuses or self.backups), default=0)
+        return max((source.revision for source in statuses or self.backups), default=0)
 
     @property
     def stored_revision(self) -> int:
@@ -175,7 +177,9 @@ class Timeline:
         if any(wal.since <= begin and end <= wal.until for _, wal in self.wals):
             return True
         end = min(end, self.last_stored)
-        wal = next((one for one in self.ranges if one.end.time >= end), None)
+        wal = next(
+            (wal_range for wal_range in self.ranges if wal_range.end.time >= end), None
+        )
         if not wal or not wal.start:
             return False
         is_oldest = wal is self.ranges[0] and wal.files[0].end.time < end
@@ -190,16 +194,19 @@ class Timeline:
         """The first and the last. Unless it was restored, it has begun at 1."""
         revisions = [self.revision, *map(by_revision, self.times_near(self.began))]
         beginnings = [wal.beginning for _, wal in self.wals]
-        is_restored = max(revisions) >= RAISED or any(
-            one.has_first_entry and not one.is_empty for one in beginnings
+        is_restored = max(revisions) >= MIN_BUMPED_REVISION or any(
+            beginning.has_first_entry and not beginning.is_empty
+            for beginning in beginnings
         )
         first = min(filter(None, revisions), default=1) if is_restored else 1
         return first, max(revisions)
 
     def times_near(self, time: datetime) -> list[RevisionTime]:
         """``times``, with the records of the backups around ``time`` only."""
-        place = bisect(self.backups, time, key=attrgetter("taken"))
-        return self.times(self.backups[max(place - NEARBY, 0) : place + NEARBY])
+        index = bisect(self.backups, time, key=attrgetter("taken"))
+        return self.times(
+            self.backups[max(index - NEARBY_BACKUPS, 0) : index + NEARBY_BACKUPS]
+        )
 
     def times(self, backups: Sequence[Manifest] = ()) -> list[RevisionTime]:
         """When it had which revision, in the order of the revisions.
@@ -213,9 +220,11 @@ class Timeline:
                 known.append(RevisionTime(newest.taken, newest.revision))
         archived = {*self.archived_times, *(file.end.record for file in self.archive)}
         if self.running:  # more may have been archived since the members answered
-            archived = {one for one in archived if one.revision <= self.revision}
-        known = revision_times.filled_from(known, backups)
-        known = revision_times.with_archived(known, archived)
+            archived = {
+                record for record in archived if record.revision <= self.revision
+            }
+        known = revision_times.fill_from_backups(known, backups)
+        known = revision_times.merge_archived(known, archived)
         if known and self.wals and not self.running and self.ended > known[-1].time:
             # No later write has a time, so none is taken for an earlier one.
             known.append(RevisionTime(self.ended, known[-1].revision))

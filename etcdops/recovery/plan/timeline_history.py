@@ -16,7 +16,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import (
     INFERRED,
     OVERLAP,
-    TIME_TO_NOTICE,
+    SWITCH_DETECTION_DELAY,
     UNREADABLE,
     TimelineRecord,
 )
@@ -42,18 +42,22 @@ class TimelineHistory:
 
     def fork_of(self, id_: str) -> TimelineRecord | None:
         """The record that names the parent of a timeline."""
-        forks = (one for one in self.records if one.cluster_id == id_ and one.parent)
+        forks = (
+            record
+            for record in self.records
+            if record.cluster_id == id_ and record.parent
+        )
         return next(forks, None)
 
 
 def history_of(
     records: Collection[TimelineRecord],
     stored: Mapping[str, Timeline],
-    own_marks: Collection[str],
+    own_identifiers: Collection[str],
     unreadable: Collection[datetime],
 ) -> TimelineHistory:
     """The history of the cluster that has had one of the addresses and ids in
-    ``own_marks``. ``unreadable``: the times of backups that have writes, and whose
+    ``own_identifiers``. ``unreadable``: the times of backups that have writes, and whose
     timeline is unknown.
 
     Several clusters in one store may have the same name. If none fits, each of them may
@@ -61,20 +65,31 @@ def history_of(
     """
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
     unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
-    inferred = [legacy_stores.inferred_record(one) for one in unrecorded if one.backups]
+    inferred = [
+        legacy_stores.inferred_record(candidate)
+        for candidate in unrecorded
+        if candidate.backups
+    ]
     ordered = sorted([*records, *inferred], key=attrgetter("order", "cluster_id"))
-    clusters = _by_cluster(ordered, stored)
-    ours = [one for marks, one in clusters if not marks.isdisjoint(own_marks)]
+    clusters = _group_by_cluster(ordered, stored)
+    ours = [
+        candidate
+        for identifiers, candidate in clusters
+        if not identifiers.isdisjoint(own_identifiers)
+    ]
     is_ours = any(
-        _is_established(one, stored) and not legacy_stores.may_stand_in(one, stored)
-        for one in ours
+        _is_established(candidate, stored)
+        and not legacy_stores.may_be_replacement(candidate, stored)
+        for candidate in ours
     )
-    possible = ours if is_ours else [one for _, one in clusters]
-    established = [one for one in possible if _is_established(one, stored)]
+    possible = ours if is_ours else [candidate for _, candidate in clusters]
+    established = [
+        candidate for candidate in possible if _is_established(candidate, stored)
+    ]
     history = TimelineHistory(is_ours=is_ours or (bool(ours) and not established))
-    history.records = [record for one in possible for record in one]
-    for one in established or ours or possible:
-        part = _follow(one, stored, unreadable)
+    history.records = [record for candidate in possible for record in candidate]
+    for candidate in established or ours or possible:
+        part = _replay_records(candidate, stored, unreadable)
         history.switches += part.switches
         history.chosen += part.chosen
         history.has_data |= part.has_data
@@ -82,7 +97,7 @@ def history_of(
     return history
 
 
-def _by_cluster(
+def _group_by_cluster(
     records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
 ) -> list[tuple[set[str], list[TimelineRecord]]]:
     """The ids and addresses of each cluster, with its records.
@@ -93,15 +108,18 @@ def _by_cluster(
     clusters: list[set[str]] = []
     for record in records:
         id_ = record.cluster_id
-        marks = {id_, record.parent or id_, *record.addresses}
+        identifiers = {id_, record.parent or id_, *record.addresses}
         for backup in stored[id_].backups if id_ in stored else ():
-            marks |= backup.addresses
-        related = [other for other in clusters if other & marks]
+            identifiers |= backup.addresses
+        related = [other for other in clusters if other & identifiers]
         clusters = [other for other in clusters if other not in related]
-        clusters.append(marks.union(*related))
+        clusters.append(identifiers.union(*related))
     return [
-        (marks, [record for record in records if record.cluster_id in marks])
-        for marks in clusters
+        (
+            identifiers,
+            [record for record in records if record.cluster_id in identifiers],
+        )
+        for identifiers in clusters
     ]
 
 
@@ -120,7 +138,7 @@ def _has_data(record: TimelineRecord, stored: Mapping[str, Timeline]) -> bool:
     return timeline is not None and timeline.has_data
 
 
-def _follow(
+def _replay_records(
     records: Sequence[TimelineRecord],
     stored: Mapping[str, Timeline],
     unreadable: Collection[datetime],
@@ -132,8 +150,8 @@ def _follow(
         rivals = _rivals_of(record, history, stored)
         if rivals is not None:
             if record.parent in history.chosen[:-1]:  # this ends the doubt for it
-                again = {"cluster_id": record.parent}
-                history.switches.append(record.model_copy(update=again))
+                parent_fields = {"cluster_id": record.parent}
+                history.switches.append(record.model_copy(update=parent_fields))
             history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
             history.switches.append(record)
             history.has_data |= _has_data(record, stored)
@@ -150,39 +168,45 @@ def _rivals_of(
     if not before.has_data or (record.chosen and record.cause == "deploy"):
         return []
     if record.chosen:
-        return [one.id for one in earlier if _has_gone_on(one, record)]
+        return [
+            timeline.id for timeline in earlier if _continued_after(timeline, record)
+        ]
     if record.cause == UNREADABLE:
         return before.chosen
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
     if legacy_stores.was_restored(record, stored[record.cluster_id], earlier):
         # Old hosts have come back, or the restore was undone: the files look the same.
-        return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
+        return [
+            timeline.id
+            for timeline in earlier
+            if timeline.last_stored > record.began + OVERLAP
+        ]
     return None if before.switches and before.switches[-1].chosen else before.chosen
 
 
-def _has_gone_on(timeline: Timeline, record: TimelineRecord) -> bool:
+def _continued_after(timeline: Timeline, record: TimelineRecord) -> bool:
     """Whether a timeline was still stored after this record had replaced it.
 
     Then its folder has not seen the record, which may be that of a rehearsal in a copy
     of the store.
     """
     is_announced = record.takes_over or record.cause != "restore"
-    margin = TIME_TO_NOTICE if is_announced else OVERLAP
+    margin = SWITCH_DETECTION_DELAY if is_announced else OVERLAP
     stored = [timeline.archive_end.record] if timeline.archive_end else []
     stored += [
         RevisionTime(timeline.date_of(backup), backup.revision)
         for backup in timeline.bases
-        if _is_unaware(backup, record)
+        if _ignores_switch(backup, record)
     ]
     # What the store had before the record may be dated up to its ``order``.
-    new = [one for one in stored if one.revision > record.replaced_revision]
-    return any(one.time > record.began + margin for one in new) or any(
-        one.time > record.order + margin for one in stored
+    new = [point for point in stored if point.revision > record.replaced_revision]
+    return any(point.time > record.began + margin for point in new) or any(
+        point.time > record.order + margin for point in stored
     )
 
 
-def _is_unaware(backup: Manifest, record: TimelineRecord) -> bool:
+def _ignores_switch(backup: Manifest, record: TimelineRecord) -> bool:
     """`inv backup FILE` also stores an old cluster that has come back. If a backup does
     not tell that, it counts as such on the hosts of the new timeline."""
     if backup.accepted is None:

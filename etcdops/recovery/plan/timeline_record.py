@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict
 
 from etcdops.recovery.store.manifest import Hex, UtcTime
 
-FOLDER = "timelines"
+TIMELINES_DIR = "timelines"
 RECORD_NAME = re.compile(
     r"(?P<cluster>.+)-(?P<order>\d{8}T\d{6}Z)-(?P<id>[0-9a-f]{1,16})\.json"
 )
@@ -19,8 +19,8 @@ UNREADABLE = "unreadable"
 # The time of a segment is rounded up, and the clocks of members differ a little.
 OVERLAP = timedelta(seconds=2)
 # An archiver looks at the records each minute, and stores its timeline until then.
-TIME_TO_NOTICE = timedelta(minutes=2)
-LONGEST_RESTORE = timedelta(hours=1)
+SWITCH_DETECTION_DELAY = timedelta(minutes=2)
+MAX_RESTORE_DURATION = timedelta(hours=1)
 
 
 class TimelineRecord(BaseModel):

@@ -17,7 +17,7 @@ from etcdops.output import printable
 from etcdops.pki.layout import CLIENTS
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.history import History
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import (
     CONFIG,
     StoredRecord,
@@ -32,10 +32,10 @@ from etcdops.recovery.project_dir.three_way import (
     entries_of,
 )
 from etcdops.recovery.project_dir.update import Update
-from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.store import Store
 
-USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
+USE_NEWEST_HINT = "use the newest copy: docs/certificates.md#several-copies-of-pki"
 
 
 @dataclass(frozen=True)
@@ -75,13 +75,13 @@ class StoreComparison:
         )
 
     @property
-    def _after_copy(self) -> list[StoredRecord]:
+    def _records_after_copy(self) -> list[StoredRecord]:
         number = self.copy.number if self.copy else 0
         return [stored for stored in self.history.intact if stored.number > number]
 
     @property
     def have_copies_ended(self) -> bool:
-        return any(stored.record.ends_copies for stored in self._after_copy)
+        return any(stored.record.ends_copies for stored in self._records_after_copy)
 
     @property
     def update(self) -> Update | None:
@@ -106,11 +106,11 @@ class StoreComparison:
         copy = self.copy
         if not self.newer_copy and not directory.is_included:
             return Relation.SAME  # only the public facts are compared
-        if self.update and directory.lacks_pki:
+        if self.update and directory.is_missing_pki:
             return Relation.DIVERGED if self.update.incoming_settings else Relation.SAME
         if self.update:
             return self.update.state
-        if directory.lacks_pki or (
+        if directory.is_missing_pki or (
             copy and copy.record.digest == digest_of(directory.files)
         ):
             return Relation.SAME
@@ -139,10 +139,12 @@ class StoreComparison:
         That machine cannot fetch a copy, so one from here would stop it.
         """
         base = self.newer_copy or self.history.find(self.directory.origin.path)
-        return bool(base and base.is_keyless and self.directory.keys.own_keys)
+        return bool(
+            base and base.is_keyless and self.directory.keys.identity_public_keys
+        )
 
     @property
-    def has_other_cas(self) -> bool:
+    def has_unrelated_cas(self) -> bool:
         """Whether the directory and the copy have no CA in common."""
         own = self.directory.facts
         copied = self.copy.record.facts if self.copy else own
@@ -163,9 +165,9 @@ class StoreComparison:
 
     # Why the directory must not act
 
-    def why_stale(self, *, is_attended: bool) -> Reason | None:
+    def stale_reason(self, *, is_attended: bool) -> Reason | None:
         """Explain why the directory is out of date and cannot be fast-forwarded."""
-        if reason := self._why_interrupted:
+        if reason := self._interruption_reason:
             return reason
         try:
             if self.state in (Relation.SAME, Relation.AHEAD):
@@ -178,10 +180,10 @@ class StoreComparison:
         assert self.copy
         newer = f"the store has a newer copy of this directory, {self.copy.path}"
         update = self.update
-        if self.has_other_cas:
+        if self.has_unrelated_cas:
             return Reason(
                 f"{newer}, with different CAs",
-                f"{self.way_to_newest}; only if those CAs are no longer needed,"
+                f"{self.update_hint}; only if those CAs are no longer needed,"
                 " replace them and store this directory: `inv rotate-ca`",
             )
         if not update and not isinstance(self._plan, ConfigError):
@@ -201,10 +203,12 @@ class StoreComparison:
                 f"{newer}, whose {CONFIG} is not valid for this release",
                 "upgrade etcdops on this machine",
             )
-        why = self._why_not_fast_forward(update, is_attended=is_attended)
-        return why and Reason(f"{newer}, {why.message}", why.hint or self.way_to_newest)
+        blocker = self._fast_forward_blocker(update, is_attended=is_attended)
+        return blocker and Reason(
+            f"{newer}, {blocker.message}", blocker.hint or self.update_hint
+        )
 
-    def _why_not_fast_forward(
+    def _fast_forward_blocker(
         self, update: Update, *, is_attended: bool
     ) -> Reason | None:
         config = self.directory.config
@@ -214,12 +218,12 @@ class StoreComparison:
             addresses = " ".join(member.address for member in config.members)
             return Reason(
                 f"for different hosts ({', '.join(sorted(theirs))})",
-                f"{self.way_to_newest}; to keep your hosts, append {addresses}",
+                f"{self.update_hint}; to keep your hosts, append {addresses}",
             )
         if self.state is Relation.DIVERGED:
             keys = (
                 update.incoming_settings
-                if self.directory.lacks_pki
+                if self.directory.is_missing_pki
                 else update.own_changes
             )
             return Reason(f"and this directory has its own version of {describe(keys)}")
@@ -227,7 +231,7 @@ class StoreComparison:
             return Reason(
                 f"which changes {describe(update.incoming_settings)}, but git tracks"
                 f" {config.path.name}",
-                f"pull that change with git; or {self.way_to_newest}",
+                f"pull that change with git; or {self.update_hint}",
             )
         if update.new_executables and not is_attended:
             return Reason(
@@ -237,7 +241,7 @@ class StoreComparison:
         return None
 
     @property
-    def _why_interrupted(self) -> Reason | None:
+    def _interruption_reason(self) -> Reason | None:
         """Why the newest copy in this store may not be the last word."""
         directory = self.directory
         origin = directory.origin
@@ -251,7 +255,7 @@ class StoreComparison:
                     " this directory",
                     f"to continue without it: `inv {init_command(directory.config)}`",
                 )
-        for stored in self._after_copy:
+        for stored in self._records_after_copy:
             if stored.path not in self._authentic:
                 continue
             if (address := stored.record.moved_to) and not self._has_followed(address):
@@ -274,41 +278,43 @@ class StoreComparison:
         """
         origin = self.directory.origin.path
         has_returned = bool(origin) and not self.history.find(origin)
-        return has_returned or address == address_of(self.directory.config)
+        return has_returned or address == store_address(self.directory.config)
 
     @property
-    def why_without_pki(self) -> Reason | None:
+    def missing_pki_reason(self) -> Reason | None:
         """Why a task must not create CAs here, as it would in a fresh clone.
 
         The keys are not fetched unasked: pki.dir may be on a disk that is not mounted.
         """
         update = self.update
-        if not (update and update.copy.record.facts.cas and self.directory.lacks_pki):
+        if not (
+            update and update.copy.record.facts.cas and self.directory.is_missing_pki
+        ):
             return None
         pki = self.directory.config.pki.dir
         message = f"{pki} has no CAs, but the store has a copy with the cluster's CAs"
-        return Reason(message, self.way_to_newest)
+        return Reason(message, self.update_hint)
 
     # The public facts, which the store has even without a copy
 
     @cached_property
-    def stored_facts(self) -> PublicFacts:
+    def stored_facts(self) -> PkiMetadata:
         return self.history.facts_for(self.directory.facts)
 
     @property
-    def why_outdated(self) -> Reason | None:
+    def outdated_reason(self) -> Reason | None:
         """What the public facts show to be missing from pki.dir."""
         directory = self.directory
         pki = directory.config.pki.dir
-        if directory.lacks_pki:
+        if directory.is_missing_pki:
             return None
         if parts := " and ".join(directory.facts.outdated_parts(self.stored_facts)):
-            return Reason(f"{pki} is an old copy: it {parts}", self.way_to_newest)
-        if names := directory.facts.lacks_applications_of(self.stored_facts):
+            return Reason(f"{pki} is an old copy: it {parts}", self.update_hint)
+        if names := directory.facts.missing_applications(self.stored_facts):
             return Reason(
                 f"{pki}/{CLIENTS} lacks {', '.join(names)}, so this may be an old copy",
                 "if you have moved the files, copy them back; else"
-                f" {self.way_to_newest}; if they are lost, create new ones, with a"
+                f" {self.update_hint}; if they are lost, create new ones, with a"
                 " different password: `inv client.add NAME --prefix=PREFIX`",
             )
         return None
@@ -316,30 +322,30 @@ class StoreComparison:
     # For tasks that only report
 
     @property
-    def way_to_newest(self) -> str:
+    def update_hint(self) -> str:
         if not self.copy or (
             self.copy.path == self.directory.origin.path and not self.newer_copy
         ):
-            return USE_NEWEST
+            return USE_NEWEST_HINT
         return f"to update this directory: `inv {init_command(self.directory.config)}`"
 
     @property
     def warning(self) -> Reason | None:
         """What is wrong between the directory and the store."""
-        if stale := self.why_stale(is_attended=True):
-            outdated = self.why_outdated
+        if stale := self.stale_reason(is_attended=True):
+            outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
         if self.state is Relation.BEHIND:
             return Reason(
                 "the store has a newer copy of this directory, which the next task that"
                 " changes something will fetch",
-                self.way_to_newest,
+                self.update_hint,
             )
-        return self.why_outdated or self._why_unstored
+        return self.outdated_reason or self._unsaved_reason
 
     @property
-    def _why_unstored(self) -> Reason | None:
+    def _unsaved_reason(self) -> Reason | None:
         if self.state is not Relation.AHEAD or not self.directory.is_included:
             return None
         origin = self.directory.origin.path
@@ -354,7 +360,7 @@ class StoreComparison:
         return Reason(message, f"to store them: `inv {task}`")
 
     @property
-    def way_back(self) -> str:
+    def recovery_hint(self) -> str:
         """The command that leads from an empty directory to the store."""
         command = f"`etcdops {init_command(self.directory.config)}`"
         if self.copy:
@@ -363,10 +369,10 @@ class StoreComparison:
 
 
 def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:
-    """Return ``way_back`` and ``warning``, for a task that changes nothing."""
+    """Return ``recovery_hint`` and ``warning``, for a task that changes nothing."""
     try:
         comparison = StoreComparison.read(config, store)
-        return comparison.way_back, comparison.warning
+        return comparison.recovery_hint, comparison.warning
     except (OpsError, OSError) as error:
         unknown = Reason(f"could not compare this directory with the store: {error}")
         return "", unknown if config.backup.include_folder else None
@@ -374,9 +380,9 @@ def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]
 
 def init_command(config: Config, address: str = "") -> str:
     """Return the command that fetches the directory, without the program's name."""
-    command = f"init --from={shlex.quote(address or address_of(config))}"
+    command = f"init --from={shlex.quote(address or store_address(config))}"
     age = config.backup.age
-    identity = config.shown(age.identity) if age and age.identity else "FILE"
+    identity = config.display_path(age.identity) if age and age.identity else "FILE"
     if identity.startswith("~"):  # no shell expands it after '='
         identity = str(config.resolve(identity))
     return f"{command} --identity={shlex.quote(identity)}" if age else command

@@ -18,8 +18,8 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.pki.layout import PkiFolder
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.pki.layout import PkiDir
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import CONFIG, MAX_SIZE, NAME, PKI, Files
 from etcdops.recovery.store.age_keys import AgeKeys
 
@@ -61,7 +61,7 @@ class Origin(BaseModel):
 
     def write(self, pki: Path) -> None:
         content = f"{self.model_dump_json(indent=2)}\n".encode()
-        atomic_file.secret_folder(pki)
+        atomic_file.create_secret_dir(pki)
         with atomic_file.locked(pki):
             atomic_file.write([NewFile(pki / ORIGIN, content, 0o644)])
 
@@ -81,8 +81,8 @@ class ProjectDir:
         return read_files(self.config)
 
     @cached_property
-    def facts(self) -> PublicFacts:
-        return PublicFacts.of(PkiFolder(self.pki))
+    def facts(self) -> PkiMetadata:
+        return PkiMetadata.of(PkiDir(self.pki))
 
     @cached_property
     def keys(self) -> AgeKeys:
@@ -94,10 +94,10 @@ class ProjectDir:
         origin = Origin.read(self.pki)
         name = NAME.fullmatch(origin.path.rpartition("/")[2])
         is_ours = name and name["cluster"] == self.config.cluster.name
-        return origin if is_ours and not self.lacks_pki else Origin()
+        return origin if is_ours and not self.is_missing_pki else Origin()
 
     @property
-    def lacks_pki(self) -> bool:
+    def is_missing_pki(self) -> bool:
         """Whether it has no CAs but needs them, like a fresh clone of a repository."""
         is_needed = self.config.cluster.tls or not self.config.backup.include_folder
         return is_needed and not self.facts.cas
@@ -105,7 +105,7 @@ class ProjectDir:
     @property
     def is_included(self) -> bool:
         """Whether the store is to keep a copy of it."""
-        return bool(self.config.backup.include_folder) and not self.lacks_pki
+        return bool(self.config.backup.include_folder) and not self.is_missing_pki
 
     def path_of(self, name: str) -> Path:
         """Return where a file of a copy belongs."""
@@ -146,16 +146,16 @@ def _paths_in(pki: Path, config: Config) -> Iterator[Path]:
     identity = config.backup.age.identity if config.backup.age else ""
     names = filter(None, (identity, config.ssh.key, config.backup.dir))
     others = [*map(config.resolve, names), config.path, pki / ORIGIN]
-    left_out = {path.resolve() for path in others}
+    excluded = {path.resolve() for path in others}
 
     def is_wanted(path: Path) -> bool:
         is_ssh_key = path.with_name(f"{path.name}.pub").exists()
         is_hidden = path.name.startswith(".")
-        return not (is_ssh_key or is_hidden or path.resolve() in left_out)
+        return not (is_ssh_key or is_hidden or path.resolve() in excluded)
 
-    for folder, below, files in os.walk(pki, onerror=_raise, followlinks=True):
-        below[:] = [name for name in below if is_wanted(Path(folder, name))]
-        for path in filter(is_wanted, (Path(folder, name) for name in files)):
+    for directory, subdirs, files in os.walk(pki, onerror=_raise, followlinks=True):
+        subdirs[:] = [name for name in subdirs if is_wanted(Path(directory, name))]
+        for path in filter(is_wanted, (Path(directory, name) for name in files)):
             path.stat()  # a link to an unmounted disk must not look like a deletion
             if path.is_file():
                 yield path

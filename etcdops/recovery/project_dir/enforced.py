@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS, fingerprint, read_all
-from etcdops.pki.layout import PkiFolder
+from etcdops.pki.layout import PkiDir
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
-from etcdops.recovery.project_dir.records import FolderRecord
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.records import ProjectRecord
 from etcdops.recovery.store.host_trust import HostTrust
 
 # What one timeline's hosts enforced, newest first.
@@ -38,14 +38,14 @@ class Enforced:
 
 def check(comparison: StoreComparison, catalog: Catalog) -> Enforced:
     directory = comparison.directory
-    pki = PkiFolder(directory.pki)
+    pki = PkiDir(directory.pki)
     extra = [*read_all(pki, FOR_CLIENTS), *read_all(pki, FOR_PEERS)]
     timelines = list(_observations(catalog, comparison.history.newest))
     return compare_trust(directory.facts, {*map(fingerprint, extra)}, timelines)
 
 
 def compare_trust(
-    own: PublicFacts, extra_cas: set[str], timelines: Sequence[Observations]
+    own: PkiMetadata, extra_cas: set[str], timelines: Sequence[Observations]
 ) -> Enforced:
     """Compare a directory's CAs with the observations, newest timeline first.
 
@@ -71,7 +71,7 @@ def compare_trust(
 
 
 def _observations(
-    catalog: Catalog, record: FolderRecord | None
+    catalog: Catalog, record: ProjectRecord | None
 ) -> Iterator[Observations]:
     for timeline in catalog.followed:
         observed = []

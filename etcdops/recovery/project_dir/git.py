@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 TIMEOUT = 20  # seconds
-COMMITS = 50  # how far back to look
+MAX_COMMITS = 50  # how far back to look
 NOT_TRACKED = 1  # the exit code of `git ls-files --error-unmatch`
 
 
@@ -22,16 +22,16 @@ def is_tracked(path: Path) -> bool:
 def earlier_versions(path: Path) -> Iterator[bytes]:
     """Yield the committed contents of a file, newest first."""
     path = path.resolve()
-    _, commits = _git(path, "rev-list", f"-{COMMITS}", "HEAD", "--", path.name)
+    _, commits = _git(path, "rev-list", f"-{MAX_COMMITS}", "HEAD", "--", path.name)
     for commit in commits.decode().split():
         yield _git(path, "cat-file", "blob", f"{commit}:./{path.name}")[1]
 
 
-def _git(path: Path, *words: str) -> tuple[int | None, bytes]:
+def _git(path: Path, *args: str) -> tuple[int | None, bytes]:
     """Return git's exit code and output; the code is None if git did not run."""
     try:
-        done = subprocess.run(
-            ["git", "-C", str(path.parent), *words],
+        result = subprocess.run(
+            ["git", "-C", str(path.parent), *args],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=TIMEOUT,
@@ -39,4 +39,4 @@ def _git(path: Path, *words: str) -> tuple[int | None, bytes]:
         )
     except (OSError, subprocess.TimeoutExpired):
         return None, b""
-    return done.returncode, done.stdout
+    return result.returncode, result.stdout

@@ -7,17 +7,17 @@ from dataclasses import dataclass
 from typing import Self
 
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import (
     BrokenRecord,
-    FolderRecord,
+    ProjectRecord,
     StoredRecord,
     read_records,
 )
-from etcdops.recovery.project_dir.seals import Seal, is_between
+from etcdops.recovery.project_dir.seals import Seal, has_trusted_seal
 from etcdops.recovery.store.store import Store
 
-NO_FACTS = PublicFacts()
+NO_PKI_METADATA = PkiMetadata()
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class History:
             if isinstance(stored, BrokenRecord):
                 continue
             record = stored.record
-            has_facts |= _is_about(record, directory.facts)
+            has_facts |= _is_related(record, directory.facts)
             has_origin |= stored.path == directory.origin.path
             # Records of 0.2.0 do not tell whether there is a copy before them.
             may_follow_copy = (
@@ -65,7 +65,7 @@ class History:
         return max([0, *numbers, *(stored.number for stored in self.broken)])
 
     @property
-    def newest(self) -> FolderRecord | None:
+    def newest(self) -> ProjectRecord | None:
         return self.intact[0].record if self.intact else None
 
     @property
@@ -75,13 +75,16 @@ class History:
     def find(self, path: str) -> StoredRecord | None:
         return next((stored for stored in self.intact if stored.path == path), None)
 
-    def facts_for(self, own: PublicFacts) -> PublicFacts:
+    def facts_for(self, own: PkiMetadata) -> PkiMetadata:
         """Return the newest facts that share a CA with ``own``.
 
         A directory with unrelated CAs, as after a rehearsal, says nothing about ours.
         """
         records = (stored.record for stored in self.intact)
-        return next((one.facts for one in records if _is_about(one, own)), NO_FACTS)
+        return next(
+            (record.facts for record in records if _is_related(record, own)),
+            NO_PKI_METADATA,
+        )
 
     def descends_from(self, path: str) -> bool:
         """Return whether the newest copy was built on the copy at ``path``.
@@ -105,7 +108,7 @@ class History:
         authentic = {origin.path}
         for stored in reversed(self.intact):
             is_unseen = stored.number >= origin.number and stored.path != origin.path
-            if is_unseen and is_between(stored.seals, trusted):
+            if is_unseen and has_trusted_seal(stored.seals, trusted):
                 authentic.add(stored.path)
                 trusted = _recipients_set_by(stored) or trusted
         return authentic
@@ -125,7 +128,7 @@ class History:
                     Seal(key, key) in stored.seals for key in own
                 )
             else:
-                is_authentic = is_between(stored.seals, trusted)
+                is_authentic = has_trusted_seal(stored.seals, trusted)
             if is_authentic:
                 authentic.add(stored.path)
                 if recipients := _recipients_set_by(stored):
@@ -144,5 +147,5 @@ def _recipients_set_by(stored: StoredRecord) -> Collection[str]:
     return (stored.record.encrypted and stored.record.recipients) or ()
 
 
-def _is_about(record: FolderRecord, own: PublicFacts) -> bool:
+def _is_related(record: ProjectRecord, own: PkiMetadata) -> bool:
     return not own.cas or own.is_related_to(record.facts)

@@ -11,11 +11,11 @@ from etcdops.config.types import Name
 from etcdops.output import count
 from etcdops.pki import passwords, revocation
 from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS, fingerprints_in
-from etcdops.pki.layout import APPLICATION, CLIENTS, NEXT, PkiFolder
-from etcdops.recovery.store.host_trust import Serial, as_serials
+from etcdops.pki.layout import APPLICATION, CLIENTS, NEXT, PkiDir
+from etcdops.recovery.store.host_trust import Serial, format_serials
 
 
-class PublicFacts(BaseModel):
+class PkiMetadata(BaseModel):
     """``cas``: the fingerprints of the CAs in use; ``former_cas``: of those that they
     have replaced. ``passwords``: how many each application has had. ``applications``:
     their names, by the serial numbers of their certificates.
@@ -32,38 +32,38 @@ class PublicFacts(BaseModel):
     applications: dict[Serial, Name] = {}
 
     @classmethod
-    def of(cls, pki: PkiFolder) -> Self:
+    def of(cls, pki: PkiDir) -> Self:
         cas = fingerprints_in(pki.read("ca.pem"))
         cas |= fingerprints_in(pki.read("peer-ca.pem"))
         former = [
             pki.read(path) or b""
-            for path in pki.folder.glob("*/*ca.pem")
+            for path in pki.directory.glob("*/*ca.pem")
             if path.parent.name not in (NEXT, FOR_CLIENTS, FOR_PEERS)
         ]
-        counts = passwords.counts(pki.folder)
+        counts = passwords.counts(pki.directory)
         return cls(
             cas=tuple(sorted(cas)),
             former_cas=tuple(sorted(fingerprints_in(b"\n".join(former)) - cas)),
-            revoked=as_serials(revocation.read(pki.folder)),
-            passwords={name: counts[name] for name in counts if _is_name(name)},
+            revoked=format_serials(revocation.read(pki.directory)),
+            passwords={name: counts[name] for name in counts if _is_valid_name(name)},
             applications=dict(_applications(pki)),
         )
 
-    def is_related_to(self, other: PublicFacts) -> bool:
+    def is_related_to(self, other: PkiMetadata) -> bool:
         """Whether both come from one folder. One that was made anew shares no CA."""
         return bool({*self.cas, *self.former_cas} & {*other.cas, *other.former_cas})
 
-    def trusts_retired_cas_of(self, stored: PublicFacts) -> bool:
+    def trusts_retired_cas_of(self, stored: PkiMetadata) -> bool:
         return bool({*self.cas} & {*stored.former_cas})
 
-    def lacks_cas_of(self, stored: PublicFacts) -> bool:
+    def is_missing_cas_of(self, stored: PkiMetadata) -> bool:
         unknown = {*stored.cas} - {*self.cas, *self.former_cas}
         return bool(unknown) or self.trusts_retired_cas_of(stored)
 
-    def lacks_revocations_of(self, stored: PublicFacts) -> set[int]:
+    def missing_revocations(self, stored: PkiMetadata) -> set[int]:
         return {int(serial, 16) for serial in {*stored.revoked} - {*self.revoked}}
 
-    def lacks_passwords_of(self, stored: PublicFacts) -> list[str]:
+    def outdated_passwords(self, stored: PkiMetadata) -> list[str]:
         """The applications that have got a password which this folder does not have."""
         return [
             name
@@ -71,7 +71,7 @@ class PublicFacts(BaseModel):
             if number < stored.passwords.get(name, 0)
         ]
 
-    def lacks_applications_of(self, stored: PublicFacts) -> list[str]:
+    def missing_applications(self, stored: PkiMetadata) -> list[str]:
         """Those that another copy has added, and that nobody has revoked."""
         revoked = {*self.revoked, *stored.revoked}
         own = self._applications_without(revoked)
@@ -82,19 +82,19 @@ class PublicFacts(BaseModel):
         last = {name: serial for serial, name in self.applications.items()}
         return {name for name in last if last[name] not in revoked}
 
-    def outdated_parts(self, stored: PublicFacts) -> Iterator[str]:
+    def outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
         """Each continues the sentence 'This directory ...'."""
-        if self.lacks_cas_of(stored):
+        if self.is_missing_cas_of(stored):
             yield "lacks the CAs that the cluster got last"
-        if serials := self.lacks_revocations_of(stored):
+        if serials := self.missing_revocations(stored):
             yield f"lacks the revocation of {count(len(serials), 'certificate')}"
-        for name in self.lacks_passwords_of(stored):
+        for name in self.outdated_passwords(stored):
             yield f"has an old password of {name}"
 
-    def added_to(self, stored: PublicFacts) -> PublicFacts:
+    def merged_with(self, stored: PkiMetadata) -> PkiMetadata:
         """What both know. An old copy takes nothing away."""
-        newer = stored if self.lacks_cas_of(stored) else self
-        return PublicFacts(
+        newer = stored if self.is_missing_cas_of(stored) else self
+        return PkiMetadata(
             cas=newer.cas,
             former_cas=newer.former_cas,
             revoked=tuple(sorted({*self.revoked, *stored.revoked})),
@@ -106,18 +106,18 @@ class PublicFacts(BaseModel):
         )
 
 
-def _applications(pki: PkiFolder) -> Iterator[tuple[str, str]]:
-    for record in sorted(pki.folder.glob(f"{CLIENTS}/*/{APPLICATION}")):
+def _applications(pki: PkiDir) -> Iterator[tuple[str, str]]:
+    for record in sorted(pki.directory.glob(f"{CLIENTS}/*/{APPLICATION}")):
         name = record.parent.name
         serials = revocation.serials_of(pki.read(f"{CLIENTS}/{name}/client.pem") or b"")
-        for serial in as_serials(serials) if _is_name(name) else ():
+        for serial in format_serials(serials) if _is_valid_name(name) else ():
             yield serial, name
 
 
-def _is_name(folder: str) -> bool:
+def _is_valid_name(directory: str) -> bool:
     """Not so for a folder that somebody has copied by hand, such as 'shop (old)'."""
     try:
-        TypeAdapter(Name).validate_python(folder)
+        TypeAdapter(Name).validate_python(directory)
     except ValidationError:
         return False
     return True

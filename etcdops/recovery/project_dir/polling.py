@@ -6,14 +6,14 @@ from contextlib import suppress
 
 from etcdops.errors import OpsError
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import FOLDER
+from etcdops.recovery.project_dir.records import RECORDS_DIR
 from etcdops.recovery.project_dir.sync import Fingerprint, Syncer, fingerprint_of
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh.clock import steady
+from etcdops.remote.ssh.clock import boot_time_seconds
 
-PULL_AGAIN = 30.0  # seconds
-PUSH_AGAIN = 300.0
+PULL_RETRY_INTERVAL = 30.0  # seconds
+PUSH_RETRY_INTERVAL = 300.0
 
 
 class Poller:
@@ -32,21 +32,23 @@ class Poller:
         sync = self._run.sync
         listing = None
         with suppress(OpsError):  # the archiver may be able to continue without it
-            listing = store.files(FOLDER)
+            listing = store.files(RECORDS_DIR)
         current = listing, fingerprint_of(self._run.path)
         # The obstacle may be outside the directory, such as a missing secret key.
-        is_retry = (sync.stale or sync.is_unverified) and steady() >= self._pull_due
+        is_retry = (
+            sync.stale or sync.is_unverified
+        ) and boot_time_seconds() >= self._pull_due
         if current != self._pulled or is_retry:
             self._syncer.pull()
             self._pulled = current
-            self._pull_due = steady() + PULL_AGAIN
+            self._pull_due = boot_time_seconds() + PULL_RETRY_INTERVAL
 
     def push(self) -> None:
         """Store an edit by hand, or a change of a task that did not reach the store."""
         current = fingerprint_of(self._run.path)
-        if current == self._pushed or steady() < self._push_due:
+        if current == self._pushed or boot_time_seconds() < self._push_due:
             return
         if self._syncer.push():
             self._pushed = current
         else:
-            self._push_due = steady() + PUSH_AGAIN
+            self._push_due = boot_time_seconds() + PUSH_RETRY_INTERVAL

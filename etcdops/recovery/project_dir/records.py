@@ -19,25 +19,25 @@ from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
 from etcdops.errors import DamagedData, OpsError
 from etcdops.recovery.project_dir import seals
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.seals import Seal
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.recovery.store.store import Store
 
-FOLDER = "folder"
+RECORDS_DIR = "folder"
 NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
 MAX_SIZE = 32 << 20  # bytes
 CONFIG = "config.yaml"
 PKI = "pki/"  # the prefix of all other file names, whatever pki.dir is
 # No part is empty or starts with a dot, so no name leads out of the directory.
 FILE_NAME = re.compile(r"config\.yaml|pki(/[^./\0][^/\0]*)+")
-TEXTS = TypeAdapter(dict[str, str])
+STRING_MAP = TypeAdapter(dict[str, str])
 
 Files = Mapping[str, bytes]
 
 
-class FolderRecord(BaseModel):
+class ProjectRecord(BaseModel):
     """The first line of a record.
 
     Attributes:
@@ -58,7 +58,7 @@ class FolderRecord(BaseModel):
     format: Literal[1] = 1
     cluster: str
     number: int
-    facts: PublicFacts
+    facts: PkiMetadata
     timers: tuple[str, ...] | None = None
     digest: str = ""
     encrypted: str = ""
@@ -80,7 +80,7 @@ class StoredRecord:
     """
 
     path: str
-    record: FolderRecord
+    record: ProjectRecord
     seals: frozenset[Seal] = frozenset()
     is_keyless: bool = False
 
@@ -98,7 +98,7 @@ class BrokenRecord:
 
 
 def clusters_in(store: Store) -> set[str]:
-    names = map(NAME.fullmatch, store.files(FOLDER))
+    names = map(NAME.fullmatch, store.files(RECORDS_DIR))
     return {name["cluster"] for name in names if name}
 
 
@@ -106,14 +106,14 @@ def read_records(
     store: Store, cluster: str, keys: AgeKeys
 ) -> Iterator[StoredRecord | BrokenRecord]:
     """Yield the records of a cluster, newest first, fetching each on demand."""
-    sizes = store.files(FOLDER)
+    sizes = store.files(RECORDS_DIR)
     numbered = [
         (int(parts["number"]), name)
         for name in sizes
         if (parts := NAME.fullmatch(name)) and parts["cluster"] == cluster
     ]
     for number, name in sorted(numbered, reverse=True):
-        path = f"{FOLDER}/{name}"
+        path = f"{RECORDS_DIR}/{name}"
         content = b"".join(store.read(path)) if sizes[name] <= MAX_SIZE else b""
         yield _parse(path, content, keys) or BrokenRecord(path, number)
 
@@ -121,35 +121,35 @@ def read_records(
 def _parse(path: str, content: bytes, keys: AgeKeys) -> StoredRecord | None:
     line, _, rest = content.partition(b"\n")
     try:
-        record = FolderRecord.model_validate_json(line)
-        given = TEXTS.validate_json(rest)
+        record = ProjectRecord.model_validate_json(line)
+        claimed_seals = STRING_MAP.validate_json(rest)
     except ValidationError:
         return None
-    verified = seals.verify(line, given, keys)
+    verified = seals.verify(line, claimed_seals, keys)
     # The name counts, too: an old record must not pass for a new one.
     if verified is None or path != _path(record, line):
         return None
-    return StoredRecord(path, record, verified, is_keyless=not given)
+    return StoredRecord(path, record, verified, is_keyless=not claimed_seals)
 
 
-def add_record(store: Store, record: FolderRecord, keys: AgeKeys) -> str:
+def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> str:
     """Seal and store a record, and return its path in the store."""
     line = record.model_dump_json().encode()
     path = _path(record, line)
-    store.put(path, b"%b\n%b\n" % (line, json.dumps(seals.make(line, keys)).encode()))
+    store.put(path, b"%b\n%b\n" % (line, json.dumps(seals.create(line, keys)).encode()))
     with suppress(OpsError):  # the login may not be allowed to delete
-        for name in store.files(FOLDER):
+        for name in store.files(RECORDS_DIR):
             parts = NAME.match(name)
             is_own = parts and parts["cluster"] == record.cluster
             if is_own and name.endswith(".part"):  # left by a killed run
-                store.delete(f"{FOLDER}/{name}")
+                store.delete(f"{RECORDS_DIR}/{name}")
     return path
 
 
-def _path(record: FolderRecord, line: bytes) -> str:
+def _path(record: ProjectRecord, line: bytes) -> str:
     """Name a record. Two machines may choose the same number, but not the same name."""
     digest = hashlib.sha256(line).hexdigest()[:8]
-    return f"{FOLDER}/{record.cluster}-{record.number:06}-{digest}.jsonl"
+    return f"{RECORDS_DIR}/{record.cluster}-{record.number:06}-{digest}.jsonl"
 
 
 def digests(files: Files) -> dict[str, str]:
@@ -170,13 +170,13 @@ def decrypt(copy: StoredRecord, keys: AgeKeys) -> Files:
     path = copy.path
     try:
         content = keys.decrypt(path, base64.b64decode(copy.record.encrypted))
-        texts = TEXTS.validate_json(content)
+        texts = STRING_MAP.validate_json(content)
         files = {name: base64.b64decode(text) for name, text in texts.items()}
     except ValueError:
         raise DamagedData(f"{path}: its files cannot be read") from None
     for name in files:
-        is_directory_too = any(other.startswith(f"{name}/") for other in files)
-        if is_directory_too or not FILE_NAME.fullmatch(name):
+        is_also_directory = any(other.startswith(f"{name}/") for other in files)
+        if is_also_directory or not FILE_NAME.fullmatch(name):
             raise DamagedData(f"{path}: {name!r} is not a file of a project directory")
     if CONFIG not in files:
         raise DamagedData(f"{path}: has no {CONFIG}")

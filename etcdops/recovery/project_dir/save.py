@@ -8,18 +8,18 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import BackupSection, Config
-from etcdops.config.types import ON_EVERY_HOST
+from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.errors import OpsError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison, init_command
 from etcdops.recovery.project_dir.directory import Origin, store_settings
-from etcdops.recovery.project_dir.history import NO_FACTS, History
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
-from etcdops.recovery.project_dir.records import FolderRecord, digest_of, digests
+from etcdops.recovery.project_dir.history import NO_PKI_METADATA, History
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.records import ProjectRecord, digest_of, digests
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.read_trust import read_trust
-from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import FILE_NAME
 from etcdops.recovery.store.store import Store
@@ -29,9 +29,9 @@ TIMERS = {
     "snapshot.schedule": paths.BACKUP_TIMER,
     "export-metrics": paths.METRICS_TIMER,
 }
-EXISTING = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
+PRINT_EXISTING_PATHS = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
 # A new record is needed only if one of these fields changes.
-NEWS = {"facts", "timers", "trust"}
+SIGNIFICANT_FIELDS = {"facts", "timers", "trust"}
 
 
 def has_backup(config: Config, store: Store) -> bool:
@@ -49,13 +49,16 @@ def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
         observed["trust"] = trust
     if config.backup.include_folder:
         markers = (paths.IDENTITY, paths.ADOPTED)
-        answers = run.fleet.try_all(
-            lambda host: host.run(EXISTING, *markers, *TIMERS.values()).stdout, names
+        results = run.fleet.try_all(
+            lambda host: (
+                host.run(PRINT_EXISTING_PATHS, *markers, *TIMERS.values()).stdout
+            ),
+            names,
         )
-        present = "".join(answers.values()).split()
-        if any(path in present for path in markers):  # not so after destroy
+        existing = "".join(results.values()).split()
+        if any(path in existing for path in markers):  # not so after destroy
             observed["timers"] = tuple(
-                task for task in TIMERS if TIMERS[task] in present
+                task for task in TIMERS if TIMERS[task] in existing
             )
     return observed
 
@@ -78,22 +81,24 @@ def save(
     directory = comparison.directory
     config = directory.config
     known = comparison.stored_facts
-    if replaces_cas and directory.facts.lacks_cas_of(known):
-        known = NO_FACTS
+    if replaces_cas and directory.facts.is_missing_cas_of(known):
+        known = NO_PKI_METADATA
     previous = _successor(comparison)
     record = previous.model_copy(update=observed)
     revoked = record.trust.revoked if "trust" in observed and record.trust else ()
-    facts = directory.facts.added_to(known).added_to(PublicFacts(revoked=revoked))
+    facts = directory.facts.merged_with(known).merged_with(PkiMetadata(revoked=revoked))
     record = record.model_copy(update={"facts": facts})
-    with_copy &= directory.is_included and not directory.facts.lacks_cas_of(known)
+    with_copy &= directory.is_included and not directory.facts.is_missing_cas_of(known)
     is_turned_off = _has_turned_copies_off(comparison)
     ends_copies = is_turned_off and not comparison.have_copies_ended
     if is_turned_off and directory.origin.number <= comparison.history.number:
         # Skip the notice, which must not keep us from turning them on again.
         number = record.number + 1 if ends_copies else record.number
         directory.origin.model_copy(update={"number": number}).write(directory.pki)
-    is_news = record.model_dump(include=NEWS) != previous.model_dump(include=NEWS)
-    if not (with_copy or ends_copies or is_news):
+    has_changed = record.model_dump(include=SIGNIFICANT_FIELDS) != previous.model_dump(
+        include=SIGNIFICANT_FIELDS
+    )
+    if not (with_copy or ends_copies or has_changed):
         return
 
     catalog = repository.catalog()
@@ -110,12 +115,12 @@ def save(
     record = record.model_copy(update=fields)
     path = records.add_record(repository.store, record, directory.keys)
     if with_copy:
-        note_origin(comparison, path, record.number)
+        record_origin(comparison, path, record.number)
         _announce_move(repository.run, comparison, path)
-        _warn_of_race(repository, comparison, path)
+        _warn_about_race(repository, comparison, path)
 
 
-def note_store(comparison: StoreComparison) -> None:
+def record_store_settings(comparison: StoreComparison) -> None:
     """Complete an origin of 0.2.0, so that a later move of the store is noticed."""
     directory = comparison.directory
     origin = directory.origin
@@ -125,7 +130,7 @@ def note_store(comparison: StoreComparison) -> None:
             origin.model_copy(update=update).write(directory.pki)
 
 
-def note_origin(comparison: StoreComparison, path: str, number: int) -> None:
+def record_origin(comparison: StoreComparison, path: str, number: int) -> None:
     """Record that the directory now matches the copy at ``path``."""
     directory = comparison.directory
     Origin(
@@ -136,11 +141,11 @@ def note_origin(comparison: StoreComparison, path: str, number: int) -> None:
     ).write(directory.pki)
 
 
-def _successor(comparison: StoreComparison) -> FolderRecord:
+def _successor(comparison: StoreComparison) -> ProjectRecord:
     """Return the next record as it would be if nothing had changed."""
     directory = comparison.directory
     newest = comparison.history.newest
-    return FolderRecord(
+    return ProjectRecord(
         cluster=directory.config.cluster.name,
         number=max(comparison.history.number, directory.origin.number) + 1,
         facts=comparison.stored_facts,
@@ -172,7 +177,7 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
     """Keep the directory of a rehearsal from replacing that of the real cluster."""
     chosen = catalog.history.chosen
     addresses = {address for id_ in chosen for address in catalog.addresses_of(id_)}
-    addresses -= {*ON_EVERY_HOST}  # an adopted single member may have such a peer URL
+    addresses -= {*LOCAL_ADDRESSES}  # an adopted single member may have such a peer URL
     if addresses and addresses.isdisjoint(config.peer_hosts):
         raise OpsError(
             f"it has {config.cluster.name} at {', '.join(sorted(addresses))}, and takes"
@@ -181,7 +186,7 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
         )
 
 
-def _warn_of_race(
+def _warn_about_race(
     repository: Repository, comparison: StoreComparison, path: str
 ) -> None:
     """Look for a copy that was stored since the comparison: not every run has the lock.
@@ -206,9 +211,9 @@ def _announce_move(run: Run, comparison: StoreComparison, path: str) -> None:
     origin = directory.origin
     if origin.store in (None, store_settings(config)):
         return
-    place = dict(BackupSection.model_validate(origin.store))
+    location = dict(BackupSection.model_validate(origin.store))
     backup = config.backup.model_copy(
-        update={key: place[key] for key in ("dir", "s3", "sftp")}
+        update={key: location[key] for key in ("dir", "s3", "sftp")}
     )
     old_config = config.model_copy(update={"backup": backup})
     try:
@@ -216,7 +221,7 @@ def _announce_move(run: Run, comparison: StoreComparison, path: str) -> None:
             old = StoreComparison.read(old_config, store)
             # A different mount point or login may lead to the same store.
             if old.history.find(origin.path) and not old.history.find(path):
-                moved = {"moved_to": address_of(config)}
+                moved = {"moved_to": store_address(config)}
                 notice = _successor(old).model_copy(update=moved)
                 records.add_record(store, notice, directory.keys)
     except OpsError as error:

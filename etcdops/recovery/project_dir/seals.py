@@ -37,7 +37,7 @@ class Seal(NamedTuple):
         return self.writer if self.writer == self.reader else ">".join(self)
 
 
-def make(line: bytes, keys: AgeKeys) -> dict[str, str]:
+def create(line: bytes, keys: AgeKeys) -> dict[str, str]:
     """Return the seals of a record by name. Without a secret key there are none."""
     seals = {}
     for own, secret in _secret_keys(keys):
@@ -53,21 +53,21 @@ def verify(
     """Return the seals that this machine can check, or None if one of them is wrong."""
     secrets = dict(_secret_keys(keys))
     verified = set()
-    for name, given in seals.items():
+    for name, claimed in seals.items():
         writer, _, reader = name.partition(">")
         seal = Seal(writer, reader or writer)
         if seal.reader not in secrets:
             continue
         with suppress(ValueError):  # the writer's name is not a usable public key
             expected = _mac(line, seal, secrets[seal.reader], other=writer)
-            if compare_digest(given.encode(), expected.encode()):
+            if compare_digest(claimed.encode(), expected.encode()):
                 verified.add(seal)
                 continue
         return None
     return frozenset(verified)
 
 
-def is_between(seals: Collection[Seal], trusted: Collection[str]) -> bool:
+def has_trusted_seal(seals: Collection[Seal], trusted: Collection[str]) -> bool:
     """Return whether only the holder of a trusted key can have made one of the seals.
 
     Either end can compute a seal, so both keys must be trusted.
@@ -76,7 +76,7 @@ def is_between(seals: Collection[Seal], trusted: Collection[str]) -> bool:
 
 
 def _secret_keys(keys: AgeKeys) -> Iterator[tuple[str, str]]:
-    for identity in keys.identities("") if keys.own_keys else ():
+    for identity in keys.identities("") if keys.identity_public_keys else ():
         yield str(identity.to_public()), str(identity)
 
 

@@ -11,7 +11,7 @@ from ruamel.yaml.error import YAMLError
 
 from etcdops import file_encoding
 from etcdops.config import edit_config, yaml_edit
-from etcdops.config.load import ConfigError, parse_config, values_in
+from etcdops.config.load import ConfigError, parse_config, parse_values
 from etcdops.config.settings import PLAIN_UNIT_KEYS
 from etcdops.config.values import Values, is_within
 from etcdops.recovery.project_dir.records import CONFIG
@@ -49,8 +49,8 @@ def is_executable(key: Key) -> bool:
 
 def shared(content: bytes, path: Path) -> dict[Key, str]:
     """Return the settings in a config.yaml that all directories have in common."""
-    entries = _flatten(values_in(file_encoding.decode(content), path))
-    return {key: value for key, value in entries if not _is_own(key)}
+    entries = _flatten(parse_values(file_encoding.decode(content), path))
+    return {key: value for key, value in entries if not _is_per_machine_key(key)}
 
 
 def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> bytes:
@@ -59,26 +59,29 @@ def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> byt
     Raises:
         UsageError: The result would be invalid, or the text cannot be edited.
     """
-    own_entries = _flatten(values_in(file_encoding.decode(own), path))
-    entries = {**settings, **{key: value for key, value in own_entries if _is_own(key)}}
+    own_entries = _flatten(parse_values(file_encoding.decode(own), path))
+    entries = {
+        **settings,
+        **{key: value for key, value in own_entries if _is_per_machine_key(key)},
+    }
     if RECIPIENTS not in entries:
         entries.pop(IDENTITY, None)
     text = file_encoding.decode(template)
     try:
-        text = yaml_edit.rewrite(text, values_in(text, path), _nest(entries))
+        text = yaml_edit.rewrite(text, parse_values(text, path), _nest(entries))
         parse_config(text, path)
     except ConfigError as error:
-        why = error.problems[0].text
+        reason = error.problems[0].text
     except (LookupError, ValueError, YAMLError):
-        why = edit_config.UNUSUAL
+        reason = edit_config.UNSUPPORTED_SYNTAX
     else:
-        if dict(_flatten(values_in(text, path))) == entries:
+        if dict(_flatten(parse_values(text, path))) == entries:
             return file_encoding.encode(text, template)
-        why = edit_config.SIDE_EFFECT
-    raise edit_config.cannot(path, "add the settings from the store", why)
+        reason = edit_config.SIDE_EFFECT
+    raise edit_config.edit_error(path, "add the settings from the store", reason)
 
 
-def _is_own(key: Key) -> bool:
+def _is_per_machine_key(key: Key) -> bool:
     return is_per_machine(".".join(key[1:]))
 
 

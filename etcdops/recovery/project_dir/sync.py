@@ -27,7 +27,7 @@ from etcdops.pki import passwords
 from etcdops.recovery.project_dir import save
 from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import ProjectDir
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import digest_of
 from etcdops.recovery.project_dir.three_way import UNKNOWN, Relation, describe
@@ -36,12 +36,14 @@ from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
-PATIENCE = 20.0  # seconds; an unresponsive store must not hold up a repair for long
+STORE_TIMEOUT = (
+    20.0  # seconds; an unresponsive store must not hold up a repair for long
+)
 LOCAL = ".etcdops"
 
 
 class Fingerprint(NamedTuple):
-    facts: PublicFacts
+    facts: PkiMetadata
     digest: str  # of the files, or '' if the store keeps no copy of them
 
 
@@ -61,25 +63,25 @@ def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
         if stale and Sync.REPORTS_STALE in policy and stale.message not in str(error):
             run.ui.warn(stale.text)  # it may be why the task failed
         # Such a task fails whenever it has something to report.
-        has_worked = Sync.OBSERVES in policy and not isinstance(
+        has_observed = Sync.OBSERVES in policy and not isinstance(
             error, Refused | UsageError | KeyboardInterrupt
         )
-        if has_worked or run.interrupts.touched or syncer.has_changed:
-            syncer.push(observes=has_worked)
+        if has_observed or run.interrupts.has_touched_hosts or syncer.has_changed:
+            syncer.push(observes=has_observed)
         raise
     if syncer.has_changed or syncer.has_compared:
-        observes = Sync.OBSERVES in policy or run.interrupts.touched
+        observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
         syncer.push(observes=observes, has_succeeded=True)
 
 
 @contextmanager
-def one_at_a_time(config: Path) -> Iterator[None]:
+def sync_lock(config: Path) -> Iterator[None]:
     """Keep the archiver and a task from syncing the same directory at once."""
     lock = config.absolute().parent / LOCAL / "sync.lock"
     with ExitStack() as stack:
         with suppress(OpsError, OSError):  # the directory may be read-only
-            atomic_file.secret_folder(lock.parent)
-            stack.enter_context(atomic_file.file_lock(lock, 3 * PATIENCE, ""))
+            atomic_file.create_secret_dir(lock.parent)
+            stack.enter_context(atomic_file.file_lock(lock, 3 * STORE_TIMEOUT, ""))
         yield
 
 
@@ -129,18 +131,18 @@ class Syncer:
 
     def pull(self) -> None:
         """Fast-forward the directory if it is behind, or else apply the policy."""
-        with self._one_at_a_time():
+        with self._sync_lock():
             comparison = self._compare()
             if not comparison:
                 return
-            stale = self._why_stale(comparison)
+            stale = self._stale_reason(comparison)
             if not stale and not self._is_dry:
-                save.note_store(comparison)
+                save.record_store_settings(comparison)
             if not stale and self._is_dry and comparison.state is Relation.BEHIND:
                 self._warn(
                     "this plan may be outdated: the store has a newer copy of this"
                     " directory, which the real run fetches;"
-                    f" {comparison.way_to_newest}"
+                    f" {comparison.update_hint}"
                 )
                 return
             if not stale and not self._is_dry and comparison.newer_copy:
@@ -148,8 +150,8 @@ class Syncer:
                     comparison = self._fast_forward(comparison)
                 except (OpsError, OSError) as error:
                     message = f"could not update this directory from the store: {error}"
-                    stale = Reason(message, comparison.way_to_newest)
-        self._conclude(comparison, stale)
+                    stale = Reason(message, comparison.update_hint)
+        self._apply_policy(comparison, stale)
 
     def check_under_lock(self) -> None:
         """Compare again: another run may have stored a change since ``pull``."""
@@ -157,10 +159,10 @@ class Syncer:
         is_needed = has_copies or not self.has_compared
         if self._is_checked_under_lock or self._is_unreachable or not is_needed:
             return
-        with self._one_at_a_time():
+        with self._sync_lock():
             comparison = self._compare()
         if comparison:
-            stale = self._why_stale(comparison)
+            stale = self._stale_reason(comparison)
             if not stale and comparison.state is Relation.BEHIND:
                 # The task has read the directory by now, so it is too late to update.
                 stale = self._run.sync.stale or Reason(
@@ -168,7 +170,7 @@ class Syncer:
                     " waited for the lock",
                     "run the same command again",
                 )
-            self._conclude(comparison, stale)
+            self._apply_policy(comparison, stale)
         self._is_checked_under_lock = True
 
     def _compare(self) -> StoreComparison | None:
@@ -179,10 +181,12 @@ class Syncer:
             return None  # the task reports or repairs the error
         has_copies = bool(config.backup.include_folder)
         try:
-            comparison = in_background(lambda: _read(config)).result(PATIENCE)
+            comparison = in_background(lambda: _read_comparison(config)).result(
+                STORE_TIMEOUT
+            )
         except (OpsError, OSError) as error:  # TimeoutError is an OSError
-            why = str(error) or f"no response within {PATIENCE:.0f} s"
-            self._warn(f"could not compare this directory with the store: {why}")
+            reason = str(error) or f"no response within {STORE_TIMEOUT:.0f} s"
+            self._warn(f"could not compare this directory with the store: {reason}")
             self._is_unreachable = True
             self._run.sync.is_unverified = has_copies
             return None
@@ -199,14 +203,14 @@ class Syncer:
             )
         return comparison
 
-    def _why_stale(self, comparison: StoreComparison) -> Reason | None:
+    def _stale_reason(self, comparison: StoreComparison) -> Reason | None:
         if Sync.LOCAL in self._policy and comparison.is_second_machine:
             return None
-        if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
+        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
             return None
-        stale = comparison.why_stale(is_attended=self._is_attended)
+        stale = comparison.stale_reason(is_attended=self._is_attended)
         works_without_pki = self._policy & (Sync.LOCAL | Sync.REPORTS_STALE)
-        return stale if stale or works_without_pki else comparison.why_without_pki
+        return stale if stale or works_without_pki else comparison.missing_pki_reason
 
     def _fast_forward(self, comparison: StoreComparison) -> StoreComparison:
         """Make the store's newer copy the origin, and return the new comparison."""
@@ -216,13 +220,13 @@ class Syncer:
         update = comparison.update
         state = comparison.state
         assert copy
-        if directory.lacks_pki or state not in (Relation.SAME, Relation.BEHIND):
+        if directory.is_missing_pki or state not in (Relation.SAME, Relation.BEHIND):
             return comparison
         if not update or not comparison.is_authentic:
             if state is Relation.SAME:
-                save.note_origin(comparison, copy.path, copy.number)
+                save.record_origin(comparison, copy.path, copy.number)
             return comparison
-        if state is Relation.BEHIND and comparison.why_stale(
+        if state is Relation.BEHIND and comparison.stale_reason(
             is_attended=self._is_attended
         ):
             return comparison  # the policy lets the task run without this copy
@@ -239,7 +243,7 @@ class Syncer:
         self._at_start = self._synced = fingerprint_of(run.path)
         return StoreComparison(ProjectDir(run.config), comparison.history)
 
-    def _conclude(self, comparison: StoreComparison, stale: Reason | None) -> None:
+    def _apply_policy(self, comparison: StoreComparison, stale: Reason | None) -> None:
         run = self._run
         run.sync.stale = stale
         run.sync.has_removed_recipient = (
@@ -252,7 +256,7 @@ class Syncer:
             self._warn(stale.text)
         elif Sync.REPORTS_STALE not in self._policy:
             run.sync.require_current()
-        if outdated := comparison.why_outdated:
+        if outdated := comparison.outdated_reason:
             self._warn(outdated.message if stale else outdated.text)
 
     # To the store
@@ -274,17 +278,17 @@ class Syncer:
             return False
         try:
             config = load_config(run.path)  # the task may have changed it
-            with open_repository(run.anew(config)) as repository:
+            with open_repository(run.fresh(config)) as repository:
                 if not save.has_backup(config, repository.store):
                     return False
                 observed = self._observe(config) if observes else {}
-                with self._one_at_a_time():
+                with self._sync_lock():
                     comparison = StoreComparison.read(config, repository.store)
-                    if has_succeeded and self._count_new_passwords(comparison):
+                    if has_succeeded and self._advance_password_counts(comparison):
                         comparison = StoreComparison(
                             ProjectDir(config), comparison.history
                         )
-                    if comparison.directory.lacks_pki:
+                    if comparison.directory.is_missing_pki:
                         return True
                     replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
                     save.save(
@@ -311,11 +315,11 @@ class Syncer:
         return save.observe_hosts(run, config)
 
     def _may_store_copy(self, comparison: StoreComparison, replaces_cas: bool) -> bool:
-        if Sync.NEW_CAS in self._policy and comparison.has_other_cas:
+        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
             return replaces_cas
         has_changed = fingerprint_of(self._run.path) != self._at_start
         if comparison.is_second_machine:
-            has_changed_cluster = has_changed and self._run.interrupts.touched
+            has_changed_cluster = has_changed and self._run.interrupts.has_touched_hosts
             if not (has_changed_cluster or Sync.DEPLOYS in self._policy):
                 if has_changed:
                     self._run.ui.line(
@@ -323,7 +327,7 @@ class Syncer:
                         " the directory has no age key to fetch it with"
                     )
                 return False
-        if stale := comparison.why_stale(is_attended=True):
+        if stale := comparison.stale_reason(is_attended=True):
             if has_changed:
                 self._warn(f"this change is not stored yet: {stale.text}")
             return False
@@ -343,7 +347,7 @@ class Syncer:
         )
         return Sync.DEPLOYS in self._policy and not is_old
 
-    def _count_new_passwords(self, comparison: StoreComparison) -> bool:
+    def _advance_password_counts(self, comparison: StoreComparison) -> bool:
         """Make a password that the task has set count as newer than all in the store.
 
         Without copies, another directory may have set passwords that we never had.
@@ -353,11 +357,11 @@ class Syncer:
         names = [name for name in current if current[name] != before.get(name)]
         for name in names:
             known = comparison.stored_facts.passwords.get(name, 0)
-            passwords.put_after(comparison.directory.pki, name, known)
+            passwords.record_predecessors(comparison.directory.pki, name, known)
         return bool(names)
 
-    def _one_at_a_time(self) -> AbstractContextManager[None]:
-        return nullcontext() if self._is_dry else one_at_a_time(self._run.path)
+    def _sync_lock(self) -> AbstractContextManager[None]:
+        return nullcontext() if self._is_dry else sync_lock(self._run.path)
 
     def _warn(self, text: str) -> None:
         if text not in self._warned:
@@ -365,8 +369,10 @@ class Syncer:
             self._run.ui.warn(text)
 
 
-def _read(config: Config) -> StoreComparison:
+def _read_comparison(config: Config) -> StoreComparison:
     with open_store(config) as store:
         comparison = StoreComparison.read(config, store)
-    comparison.why_stale(is_attended=True)  # reads the local files, which may fail too
+    comparison.stale_reason(
+        is_attended=True
+    )  # reads the local files, which may fail too
     return comparison

@@ -79,7 +79,7 @@ class Update:
         own = {CONFIG: stored[CONFIG], **directory.files}
         origin = directory.origin
         if not origin.path or not history.descends_from(origin.path):
-            has_pki = own.keys() != {CONFIG} and not directory.lacks_pki
+            has_pki = own.keys() != {CONFIG} and not directory.is_missing_pki
             return cls(directory, copy, own, stored, None, None if has_pki else {})
         base_config = None
         digest = digests(own)[CONFIG]
@@ -185,7 +185,7 @@ class Update:
         return settings.rewritten(template, merged, own, self.directory.config.path)
 
     def apply(
-        self, aside_in: Path, config: bytes | None = None, number: int = 0
+        self, aside_parent: Path, config: bytes | None = None, number: int = 0
     ) -> Path | None:
         """Write the result, and return the directory with the previous files, if any.
 
@@ -205,7 +205,7 @@ class Update:
                 hint="run the same command again",
                 kind="config-changed",
             )
-        aside = self._set_aside(files, aside_in)
+        aside = self._set_aside(files, aside_parent)
         overridden = self._overridden_serials()
         _write_pki(directory, files)
         self._keep_revocable(overridden)
@@ -240,7 +240,7 @@ class Update:
         if previous.items() <= files.items():
             return None
         aside = parent / f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S%fZ}"
-        atomic_file.secret_folder(aside)
+        atomic_file.create_secret_dir(aside)
         copies = [NewFile(aside / name, previous[name], 0o600) for name in previous]
         atomic_file.write(copies)
         return aside
@@ -267,7 +267,7 @@ class Update:
                     revocation.add(pki, unused, datetime.now(UTC), for_members=False)
             if path.is_dir() and (valid := ours - revocation.read(pki)):
                 with atomic_file.locked(pki):
-                    revocation.note_other_serials(path, valid)
+                    revocation.record_other_serials(path, valid)
 
 
 def _file_entries(by_name: Mapping[str, str]) -> dict[Key, str]:
@@ -276,7 +276,7 @@ def _file_entries(by_name: Mapping[str, str]) -> dict[Key, str]:
 
 
 def _write_pki(directory: ProjectDir, files: Files) -> None:
-    atomic_file.secret_folder(directory.pki)
+    atomic_file.create_secret_dir(directory.pki)
     new = [
         NewFile(directory.path_of(name), files[name], _mode(name))
         for name in sorted(files.keys() - {CONFIG})

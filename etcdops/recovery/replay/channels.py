@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, contextmanager, suppress
 
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.output import MIB
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import Host
@@ -28,28 +28,30 @@ kill $(jobs -p)' connect "$1"
 """
 
 
-def to_script(
-    host: Host | None, script: ShellProgram, *words: str
+def connect_to_script(
+    host: Host | None, script: HostScript, *args: str
 ) -> AbstractContextManager[socket.socket]:
     """The standard input and output of a script, which must end when its input does."""
-    return _on_host(host, script, *words) if host else _here(script, *words)
+    return _run_on_host(host, script, *args) if host else _run_locally(script, *args)
 
 
-def to_port(host: Host | None, port: int) -> AbstractContextManager[socket.socket]:
+def connect_to_port(
+    host: Host | None, port: int
+) -> AbstractContextManager[socket.socket]:
     """A connection to a port of the loopback interface."""
     if host:
-        return _on_host(host, CONNECT, str(port))
+        return _run_on_host(host, CONNECT, str(port))
     connection = socket.create_connection(("127.0.0.1", port), STOP_TIMEOUT)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 
 
 @contextmanager
-def _here(script: ShellProgram, *words: str) -> Iterator[socket.socket]:
+def _run_locally(script: HostScript, *args: str) -> Iterator[socket.socket]:
     ours, theirs = socket.socketpair()
     with theirs:
         process = subprocess.Popen(
-            ["sh", "-c", script.text, "etcdops", *words],
+            ["sh", "-c", script.text, "etcdops", *args],
             stdin=theirs.fileno(),
             stdout=theirs.fileno(),
             env=ENVIRONMENT,
@@ -67,12 +69,12 @@ def _here(script: ShellProgram, *words: str) -> Iterator[socket.socket]:
 
 
 @contextmanager
-def _on_host(
-    host: Host, script: ShellProgram | str, *words: str
+def _run_on_host(
+    host: Host, script: HostScript | str, *args: str
 ) -> Iterator[socket.socket]:
     ours, theirs = socket.socketpair()
 
-    def sent() -> Iterator[bytes]:
+    def stdin_chunks() -> Iterator[bytes]:
         with suppress(OSError):
             while data := theirs.recv(MIB):
                 yield data
@@ -86,8 +88,8 @@ def _on_host(
             try:
                 host.run(
                     script,
-                    *words,
-                    stdin=sent(),
+                    *args,
+                    stdin=stdin_chunks(),
                     relay=(receive, None),
                     timeout=WEEK,
                     check=False,

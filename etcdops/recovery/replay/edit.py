@@ -11,9 +11,9 @@ from etcdops.formats.etcd.key_format import range_end
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.state import DISARM, RAISE
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
-from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
@@ -28,10 +28,10 @@ class SnapshotEditor:
 
     def replace(self, prefix: bytes, values: Mapping[bytes, bytes]) -> None:
         """Delete all keys that begin with ``prefix``, and put ``values``."""
-        self._etcd.send([own_request("delete", (1, prefix), (2, range_end(prefix)))])
+        self._etcd.send([root_request("delete", (1, prefix), (2, range_end(prefix)))])
         expected = self._etcd.revision + len(values)
         for key, value in sorted(values.items()):
-            self._etcd.send([own_request("put", (1, key), (2, value))])
+            self._etcd.send([root_request("put", (1, key), (2, value))])
         if self._etcd.revision != expected:
             raise OpsError(
                 f"{self._snapshot.name}: etcd has refused to change a key in it",
@@ -39,11 +39,11 @@ class SnapshotEditor:
             )
 
     def grant_leases(self, ids: Iterable[int], seconds: int) -> None:
-        grants = [own_request("lease grant", (1, seconds), (2, id_)) for id_ in ids]
+        grants = [root_request("lease grant", (1, seconds), (2, id_)) for id_ in ids]
         self._etcd.send(grants)
 
     def drop_history(self) -> None:
-        self._etcd.send([own_request("compact", (1, self._etcd.revision))])
+        self._etcd.send([root_request("compact", (1, self._etcd.revision))])
 
     def save(self, target: Path, *, defragment: bool = False) -> SavedData:
         self._set_alarms(RAISE)
@@ -51,18 +51,20 @@ class SnapshotEditor:
 
     def _set_alarms(self, action: int) -> None:
         for member, kind in snapshots.alarms_in(self._snapshot.path):
-            self._etcd.send([own_request("alarm", (1, action), (2, member), (3, kind))])
+            self._etcd.send(
+                [root_request("alarm", (1, action), (2, member), (3, kind))]
+            )
 
 
 @contextmanager
-def editing(
-    sites: Sites, snapshot: Snapshot, release: str = ""
+def edit_snapshot(
+    locator: EtcdLocator, snapshot: Snapshot, release: str = ""
 ) -> Iterator[SnapshotEditor]:
     """By default with the release that will serve the data, unless that is too old."""
     if not release:
-        release = sites.run.config.cluster.version
+        release = locator.run.config.cluster.version
         own = (snapshot.manifest and snapshot.manifest.etcd_version) or release
         if parse_version(own)[:2] > parse_version(release)[:2]:
             release = own
-    with etcd_replayer(sites, snapshot, release) as etcd:
+    with etcd_replayer(locator, snapshot, release) as etcd:
         yield SnapshotEditor(etcd, snapshot)

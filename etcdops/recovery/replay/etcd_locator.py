@@ -12,19 +12,19 @@ from etcdops.errors import OpsError, Reason
 from etcdops.formats.etcd.releases import (
     Archive,
     architecture,
+    archive_root_dir,
     is_newer_minor,
     parse_version,
-    too_new,
-    top_folder,
+    unsupported_release_reason,
 )
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.local_binaries import local_binaries
 from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-GET_RELEASE = "set release.url or release.archive"
+RELEASE_SOURCE_HINT = "set release.url or release.archive"
 
 
 class EtcdFailed(OpsError):
@@ -36,16 +36,16 @@ class EtcdCrashed(EtcdFailed):
 
 
 @dataclass(frozen=True)
-class Site:
-    """etcd ``version`` in the folder ``programs``, and a ``folder`` for its data.
+class ReplaySite:
+    """etcd ``version`` in the folder ``bin_dir``, and a ``directory`` for its data.
 
     ``host`` is None for the control machine. ``archive``: the host must be sent this
     first.
     """
 
     version: str
-    programs: str
-    folder: str
+    bin_dir: str
+    directory: str
     host: Host | None = None
     archive: Path | None = None
 
@@ -58,16 +58,16 @@ class Site:
 
 
 @dataclass
-class Sites:
+class EtcdLocator:
     """``work`` is the private folder of the run."""
 
     run: Run
     work: Path
-    _sites: dict[str, Site] = field(default_factory=dict)
+    _sites: dict[str, ReplaySite] = field(default_factory=dict)
     _archives: dict[tuple[str, str], Archive | None] = field(default_factory=dict)
     _errors: list[OpsError] = field(default_factory=list)
 
-    def find(self, version: str) -> Site:
+    def find(self, version: str) -> ReplaySite:
         """That release; or the nearest one that can be had, with a warning."""
         if version not in self._sites:
             site = self._exact(version)
@@ -78,21 +78,27 @@ class Sites:
         return self._sites[version]
 
     def _warn(self, warning: str) -> None:
-        self.run.go_on_despite(warning, Reason(warning, GET_RELEASE))
+        self.run.warn_and_continue(warning, Reason(warning, RELEASE_SOURCE_HINT))
 
-    def _exact(self, version: str) -> Site | None:
-        return self._here(version) or self._on_host(version)
+    def _exact(self, version: str) -> ReplaySite | None:
+        return self._find_local(version) or self._find_on_host(version)
 
-    def _nearest(self, wanted: str) -> Site:
+    def _nearest(self, wanted: str) -> ReplaySite:
         versions = {self.run.config.cluster.version}
         for report in self._hosts.values():
             versions |= {version for version, _ in report.of_kind("release")}
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
         why = str(errors[0]) if errors else "no host has a folder for it"
-        unknown = too_new(wanted)
+        unknown = unsupported_release_reason(wanted)
         if unknown:  # no release that we know can read its data
-            versions = {one for one in versions if not is_newer_minor(wanted, one)}
-        for version in sorted(versions, key=lambda other: distance(wanted, other)):
+            versions = {
+                candidate
+                for candidate in versions
+                if not is_newer_minor(wanted, candidate)
+            }
+        for version in sorted(
+            versions, key=lambda other: release_distance(wanted, other)
+        ):
             if site := self._exact(version):
                 self._warn(
                     f"etcd {version} is used in place of {wanted}, which cannot be"
@@ -103,18 +109,22 @@ class Sites:
             raise EtcdFailed(unknown.message, hint=unknown.hint)
         raise EtcdFailed(
             f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
-            hint=f"{GET_RELEASE}; if this is no Linux: `inv check`",
+            hint=f"{RELEASE_SOURCE_HINT}; if this is no Linux: `inv check`",
         )
 
-    def _here(self, version: str) -> Site | None:
+    def _find_local(self, version: str) -> ReplaySite | None:
         try:
-            folder = local_binaries(self.run.cache, version, self._archive)
+            directory = local_binaries(self.run.cache, version, self._archive)
         except OpsError as error:
             self._errors.append(error)
             return None
-        return Site(version, str(folder), str(self.work.absolute())) if folder else None
+        return (
+            ReplaySite(version, str(directory), str(self.work.absolute()))
+            if directory
+            else None
+        )
 
-    def _on_host(self, version: str) -> Site | None:
+    def _find_on_host(self, version: str) -> ReplaySite | None:
         """A host that has the release comes first, then the one with most memory."""
 
         def rank(name: str) -> tuple[bool, int]:
@@ -123,22 +133,24 @@ class Sites:
 
         for name in sorted(self._hosts, key=rank, reverse=True):
             report = self._hosts[name]
-            free = {folder: int(size) for folder, size in report.of_kind("folder")}
+            free = {
+                directory: int(size) for directory, size in report.of_kind("folder")
+            }
             if not free:
                 continue
             # in GiB, so that the first one counts of folders on the same disk
-            folder = max(free, key=lambda folder: free[folder] >> 30)
+            directory = max(free, key=lambda directory: free[directory] >> 30)
             host = self.run.fleet[name]
             if installed := dict(report.of_kind("release")).get(version):
-                return Site(version, installed, folder, host)
+                return ReplaySite(version, installed, directory, host)
             arch = architecture(report["machine"])
             if arch and (archive := self._archive(version, arch)):
-                unpacked = f"./{top_folder(version, arch)}"
-                return Site(version, unpacked, folder, host, archive.path)
+                unpacked = f"./{archive_root_dir(version, arch)}"
+                return ReplaySite(version, unpacked, directory, host, archive.path)
         return None
 
     @cached_property
-    def _hosts(self) -> Answers[Report]:
+    def _hosts(self) -> HostResults[Report]:
         return self.run.fleet.try_all(
             lambda host: Report(host.run(host_scripts.REPLAY_SITE).stdout)
         )
@@ -161,7 +173,7 @@ class Sites:
         return archive
 
 
-def distance(wanted: str, other: str) -> tuple[bool, int, int]:
+def release_distance(wanted: str, other: str) -> tuple[bool, int, int]:
     """Sorts releases by how well they stand in for ``wanted``. An older minor release
     comes last: it may not read the data."""
     _, wanted_minor, wanted_patch = parse_version(wanted)

@@ -16,13 +16,13 @@ from etcdops.formats.etcd_files.verify import SnapshotInfo, seal
 from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay import temporary_etcd
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site, Sites
-from etcdops.recovery.replay.etcd_requests import own_request, with_checked_gets
-from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator, ReplaySite
+from etcdops.recovery.replay.etcd_requests import root_request, with_checked_gets
+from etcdops.recovery.replay.replay_input import LoggedRequest
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 # A database that has grown by less than this is not worth a defragmentation.
-GROWTH = 1.02
+DEFRAG_GROWTH_FACTOR = 1.02
 
 
 @dataclass(frozen=True)
@@ -40,19 +40,21 @@ class SavedData:
 class EtcdReplayer:
     """A ``Replayer`` whose data can be saved as a snapshot."""
 
-    def __init__(self, sites: Sites, base: Snapshot | None, is_alone: bool) -> None:
-        self._sites = sites
+    def __init__(
+        self, locator: EtcdLocator, base: Snapshot | None, has_one_member: bool
+    ) -> None:
+        self._locator = locator
         self._base = base
-        self._is_alone = is_alone
+        self._has_one_member = has_one_member
         self._running = ExitStack()
         self._added_keys = 0
         self._has_compacted = False
-        self._told = base.info.revision if base else 1  # by ``writes``
+        self._reported_revision = base.info.revision if base else 1  # by ``writes``
 
-    def start(self, site: Site, snapshot: Path | None) -> None:
-        ui = self._sites.run.ui
+    def start(self, site: ReplaySite, snapshot: Path | None) -> None:
+        ui = self._locator.run.ui
         ui.line(f"with {site}")
-        running = temporary_etcd.running(site, snapshot, self._sites.work, ui)
+        running = temporary_etcd.running(site, snapshot, self._locator.work, ui)
         self._etcd = self._running.enter_context(running)
 
     def close(self) -> None:
@@ -74,20 +76,20 @@ class EtcdReplayer:
     def auth_revision(self) -> int:
         return self._etcd.gauges.auth_revision
 
-    def use(self, release: str) -> None:
-        site = self._sites.find(release)
+    def set_release(self, release: str) -> None:
+        site = self._locator.find(release)
         if site == self._etcd.site:
             return
         if parse_version(minor(site.version)) < parse_version(minor(self.release)):
             # no etcd starts with the data of a newer cluster
             version = f"{minor(site.version)}.0".encode()
-            self.send([own_request("cluster version", (1, version))])
+            self.send([root_request("cluster version", (1, version))])
         with self._copy() as path:
             self.close()
             self.start(site, path)
 
-    def apply(self, batch: Sequence[Logged]) -> None:
-        data_of = with_checked_gets if self._is_alone else attrgetter("data")
+    def apply(self, batch: Sequence[LoggedRequest]) -> None:
+        data_of = with_checked_gets if self._has_one_member else attrgetter("data")
         self.send([data_of(logged) for logged in batch])
 
     def send(self, requests: Sequence[bytes]) -> None:
@@ -104,22 +106,24 @@ class EtcdReplayer:
             self._has_compacted = True
 
     def writes(
-        self, batch: Sequence[Logged]
+        self, batch: Sequence[LoggedRequest]
     ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
         """The changes are read from the database, before a compaction drops them. That
         does not tell which request has made them."""
         if batch and batch[-1].request.kind == "compact":
             self.apply(batch[:-1])
-            yield from self.untold_writes()
+            yield from self.flush_writes()
             batch = batch[-1:]
         self.apply(batch)
 
-    def untold_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
-        told = self._told
-        self._told = self.revision
-        if told == self.revision:
+    def flush_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+        reported = self._reported_revision
+        self._reported_revision = self.revision
+        if reported == self.revision:
             return
-        changes = dropwhile(lambda one: one.changed <= told, self.changes_below(b""))
+        changes = dropwhile(
+            lambda change: change.changed <= reported, self.changes_with_prefix(b"")
+        )
         for _, written in groupby(changes, attrgetter("changed")):
             yield None, list(written)
 
@@ -129,23 +133,27 @@ class EtcdReplayer:
             return None
         return self._etcd.hash()
 
-    def has_keys_of(self, snapshot: Path) -> bool:
+    def keys_match(self, snapshot: Path) -> bool:
         with self._copy() as path:
             return snapshots.have_same_keys(path, snapshot, self.revision)
 
-    def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
+    def changes_with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         with self._copy() as path:
             yield from read_changes(path, lambda key: key.startswith(prefix))
 
     def save(
-        self, target: Path, *, goes_on: bool = False, defragment: bool = False
+        self, target: Path, *, keep_running: bool = False, defragment: bool = False
     ) -> SavedData:
-        """This ends the etcd, unless it ``goes_on``."""
+        """This ends the etcd, unless it ``keep_running``."""
         base = self._base
         self._etcd.commit()
-        has_grown = self._etcd.gauges.size > GROWTH * (base.info.size if base else 0)
+        has_grown = self._etcd.gauges.size > DEFRAG_GROWTH_FACTOR * (
+            base.info.size if base else 0
+        )
         defragment = defragment or has_grown or self._has_compacted
-        self._etcd.copy_database(target, defragment=defragment, goes_on=goes_on)
+        self._etcd.copy_database(
+            target, defragment=defragment, keep_running=keep_running
+        )
         info = seal(target)
         if info.revision != self.revision:
             raise EtcdFailed(
@@ -159,7 +167,7 @@ class EtcdReplayer:
 
     @contextmanager
     def _copy(self) -> Iterator[Path]:
-        path = self._sites.work / "replayed.db"
+        path = self._locator.work / "replayed.db"
         self._etcd.commit()
         self._etcd.copy_database(path)
         try:
@@ -170,9 +178,13 @@ class EtcdReplayer:
 
 @contextmanager
 def etcd_replayer(
-    sites: Sites, base: Snapshot | None, release: str, *, is_alone: bool = False
+    locator: EtcdLocator,
+    base: Snapshot | None,
+    release: str,
+    *,
+    has_one_member: bool = False,
 ) -> Iterator[EtcdReplayer]:
-    """``is_alone``: the entries are those of a cluster with one member."""
-    with closing(EtcdReplayer(sites, base, is_alone)) as replayer:
-        replayer.start(sites.find(release), base.path if base else None)
+    """``has_one_member``: the entries are those of a cluster with one member."""
+    with closing(EtcdReplayer(locator, base, has_one_member)) as replayer:
+        replayer.start(locator.find(release), base.path if base else None)
         yield replayer

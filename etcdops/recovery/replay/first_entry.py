@@ -26,31 +26,31 @@ from etcdops.formats.etcd_files.wal_entries import (
 )
 from etcdops.formats.etcd_state.operations import DECODERS, Delete, Put, parts_of
 from etcdops.formats.etcd_state.snapshots import alarms_in
-from etcdops.formats.etcd_state.state import CHANGES_USERS, DISARM, RAISE
-from etcdops.formats.etcd_state.users import Doubt
-from etcdops.recovery.replay.replay_input import Recording
+from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS, DISARM, RAISE
+from etcdops.formats.etcd_state.users import UnsupportedRequest
+from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.store.witnesses import Witness
 
 
-def first_entries(recording: Recording) -> list[int]:
+def first_entries(replay_input: ReplayInput) -> list[int]:
     """Each entry that can be the first, the most likely one first. The witnesses decide
     between them."""
-    base = recording.base
+    base = replay_input.base
     if not base:
         return [1]
     index = last_entry_in(base.path)
-    firsts = [index + 1]
+    candidates = [index + 1]
     # the replay says what cannot be read, if it comes so far
-    with suppress(OpsError, DecodeError, Doubt):
-        if saves_index_too_early(recording.release):
-            if entry := next(filter(None, recording.entries(index)), None):
-                is_open = _may_be_applied(entry, base.path)
-                firsts = [index + 1, index] if is_open else [index]
-        elif parse_version(recording.release) < (3, 5):
-            entries = _before_next_write(recording, index + 1, base.info.revision)
-            for last in _ends_of_refusals(entries, base.path):
-                firsts.insert(0, last + 1)
-    return firsts
+    with suppress(OpsError, DecodeError, UnsupportedRequest):
+        if saves_index_too_early(replay_input.release):
+            if entry := next(filter(None, replay_input.entries(index)), None):
+                may_be_applied = _may_be_applied(entry, base.path)
+                candidates = [index + 1, index] if may_be_applied else [index]
+        elif parse_version(replay_input.release) < (3, 5):
+            entries = _before_next_write(replay_input, index + 1, base.info.revision)
+            for last in _ends_of_rejections(entries, base.path):
+                candidates.insert(0, last + 1)
+    return candidates
 
 
 def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
@@ -58,7 +58,7 @@ def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
     right to apply it: it is missing, or it changes nothing a second time."""
     request = parse_request(entry)
     if not request or request.kind not in DECODERS:
-        return request is not None and request.kind in CHANGES_USERS
+        return request is not None and request.kind in AUTH_CHANGE_KINDS
     parts = list(parts_of(DECODERS[request.kind](request.content)))
     for change in deque(read_changes(snapshot), maxlen=1):
         if not change.version:
@@ -72,7 +72,7 @@ def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
 
 
 def _before_next_write(
-    recording: Recording, first: int, revision: int
+    replay_input: ReplayInput, first: int, revision: int
 ) -> Iterator[WalEntry]:
     """The entries up to the first witness that has seen a later revision."""
     later: set[int] = set()
@@ -80,16 +80,22 @@ def _before_next_write(
 
     def is_before(entry: WalEntry) -> bool:
         nonlocal known
-        new = recording.witnesses[known:]
+        new = replay_input.witnesses[known:]
         known += len(new)
-        looks = (one for one in new if isinstance(one, Witness))
-        later.update(one.entry for one in looks if one.revision > revision)
+        revision_witnesses = (
+            witness for witness in new if isinstance(witness, Witness)
+        )
+        later.update(
+            witness.entry
+            for witness in revision_witnesses
+            if witness.revision > revision
+        )
         return entry.index not in later
 
-    return takewhile(is_before, filter(None, recording.entries(first)))
+    return takewhile(is_before, filter(None, replay_input.entries(first)))
 
 
-def _ends_of_refusals(entries: Iterable[WalEntry], snapshot: Path) -> Iterator[int]:
+def _ends_of_rejections(entries: Iterable[WalEntry], snapshot: Path) -> Iterator[int]:
     """The entries whose effect the snapshot seems to have, and before which etcd has
     refused what it would accept now: they end an alarm, or grant a lease."""
     alarms = alarms_in(snapshot)

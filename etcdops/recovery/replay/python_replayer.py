@@ -13,7 +13,7 @@ from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.operations import check_envelope
 from etcdops.formats.etcd_state.state import State
-from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.replay.replay_input import LoggedRequest
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
@@ -35,15 +35,15 @@ class PythonReplayer:
     def auth_revision(self) -> int:
         return self.state.users.revision
 
-    def use(self, release: str) -> None:
+    def set_release(self, release: str) -> None:
         """It has only the rules that all releases share."""
 
-    def apply(self, batch: Sequence[Logged]) -> None:
+    def apply(self, batch: Sequence[LoggedRequest]) -> None:
         for _ in self.writes(batch):
             pass
 
     def writes(
-        self, batch: Sequence[Logged]
+        self, batch: Sequence[LoggedRequest]
     ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
         for logged in batch:
             request = logged.request
@@ -51,16 +51,16 @@ class PythonReplayer:
             if changes := self.state.apply(request):
                 yield request, changes
 
-    def untold_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
+    def flush_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
         return iter(())
 
     def hash(self) -> int | None:
         return self.state.keys.hash(self.compacted)
 
-    def has_keys_of(self, snapshot: Path) -> bool:
-        return snapshots.has_keys_of(self.state, snapshot)
+    def keys_match(self, snapshot: Path) -> bool:
+        return snapshots.keys_match(self.state, snapshot)
 
-    def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
+    def changes_with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         return self.state.keys.with_prefix(prefix)
 
 

@@ -11,23 +11,23 @@ from typing import Generic, Protocol, TypeVar
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd.releases import NEWEST, minor, saves_index_too_early
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, saves_index_too_early
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
-from etcdops.formats.etcd_state.state import CHANGES_USERS
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
+from etcdops.formats.etcd_state.users import UnsupportedRequest
 from etcdops.output import MIB
 from etcdops.recovery.plan.recovery_target import END
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, etcd_replayer
-from etcdops.recovery.replay.etcd_requests import LEFT_OUT, new_cluster_version
+from etcdops.recovery.replay.etcd_requests import SKIPPED_KINDS, new_cluster_version
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.python_replayer import python_replayer
-from etcdops.recovery.replay.replay_input import MAY_WRITE, Logged, Recording
+from etcdops.recovery.replay.replay_input import WRITE_KINDS, LoggedRequest, ReplayInput
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.store.witnesses import Contradiction, Witness, Witnesses
+from etcdops.recovery.store.witnesses import ReplayMismatch, Witness, Witnesses
 from etcdops.remote.runs.run import Run
 
-BATCH = 2 * MIB
+BATCH_BYTES = 2 * MIB
 OVERHEAD = 300  # bytes of memory for an entry besides its data
 PROGRESS_SECONDS = 5.0
 
@@ -47,25 +47,25 @@ class Replayer(Protocol):
     def auth_revision(self) -> int:
         """0 if it is not known."""
 
-    def use(self, release: str) -> None:
+    def set_release(self, release: str) -> None:
         """This release of etcd has written the entries that come now."""
 
-    def apply(self, batch: Sequence[Logged]) -> None:
+    def apply(self, batch: Sequence[LoggedRequest]) -> None:
         """Only the last one may be a compaction."""
 
-    def writes(self, batch: Sequence[Logged]) -> Iterator[Write]:
+    def writes(self, batch: Sequence[LoggedRequest]) -> Iterator[Write]:
         """``apply``, and yield what is written, now or with a later batch."""
 
-    def untold_writes(self) -> Iterator[Write]:
+    def flush_writes(self) -> Iterator[Write]:
         """What ``writes`` has not yielded yet."""
 
     def hash(self) -> int | None:
         """Its HashKV; None if it has none that can be compared."""
 
-    def has_keys_of(self, snapshot: Path) -> bool:
+    def keys_match(self, snapshot: Path) -> bool:
         """Whether the snapshot had the same keys at this revision."""
 
-    def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
+    def changes_with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         """Changes of these keys. The last one of each says what it is now."""
 
 
@@ -76,28 +76,33 @@ T = TypeVar("T")
 class WalReplay(Generic[R]):
     """``replayer`` has the cluster as it was before ``next_entry``.
 
-    Each method raises ``Contradiction`` if a witness disagrees. But if it
-    ``trusts_wal``, it goes on, and keeps the first one as ``contradiction``.
+    Each method raises ``ReplayMismatch`` if a witness disagrees. But if it
+    ``trusts_wal``, it goes on, and keeps the first one as ``mismatch``.
     """
 
     def __init__(
-        self, run: Run, recording: Recording, replayer: R, first: int, trusts_wal: bool
+        self,
+        run: Run,
+        replay_input: ReplayInput,
+        replayer: R,
+        first: int,
+        trusts_wal: bool,
     ) -> None:
         self.replayer = replayer
-        self.base = recording.base
-        self.origin = recording.origin
+        self.base = replay_input.base
+        self.origin = replay_input.origin
         self.next_entry = first
-        manifest = recording.base and recording.base.manifest
+        manifest = replay_input.base and replay_input.base.manifest
         start = Witness(manifest.taken if manifest else None, replayer.revision)
         self.witnesses = Witnesses(start)
-        self.contradiction: Contradiction | None = None
+        self.mismatch: ReplayMismatch | None = None
         self._run = run
-        self._recording = recording
+        self._replay_input = replay_input
         self._trusts_wal = trusts_wal
-        self._release = recording.release
-        self._entries = recording.entries(first)
-        self._ahead: deque[WalEntry] = deque()
-        self._ahead_size = 0
+        self._release = replay_input.release
+        self._entries = replay_input.entries(first)
+        self._buffer: deque[WalEntry] = deque()
+        self._buffer_size = 0
         self._is_paused = False
         self._error: OpsError | None = None  # of the entry after those ahead
         self._witness_count = 0
@@ -105,103 +110,109 @@ class WalReplay(Generic[R]):
         # That if etcd has accepted every change of users. A request with a higher one
         # has a JWT from before a restore, which etcd accepts.
         self._possible_auth_revision = replayer.auth_revision
-        if saves_index_too_early(recording.release):  # the backup may lack a change
+        if saves_index_too_early(replay_input.release):  # the backup may lack a change
             self._possible_auth_revision += 1
-        self._shown = time.monotonic()
+        self._progress_shown_at = time.monotonic()
 
     @property
     def revision(self) -> int:
         return self.replayer.revision
 
-    def go_to(self, revision: int, entry: int = 0) -> None:
+    def advance_to(self, revision: int, entry: int = 0) -> None:
         """Go on until right after ``revision``, and then to ``entry``; or until the
         entries end."""
         for batch in self._batches(revision, entry):
             self.replayer.apply(batch)
 
     def writes(self, revision: int) -> Iterator[Write]:
-        """As ``go_to`` from the beginning, and yield each revision on the way."""
+        """As ``advance_to`` from the beginning, and yield each revision on the way."""
         for batch in self._batches(revision):
             yield from self.replayer.writes(batch)
-        yield from self.replayer.untold_writes()
+        yield from self.replayer.flush_writes()
 
     def compare(self, later: Snapshot) -> bool:
         """Go on until the history of a ``later`` snapshot begins, and compare all keys
         with it. Returns whether that was possible."""
-        begin = later.info.compact_revision or 0
-        self.go_to(begin)
-        if not begin <= self.revision <= later.info.revision:
+        history_start = later.info.compact_revision or 0
+        self.advance_to(history_start)
+        if not history_start <= self.revision <= later.info.revision:
             return False
         with self._checking():
-            if not self.replayer.has_keys_of(later.path):
-                raise Contradiction(
+            if not self.replayer.keys_match(later.path):
+                raise ReplayMismatch(
                     f"the WAL leads from {self.origin} to other keys than {later.name}"
                     f" has at revision {self.revision}",
-                    self.witnesses.proven,
+                    self.witnesses.verified,
                 )
-            is_its_end = self.revision == later.info.revision
-            taken = later.manifest.taken if later.manifest and is_its_end else None
+            is_at_snapshot_revision = self.revision == later.info.revision
+            taken = (
+                later.manifest.taken
+                if later.manifest and is_at_snapshot_revision
+                else None
+            )
             witness = Witness(taken, self.revision)
-            self.witnesses.prove(witness, f"the keys of {later.name}")
+            self.witnesses.mark_verified(witness, f"the keys of {later.name}")
         return True
 
     def confirm(self, later: Snapshot | None) -> None:
         """Go on until the present keys are proven: by the next HashKV, or by a
         ``later`` snapshot. What goes wrong only after them does not count."""
         revision = self.revision
-        begin = (later.info.compact_revision or 0) if later else END
+        history_start = (later.info.compact_revision or 0) if later else END
         witnesses = self.witnesses
-        batches = self._batches(begin, ends_at_error=True)
+        batches = self._batches(history_start, stop_at_error=True)
         try:
-            while witnesses.proven.revision < revision and not self.contradiction:
-                may_be_proven = later or witnesses.has_hashes
-                if not may_be_proven and witnesses.agreed.revision >= revision:
+            while witnesses.verified.revision < revision and not self.mismatch:
+                may_be_verified = later or witnesses.has_hashes
+                if not may_be_verified and witnesses.agreed.revision >= revision:
                     return
                 batch = next(batches, None)
                 if batch is None:
-                    if later and self.revision >= begin:
+                    if later and self.revision >= history_start:
                         self.compare(later)
                     return
                 self.replayer.apply(batch)
                 self._check()
-        except Contradiction as contradiction:
-            if contradiction.held.revision < revision:
+        except ReplayMismatch as mismatch:
+            if mismatch.last_good.revision < revision:
                 raise
 
-    def require(self, end: Witness) -> None:
+    def require_revision(self, end: Witness) -> None:
         """After all entries up to ``end``, the replay must have its revision."""
         with self._checking():
             if self.revision < end.revision:
-                raise Contradiction(
+                raise ReplayMismatch(
                     f"the WAL leads only to revision {self.revision}, where the cluster"
                     f" had {end}",
                     self.witnesses.agreed,
                 )
 
     def _batches(
-        self, revision: int, entry: int = 0, *, ends_at_error: bool = False
-    ) -> Iterator[list[Logged]]:
+        self, revision: int, entry: int = 0, *, stop_at_error: bool = False
+    ) -> Iterator[list[LoggedRequest]]:
         """The caller applies each one before it takes the next."""
         while True:
             self._check()
             if self.revision >= revision and self.next_entry > entry:
                 return
-            if not self._ahead and self._is_paused:
+            if not self._buffer and self._is_paused:
                 self._is_paused = False
                 continue
-            if not self._ahead:
-                if self._error and not ends_at_error:
+            if not self._buffer:
+                if self._error and not stop_at_error:
                     raise self._error
                 return
-            self._release = self._recording.releases.get(self.next_entry, self._release)
-            self.replayer.use(self._release)
-            yield self._take(*self._limits(revision, entry))
+            self._release = self._replay_input.releases.get(
+                self.next_entry, self._release
+            )
+            self.replayer.set_release(self._release)
+            yield self._take_batch(*self._limits(revision, entry))
             self._show_progress()
 
     def _limits(self, revision: int, entry: int) -> tuple[int, int]:
         """The last entry of the next batch, and how many of its requests may write."""
         last = self.witnesses.next_entry or END
-        hashed = self.witnesses.next_hashed(self.revision) or END
+        hashed = self.witnesses.next_hashed_revision(self.revision) or END
         if self.revision >= revision:
             last = min(last, entry)
             revision = END
@@ -211,63 +222,65 @@ class WalReplay(Generic[R]):
             return last, END
         return last, min(hashed, revision) - self.revision
 
-    def _take(self, last: int, writes: int) -> list[Logged]:
+    def _take_batch(self, last: int, writes: int) -> list[LoggedRequest]:
         batch = []
-        ahead = self._ahead
-        releases = self._recording.releases
+        buffer = self._buffer
+        releases = self._replay_input.releases
         release = self._release
-        while ahead and writes and self.next_entry <= last:
+        while buffer and writes and self.next_entry <= last:
             if self.next_entry in releases and releases[self.next_entry] != release:
                 break
-            entry = ahead.popleft()
-            self._ahead_size -= len(entry.data) + OVERHEAD
+            entry = buffer.popleft()
+            self._buffer_size -= len(entry.data) + OVERHEAD
             self.next_entry += 1
             request = parse_request(entry)
             if not request:
                 continue
-            logged = Logged(entry.data, request)
+            logged = LoggedRequest(entry.data, request)
             auth_revision = request.auth_revision
             if self._auth_revision < auth_revision <= self._possible_auth_revision:
                 self._auth_revision = auth_revision
-            if request.kind in MAY_WRITE:
+            if request.kind in WRITE_KINDS:
                 batch.append(logged)
                 writes -= 1
-            elif request.kind in LEFT_OUT:
-                self._follow_cluster(new_cluster_version(logged))
+            elif request.kind in SKIPPED_KINDS:
+                self._follow_cluster_version(new_cluster_version(logged))
                 if self._release != release:
                     break
             else:
                 batch.append(logged)
-                self._possible_auth_revision += request.kind in CHANGES_USERS
+                self._possible_auth_revision += request.kind in AUTH_CHANGE_KINDS
                 if request.kind == "compact":
                     break
         return batch
 
-    def _follow_cluster(self, version: str) -> None:
+    def _follow_cluster_version(self, version: str) -> None:
         """The WAL itself tells of an upgrade, but only to which minor release."""
-        if version not in NEWEST or version == minor(self._release):
+        if version not in LATEST_PATCHES or version == minor(self._release):
             return
-        releases = self._recording.releases
+        releases = self._replay_input.releases
         nearest = sorted(releases, key=lambda entry: abs(entry - self.next_entry))
         known = [releases[entry] for entry in nearest]
         if version not in map(minor, known):  # only then it needs config.yaml
-            known += [self._run.config.cluster.version, NEWEST[version]]
-        self._release = next(one for one in known if minor(one) == version)
+            known += [self._run.config.cluster.version, LATEST_PATCHES[version]]
+        self._release = next(
+            candidate for candidate in known if minor(candidate) == version
+        )
 
     def _read_ahead(self) -> None:
         """An error counts only when the replay needs what comes after it."""
         try:
-            while self._ahead_size < BATCH and not self._is_paused:
+            while self._buffer_size < BATCH_BYTES and not self._is_paused:
                 if entry := next(self._entries):
-                    self._ahead.append(entry)
-                    self._ahead_size += len(entry.data) + OVERHEAD
+                    self._buffer.append(entry)
+                    self._buffer_size += len(entry.data) + OVERHEAD
                 else:
                     self._is_paused = True
         except StopIteration:
             pass
         except OpsError as error:
             self._error = error
-        new = self._recording.witnesses[self._witness_count :]
+        new = self._replay_input.witnesses[self._witness_count :]
         self._witness_count += len(new)
         self.witnesses.add(new)
 
@@ -289,21 +302,21 @@ class WalReplay(Generic[R]):
     def _checking(self) -> Iterator[None]:
         try:
             yield
-        except Contradiction as contradiction:
+        except ReplayMismatch as mismatch:
             if not self._trusts_wal:
                 raise
-            self.contradiction = self.contradiction or contradiction
+            self.mismatch = self.mismatch or mismatch
 
     def _show_progress(self) -> None:
-        if time.monotonic() - self._shown > PROGRESS_SECONDS:
-            self._shown = time.monotonic()
+        if time.monotonic() - self._progress_shown_at > PROGRESS_SECONDS:
+            self._progress_shown_at = time.monotonic()
             reached = Witness(self.witnesses.agreed.time, self.revision)
             self._run.ui.line(f"replayed up to {reached}")
 
 
-def by_etcd(
-    sites: Sites,
-    recording: Recording,
+def replay_with_etcd(
+    locator: EtcdLocator,
+    replay_input: ReplayInput,
     work: Callable[[WalReplay[EtcdReplayer]], T],
     *,
     trusts_wal: bool = False,
@@ -313,37 +326,42 @@ def by_etcd(
 
     def attempt(first: int, trusts: bool) -> T:
         with etcd_replayer(
-            sites, recording.base, recording.release, is_alone=recording.has_one_member
+            locator,
+            replay_input.base,
+            replay_input.release,
+            has_one_member=replay_input.has_one_member,
         ) as replayer:
-            return work(WalReplay(sites.run, recording, replayer, first, trusts))
+            return work(WalReplay(locator.run, replay_input, replayer, first, trusts))
 
-    firsts = first_entries(recording)
-    if len(firsts) == 1:
-        return attempt(firsts[0], trusts_wal)
+    candidates = first_entries(replay_input)
+    if len(candidates) == 1:
+        return attempt(candidates[0], trusts_wal)
     failed = {}
-    for first in firsts:
+    for first in candidates:
         try:
             return attempt(first, trusts=False)
-        except Contradiction as contradiction:
-            failed[first] = contradiction
-    best = max(failed, key=lambda first: failed[first].held.revision)
+        except ReplayMismatch as mismatch:
+            failed[first] = mismatch
+    best = max(failed, key=lambda first: failed[first].last_good.revision)
     if trusts_wal:
         return attempt(best, trusts=True)
     raise failed[best]
 
 
-def to_look(
-    sites: Sites, recording: Recording, work: Callable[[WalReplay[Replayer]], T]
+def replay_for_inspection(
+    locator: EtcdLocator,
+    replay_input: ReplayInput,
+    work: Callable[[WalReplay[Replayer]], T],
 ) -> T:
     """Let ``work`` replay in Python; and again with a real etcd, if that is in doubt.
     No cluster may get what it finds."""
-    first, *_ = first_entries(recording)
+    first, *_ = first_entries(replay_input)
     try:
-        with python_replayer(recording.base, sites.work) as replayer:
-            return work(WalReplay(sites.run, recording, replayer, first, False))
-    except Doubt as doubt:
-        why = f"the WAL has {doubt}"
-    except Contradiction:
+        with python_replayer(replay_input.base, locator.work) as replayer:
+            return work(WalReplay(locator.run, replay_input, replayer, first, False))
+    except UnsupportedRequest as unsupported:
+        why = f"the WAL has {unsupported}"
+    except ReplayMismatch:
         why = "the fast replay differs from what the cluster has recorded"
-    sites.run.ui.line(f"etcd itself takes over: {why}")
-    return by_etcd(sites, recording, work)
+    locator.run.ui.line(f"etcd itself takes over: {why}")
+    return replay_with_etcd(locator, replay_input, work)

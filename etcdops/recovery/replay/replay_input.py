@@ -9,11 +9,16 @@ from etcdops.formats.etcd_files.wal_entries import Request, WalEntry
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
-MAY_WRITE = {"put", "delete", "txn", "lease revoke"}  # these raise the revision by one
+WRITE_KINDS = {
+    "put",
+    "delete",
+    "txn",
+    "lease revoke",
+}  # these raise the revision by one
 
 
 @dataclass(slots=True)
-class Logged:
+class LoggedRequest:
     """The data of an entry, and the request in it."""
 
     data: bytes
@@ -21,7 +26,7 @@ class Logged:
 
 
 @dataclass(frozen=True)
-class Recording:
+class ReplayInput:
     """``base`` is None for a cluster without data; etcd ``release`` ran then.
 
     ``entries(first)`` gives the entries from that index on, without a gap, each time it

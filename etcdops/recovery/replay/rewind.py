@@ -13,9 +13,9 @@ from pathlib import Path
 from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_state import snapshots
-from etcdops.formats.etcd_state.keys import place_of
-from etcdops.recovery.replay.edit import editing
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Sites
+from etcdops.formats.etcd_state.keys import encode_revision
+from etcdops.recovery.replay.edit import edit_snapshot
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
@@ -25,48 +25,50 @@ LEASE_SECONDS = 30
 
 
 def rewind(
-    sites: Sites, later: Snapshot, revision: int, release: str = ""
+    locator: EtcdLocator, later: Snapshot, revision: int, release: str = ""
 ) -> tuple[SavedData, int]:
     """The new snapshot, and how many of its keys have a lease that has ended since.
 
     Such a lease is added again. Without it the key would stay for ever, and PostgreSQL,
     for example, would never elect a new primary.
     """
-    path = sites.work / f"revision-{revision}.db"
-    _copy(sites, later, path, release)
-    _cut_history(path, revision)
+    path = locator.work / f"revision-{revision}.db"
+    _copy(locator, later, path, release)
+    _truncate_history(path, revision)
     manifest = later.manifest and later.manifest.model_copy(update={"keys": None})
-    with snapshots.empty_state(sites.work) as then:
-        snapshots.load(then, later.path, revision)
-        by_lease = then.keys.count_by_lease()
-        ended = by_lease.keys() - then.leases
-        cut = replace(later, path=path, manifest=manifest)
-        with editing(sites, cut, release) as editor:
-            editor.grant_leases(ended, LEASE_SECONDS)
+    with snapshots.empty_state(locator.work) as state:
+        snapshots.load(state, later.path, revision)
+        by_lease = state.keys.count_by_lease()
+        expired = by_lease.keys() - state.leases
+        truncated = replace(later, path=path, manifest=manifest)
+        with edit_snapshot(locator, truncated, release) as editor:
+            editor.grant_leases(expired, LEASE_SECONDS)
             saved = editor.save(path, defragment=True)
-        if saved.info.revision != revision or not snapshots.has_keys_of(then, path):
+        if saved.info.revision != revision or not snapshots.keys_match(state, path):
             raise EtcdFailed(
                 f"{later.name}: etcd has saved other keys than those of revision"
                 f" {revision}",
                 hint="use another backup: `inv snapshot.list`",
             )
-    return saved, sum(by_lease[id_] for id_ in ended)
+    return saved, sum(by_lease[id_] for id_ in expired)
 
 
-def _copy(sites: Sites, snapshot: Snapshot, target: Path, release: str) -> None:
+def _copy(locator: EtcdLocator, snapshot: Snapshot, target: Path, release: str) -> None:
     target.unlink(missing_ok=True)  # of a replay that has failed
-    require_free_space(sites.work, snapshot.info.size)
+    require_free_space(locator.work, snapshot.info.size)
     if snapshots.has_unfinished_compaction(snapshot.path):
         # etcd finishes it now, because it must delete nothing after the cut
-        with editing(sites, snapshot, release) as editor:
+        with edit_snapshot(locator, snapshot, release) as editor:
             editor.save(target)
     else:
         with file_errors(target):
             shutil.copyfile(snapshot.path, target)
 
 
-def _cut_history(path: Path, revision: int) -> None:
+def _truncate_history(path: Path, revision: int) -> None:
     with Database(path) as db, file_errors(path), path.open("r+b") as file:
-        for offset, header in db.headers_to_cut(b"key", place_of(revision + 1)):
+        for offset, header in db.truncation_headers(
+            b"key", encode_revision(revision + 1)
+        ):
             file.seek(offset)
             file.write(header)

@@ -29,15 +29,19 @@ from etcdops.formats.etcd_files.raft_messages import RaftMessage
 from etcdops.formats.etcd_state.snapshots import has_unfinished_compaction
 from etcdops.output import MIB, Reporter
 from etcdops.recovery.replay import channels
-from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed, Site
+from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed, ReplaySite
 from etcdops.recovery.snapshots.temporary_certificates import (
     START_TIMEOUT,
     certificates,
 )
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, seconds_for
-from etcdops.remote.ssh.compression import is_worth_packing, packed, packed_bytes
+from etcdops.remote.ssh import Host, timeout_for_size
+from etcdops.remote.ssh.compression import (
+    compress_bytes,
+    compress_file,
+    is_compressible,
+)
 
 # Seconds for one step, such as a compaction. A large database gets more.
 TIMEOUT = 1800
@@ -52,7 +56,7 @@ FIRST_INDEX = 2
 FLUSH = [b""] * 5001
 CHUNK = 8 * MIB  # bytes of requests between two of these flushes
 # Bytes; a smaller message is sent faster than curl starts.
-WORTH_POSTING = 32 << 10
+MIN_POST_SIZE = 32 << 10
 METRICS = {
     "applied": "server_proposals_applied_total",
     "revision": "debugging_mvcc_current_revision",
@@ -89,26 +93,26 @@ class Gauges:
 class _Script:
     """files/recovery/replay.sh while it runs."""
 
-    def __init__(self, site: Site, channel: socket.socket, ui: Reporter) -> None:
+    def __init__(self, site: ReplaySite, channel: socket.socket, ui: Reporter) -> None:
         self._site = site
         self._channel = channel
         self._ui = ui
         self._can_post = site.host is not None
-        self.give_time_for(0)
+        self.scale_timeout(0)
 
-    def give_time_for(self, size: int) -> None:
+    def scale_timeout(self, size: int) -> None:
         """From now on, each step may work on a database of ``size`` bytes."""
-        self.seconds = TIMEOUT + seconds_for(size)
+        self.seconds = TIMEOUT + timeout_for_size(size)
         self._channel.settimeout(self.seconds)
 
-    def ask(self, command: str, data: Iterable[bytes] = ()) -> Report:
+    def query(self, command: str, data: Iterable[bytes] = ()) -> Report:
         with suppress(OSError):  # it has ended, and its answer says why
             self._channel.sendall(f"{command}\n".encode())
             for chunk in data:
                 self._channel.sendall(chunk)
         lines = ["it does not answer"]
-        with suppress(OSError), self._channel.makefile(errors="replace") as answer:
-            for line in answer:
+        with suppress(OSError), self._channel.makefile(errors="replace") as response:
+            for line in response:
                 if line == "\n":
                     return Report("".join(lines[1:]))
                 if line == "ended\n":
@@ -118,20 +122,20 @@ class _Script:
 
     def send(self, host: Host, name: str, path: Path) -> None:
         size = path.stat().st_size
-        self.ask(f"room {size}")
+        self.query(f"room {size}")
         with self._ui.transfer("send to") as progress:
-            data = packed(path, lambda done: progress(host.name, done, size))
-            self.ask(f"receive {name} {size}", data)
+            data = compress_file(path, lambda done: progress(host.name, done, size))
+            self.query(f"receive {name} {size}", data)
 
     def post(self, message: bytes, cluster_id: str) -> bool:
         """Let the host give a raft message to etcd, because nothing can be packed
         inside our own TLS connection. False if that saves nothing, or has failed, as
         it does without curl or GNU wget."""
-        is_large = len(message) >= WORTH_POSTING
-        if not (self._can_post and is_large and is_worth_packing(message)):
+        is_large = len(message) >= MIN_POST_SIZE
+        if not (self._can_post and is_large and is_compressible(message)):
             return False
         command = f"post {cluster_id} {self._site.version}"
-        self._can_post = "posted" in self.ask(command, packed_bytes(message))
+        self._can_post = "posted" in self.query(command, compress_bytes(message))
         return self._can_post
 
     def fetch(self, host: Host, source: str, target: Path, size: int) -> None:
@@ -155,11 +159,11 @@ class _Script:
         )
 
 
-class _Port(http.client.HTTPConnection):
+class _HttpsConnection(http.client.HTTPConnection):
     """HTTPS to a port of the temporary etcd."""
 
     def __init__(
-        self, site: Site, port: int, tls: ssl.SSLContext, seconds: int
+        self, site: ReplaySite, port: int, tls: ssl.SSLContext, seconds: int
     ) -> None:
         super().__init__("127.0.0.1", port, seconds)
         self._site = site
@@ -171,16 +175,16 @@ class _Port(http.client.HTTPConnection):
     def connect(self) -> None:
         self._channel.close()
         plain = self._channel.enter_context(
-            channels.to_port(self._site.host, self.port)
+            channels.connect_to_port(self._site.host, self.port)
         )
         plain.settimeout(self.timeout)
         self.sock = self._tls.wrap_socket(plain, server_hostname=self.host)
 
-    def end(self) -> None:
+    def disconnect(self) -> None:
         self.close()
         self._channel.close()
 
-    def ask(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
+    def query(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
         if time.monotonic() - self._last_use > IDLE_SECONDS:
             self.close()
         headers = {
@@ -190,20 +194,24 @@ class _Port(http.client.HTTPConnection):
         if self._site.host:  # the metrics are long, and are read after each batch
             headers["Accept-Encoding"] = "gzip"
         self.request(method, path, body, headers)
-        answer = self.getresponse()
-        self.cluster_id = answer.getheader("X-Etcd-Cluster-ID", self.cluster_id)
-        content = answer.read()
-        if answer.getheader("Content-Encoding") == "gzip":
+        response = self.getresponse()
+        self.cluster_id = response.getheader("X-Etcd-Cluster-ID", self.cluster_id)
+        content = response.read()
+        if response.getheader("Content-Encoding") == "gzip":
             content = gzip.decompress(content)
         self._last_use = time.monotonic()
-        return answer.status, content
+        return response.status, content
 
 
 class TemporaryEtcd:
     """``gauges`` are those after the last entry that it has applied."""
 
     def __init__(
-        self, site: Site, script: _Script, peer: _Port, metrics: _Port
+        self,
+        site: ReplaySite,
+        script: _Script,
+        peer: _HttpsConnection,
+        metrics: _HttpsConnection,
     ) -> None:
         self.site = site
         self._script = script
@@ -211,34 +219,36 @@ class TemporaryEtcd:
         self._metrics = metrics
         self._index = FIRST_INDEX
         self._unflushed = 0
-        self._pace = 0.0  # seconds that an entry has taken
+        self._seconds_per_entry = 0.0  # seconds that an entry has taken
         self.gauges = Gauges()
-        members = json.loads(self._ask(peer, "GET", "/members") or "[]")
+        members = json.loads(self._query(peer, "GET", "/members") or "[]")
         ids = {member["peerURLs"][0]: member["id"] for member in members}
-        self._our_id = ids.pop(OUR_URL)
-        (self._its_id,) = ids.values()
+        self._leader_id = ids.pop(OUR_URL)
+        (self._follower_id,) = ids.values()
         self.apply([b""])
 
     def apply(self, requests: Sequence[bytes]) -> None:
         """Returns when etcd has applied these entries."""
         if self._unflushed > CHUNK:
             self._unflushed = 0
-            self._script.ask("tidy")
+            self._script.query("tidy")
             self._append(FLUSH)
         self._unflushed += sum(map(len, requests))
         self._append(requests)
-        began = time.monotonic()
+        started_at = time.monotonic()
         # each look at the metrics costs etcd as much as some hundred entries
-        time.sleep(min(self._pace * len(requests) / 2, 0.2))
-        self.wait_until(lambda gauges: gauges.applied >= self._index, began)
-        self._pace = (time.monotonic() - began) / len(requests)
+        time.sleep(min(self._seconds_per_entry * len(requests) / 2, 0.2))
+        self.wait_until(lambda gauges: gauges.applied >= self._index, started_at)
+        self._seconds_per_entry = (time.monotonic() - started_at) / len(requests)
         # etcd reads its metrics in any order, so the others may have been older
-        self._look()
+        self._poll_gauges()
 
-    def wait_until(self, holds: Callable[[Gauges], bool], began: float = 0) -> None:
-        began = began or time.monotonic()
-        while not holds(self._look()):
-            waited = time.monotonic() - began
+    def wait_until(
+        self, predicate: Callable[[Gauges], bool], started_at: float = 0
+    ) -> None:
+        started_at = started_at or time.monotonic()
+        while not predicate(self._poll_gauges()):
+            waited = time.monotonic() - started_at
             if waited > self._script.seconds:
                 raise self._script.failure(
                     f"a step has not ended within {self._script.seconds // 60} min"
@@ -247,8 +257,8 @@ class TemporaryEtcd:
 
     def hash(self) -> int | None:
         """HashKV at its revision; None if this release does not tell its peers."""
-        answer = self._ask(self._peer, "GET", "/members/hashkv", b"{}")
-        return None if answer is None else int(json.loads(answer).get("hash", 0))
+        response = self._query(self._peer, "GET", "/members/hashkv", b"{}")
+        return None if response is None else int(json.loads(response).get("hash", 0))
 
     def commit(self) -> None:
         """Let it write all that it has applied to its database."""
@@ -256,14 +266,14 @@ class TemporaryEtcd:
         self.apply([b""])  # it takes this one only after the commit
 
     def copy_database(
-        self, target: Path, *, defragment: bool = False, goes_on: bool = True
+        self, target: Path, *, defragment: bool = False, keep_running: bool = True
     ) -> None:
         """Write what it has committed to the file ``target`` on the control machine.
-        Unless it ``goes_on``, it ends first, which saves a copy and its memory."""
-        folder = self._script.ask("copy" if goes_on else "move")["folder"]
+        Unless it ``keep_running``, it ends first, which saves a copy and its memory."""
+        directory = self._script.query("copy" if keep_running else "move")["folder"]
         if defragment:
-            self._script.ask("defrag")
-        copy = f"{self.site.folder}/{folder}/copy/member/snap/db"
+            self._script.query("defrag")
+        copy = f"{self.site.directory}/{directory}/copy/member/snap/db"
         if host := self.site.host:
             self._script.fetch(host, copy, target, self.gauges.size)
         else:
@@ -273,8 +283,8 @@ class TemporaryEtcd:
     def _append(self, requests: Sequence[bytes]) -> None:
         message: Any = RaftMessage()
         message.type = APPEND
-        message.sender = self._our_id
-        message.receiver = self._its_id
+        message.sender = self._leader_id
+        message.receiver = self._follower_id
         message.term = message.log_term = TERM
         message.index = self._index
         add = message.entries.add
@@ -285,32 +295,32 @@ class TemporaryEtcd:
         body = message.SerializeToString()
         if self._script.post(body, self._peer.cluster_id):
             return
-        if self._ask(self._peer, "POST", "/raft", body) is None:
+        if self._query(self._peer, "POST", "/raft", body) is None:
             raise self._script.failure("it does not take our entries")
 
-    def _look(self) -> Gauges:
-        text = self._ask(self._metrics, "GET", "/metrics") or b""
+    def _poll_gauges(self) -> Gauges:
+        text = self._query(self._metrics, "GET", "/metrics") or b""
         self.gauges = Gauges.parse(text.decode())
         if not self.gauges.revision:
             raise self._script.failure("its metrics have no revision")
-        self._script.give_time_for(self.gauges.size)
+        self._script.scale_timeout(self.gauges.size)
         return self.gauges
 
-    def _ask(
-        self, port: _Port, method: str, path: str, body: bytes = b""
+    def _query(
+        self, port: _HttpsConnection, method: str, path: str, body: bytes = b""
     ) -> bytes | None:
         """None if etcd refuses. To ask twice is safe: raft knows entries by index."""
         for _ in range(2):
             with suppress(OSError, http.client.HTTPException):
-                status, content = port.ask(method, path, body)
+                status, content = port.query(method, path, body)
                 return content if status < http.HTTPStatus.MULTIPLE_CHOICES else None
             port.close()
-        raise self._script.failure(self._script.ask("why")["why"])
+        raise self._script.failure(self._script.query("why")["why"])
 
 
 @contextmanager
 def running(
-    site: Site, base: Path | None, work: Path, ui: Reporter | None = None
+    site: ReplaySite, base: Path | None, work: Path, ui: Reporter | None = None
 ) -> Iterator[TemporaryEtcd]:
     """An etcd with the data of the verified snapshot ``base``, or without data. It ends
     and its files go with the block, or with this process.
@@ -319,24 +329,29 @@ def running(
     """
     size = base.stat().st_size if base else 0
     name = "" if not base else "base" if site.host else str(base.absolute())
-    words = site.folder, str(START_TIMEOUT + seconds_for(size)), site.programs, name
+    args = (
+        site.directory,
+        str(START_TIMEOUT + timeout_for_size(size)),
+        site.bin_dir,
+        name,
+    )
     keys = certificates()
     with ExitStack() as stack:
-        channel = channels.to_script(site.host, host_scripts.REPLAY, *words)
+        channel = channels.connect_to_script(site.host, host_scripts.REPLAY, *args)
         script = _Script(site, stack.enter_context(channel), ui or Reporter())
-        script.give_time_for(size)
-        script.ask(f"{keys.decode()}room 0")
+        script.scale_timeout(size)
+        script.query(f"{keys.decode()}room 0")
         if site.host and site.archive:
             script.send(site.host, "release", site.archive)
         if site.host and base:
             script.send(site.host, name, base)
-        started = script.ask("start")
+        started = script.query("start")
         port = int(started["port"])
-        tls = _tls_with(keys, work)
-        peer = _Port(site, port + 1, tls, script.seconds)
-        metrics = _Port(site, port + 2, tls, script.seconds)
-        stack.callback(peer.end)
-        stack.callback(metrics.end)
+        tls = _tls_context(keys, work)
+        peer = _HttpsConnection(site, port + 1, tls, script.seconds)
+        metrics = _HttpsConnection(site, port + 2, tls, script.seconds)
+        stack.callback(peer.disconnect)
+        stack.callback(metrics.disconnect)
         etcd = TemporaryEtcd(site, script, peer, metrics)
         # In 3.4, `snapshot restore` may have finished it already.
         if base and "resumes_compaction" in started and has_unfinished_compaction(base):
@@ -344,7 +359,7 @@ def running(
         yield etcd
 
 
-def _tls_with(keys: bytes, work: Path) -> ssl.SSLContext:
+def _tls_context(keys: bytes, work: Path) -> ssl.SSLContext:
     ca, pair = map(base64.b64decode, keys.splitlines())
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.load_verify_locations(cadata=ca.decode())

@@ -13,24 +13,24 @@ from pathlib import Path
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
     encrypted_backup_in,
-    folder_error,
+    is_directory_error,
     read_file,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.local import FolderStore, keep
+from etcdops.recovery.store.local import LocalStore, pin_in_workspace
 from etcdops.recovery.store.manifest import (
     FILE_NAME,
     Manifest,
 )
 from etcdops.recovery.store.store import Store
-from etcdops.recovery.store.workspace import roomiest_workspace
+from etcdops.recovery.store.workspace import workspace_with_fallback
 from etcdops.remote.runs.run import Run
 
 
@@ -39,13 +39,13 @@ class Backups:
     """The backups in the store and on the hosts. ``work`` is a private folder for the
     snapshots that a run uses.
 
-    ``of_running``: by its id, the snapshot that this run took of a running cluster.
+    ``live_snapshots``: by its id, the snapshot that this run took of a running cluster.
     It serves again, because a new one means to copy the whole database.
     """
 
     repository: Repository
     work: Path
-    of_running: dict[str, Snapshot] = field(default_factory=dict)
+    live_snapshots: dict[str, Snapshot] = field(default_factory=dict)
 
     @property
     def run(self) -> Run:
@@ -56,7 +56,7 @@ class Backups:
         return self.repository.store
 
     @cached_property
-    def on_hosts(self) -> Answers[list[Manifest]]:
+    def on_hosts(self) -> HostResults[list[Manifest]]:
         """The backups that the members have made by themselves, by host."""
         return backups_on_hosts.manifests_by_host(self.run)
 
@@ -81,17 +81,17 @@ class Backups:
         for document, denial in self.store.denied.items():
             if name.startswith(document.removesuffix(".json")):
                 raise denial
-        for what in self.store.damaged:
-            if name in what:
+        for problem in self.store.damaged:
+            if name in problem:
                 raise OpsError(
-                    f"{self.store.where}: {what}", hint="`inv snapshot.list`"
+                    f"{self.store.where}: {problem}", hint="`inv snapshot.list`"
                 )
         backup = name.removesuffix(".db")
         is_backup = FILE_NAME.fullmatch(f"{backup}.json")
         if is_backup and (on_host := self._from_host(backup)):
             return on_host
         if Path(name).is_dir():
-            raise folder_error(name, Path(name))
+            raise is_directory_error(name, Path(name))
         self.repository.require_store()
         if is_backup:
             self.on_hosts.raise_errors(
@@ -119,10 +119,10 @@ class Backups:
             (self.work / manifest.file).symlink_to(file.path.absolute())
             config = self.run.config
             store = CompressedStore(
-                FolderStore(self.work), config.backup, config.resolve
+                LocalStore(self.work), config.backup, config.resolve
             )
             return self._from_store(store, manifest)
-        return self._kept(read_file(self.run.ui, file, self.work))
+        return self._pin(read_file(self.run.ui, file, self.work))
 
     def _from_store(self, store: Store, manifest: Manifest) -> Snapshot:
         backup = self.run.config.backup
@@ -135,11 +135,11 @@ class Backups:
                     store.fetch(manifest, path, progress)
         info = verify_snapshot(path)
         manifest.check_file(info, path)
-        return self._kept(Snapshot(manifest.name, path, info, manifest))
+        return self._pin(Snapshot(manifest.name, path, info, manifest))
 
-    def _kept(self, snapshot: Snapshot) -> Snapshot:
+    def _pin(self, snapshot: Snapshot) -> Snapshot:
         config = self.run.config
-        path = keep(
+        path = pin_in_workspace(
             snapshot.path.absolute(), config.resolve(config.backup.dir), self.work
         )
         return replace(snapshot, path=path)
@@ -151,6 +151,6 @@ def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     store says so by ``Repository.require_store``."""
     with (
         closing(Repository(run, id_, is_optional=True)) as repository,
-        roomiest_workspace(run.config) as work,
+        workspace_with_fallback(run.config) as work,
     ):
         yield Backups(repository, work)

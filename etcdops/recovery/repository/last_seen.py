@@ -15,13 +15,13 @@ from typing import ClassVar, Self
 from etcdops.config.settings import Config
 from etcdops.errors import Reason
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.recovery_window import Span, stored_window
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.local_state import LocalRecord
 from etcdops.remote.runs.time_args import show
 
-MOUNT_IT = (
+MOUNT_HINT = (
     "mount its disk; or, if the backups were moved or deleted on purpose:"
     " `inv backup --new-store`"
 )
@@ -44,7 +44,7 @@ class LastBackup(StoreRecord):
     kind: ClassVar = "backup"
     manifest: Manifest
 
-    def why_gone(self, files: Iterable[str]) -> str:
+    def missing_backup_reason(self, files: Iterable[str]) -> str:
         """Why the store with these ``files`` seems to be another one, or ''.
 
         A newer backup shows that somebody else uses the store as well, and may have
@@ -70,19 +70,19 @@ class KnownWindow(StoreRecord):
     kind: ClassVar = "window"
     spans: list[Span] = []
 
-    def within_keep(self, config: Config, now: datetime) -> KnownWindow:
+    def within_retention(self, config: Config, now: datetime) -> KnownWindow:
         """The part that ``backup.continuous.keep`` still promises."""
         if not config.backup.continuous:
             return KnownWindow(store=self.store)
         since = now - config.backup.continuous.keep
-        spans = [(max(begin, since), end) for begin, end in self.spans if end >= since]
+        spans = [(max(start, since), end) for start, end in self.spans if end >= since]
         return KnownWindow(store=self.store, spans=spans)
 
     def shortfall(self, catalog: Catalog) -> Reason | None:
         if not self.spans:
             return None
         since, _ = min(self.spans)
-        if any(begin <= since for begin, _ in stored_window(catalog)):
+        if any(start <= since for start, _ in stored_window(catalog)):
             return None
         return Reason(
             f"the store no longer goes back to {show(since)}, as backup.continuous.keep"
@@ -91,7 +91,7 @@ class KnownWindow(StoreRecord):
         )
 
 
-class Scrubbed(StoreRecord):
+class ScrubRecord(StoreRecord):
     """By the name of each backup and segment: when it was last found whole, or how it
     is damaged."""
 
@@ -102,7 +102,7 @@ class Scrubbed(StoreRecord):
     def damaged_in(self, catalog: Catalog) -> dict[str, str]:
         """Only the files that the store still has."""
         files = catalog.own_files if self.damaged else {}
-        return {name: why for name, why in self.damaged.items() if name in files}
+        return {name: reason for name, reason in self.damaged.items() if name in files}
 
 
 class FellBehind(LocalRecord):
@@ -110,10 +110,10 @@ class FellBehind(LocalRecord):
     shows that only for a while."""
 
     kind: ClassVar = "behind"
-    furthest: Reached
+    furthest: HighWaterMark
 
 
-def known_loss(config: Config) -> Reached | None:
+def known_loss(config: Config) -> HighWaterMark | None:
     """How far the cluster had come when it was last found to have lost writes."""
     seen = FellBehind.read(config)
     return seen.furthest if seen else None

@@ -13,8 +13,8 @@ from etcdops import file_encoding
 from etcdops.config.settings import BackupSection, Config
 from etcdops.recovery.plan.catalog import Listing
 from etcdops.recovery.plan.timeline_record import (
-    FOLDER,
     RECORD_NAME,
+    TIMELINES_DIR,
     UNREADABLE,
     TimelineRecord,
 )
@@ -22,7 +22,7 @@ from etcdops.recovery.repository.last_seen import (
     LastBackup,
 )
 from etcdops.recovery.store.archive.wal_archive import archive_files
-from etcdops.recovery.store.key_check import fit_keys
+from etcdops.recovery.store.key_check import check_age_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import NO_MANIFEST, Store
 from etcdops.remote.runs.local_state import LocalRecord
@@ -45,14 +45,14 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
     """``backups`` is what ``store.manifests`` has returned last."""
     cluster = config.cluster.name
     stored = list(_read_records(store, cluster))
-    unreadable = [why for why in store.damaged if _is_backup_of(cluster, why)]
+    unreadable = [error for error in store.damaged if _is_backup_of(cluster, error)]
     unreadable += [
-        f"{FOLDER}/{record.name}: is not a timeline record"
+        f"{TIMELINES_DIR}/{record.name}: is not a timeline record"
         for record in stored
         if record.cause == UNREADABLE
     ]
     denials = [
-        why for name, why in store.denied.items() if _is_backup_of(cluster, name)
+        error for name, error in store.denied.items() if _is_backup_of(cluster, name)
     ]
     archive = archive_files(store)
     return Listing(
@@ -62,8 +62,8 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         stored,
         unreadable,
         dict(store.archived),
-        fit_keys(config, store, backups),
-        _why_gone(config, store, backups),
+        check_age_keys(config, store, backups),
+        _missing_backup_reason(config, store, backups),
         is_missing=not backups and _is_missing(config, store),
         denial=next(iter(denials), None),
     )
@@ -71,31 +71,37 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
 
 def _is_missing(config: Config, store: Store) -> bool:
     """The usual folder, beside config.yaml, only comes with the first backup."""
-    is_usual = not config.backup.sftp and config.backup.dir == BackupSection().dir
-    return not is_usual and not store.exists()
+    is_default = not config.backup.sftp and config.backup.dir == BackupSection().dir
+    return not is_default and not store.exists()
 
 
-def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:
+def _missing_backup_reason(
+    config: Config, store: Store, backups: list[Manifest]
+) -> str:
     """The store is asked again: the last backup may only be damaged, or another run may
     have stored it after the ``backups`` were listed."""
     last = LastBackup.of(config, store.where)
-    if not last or not last.why_gone(backup.document for backup in backups):
+    if not last or not last.missing_backup_reason(
+        backup.document for backup in backups
+    ):
         return ""
-    return last.why_gone(store.files())
+    return last.missing_backup_reason(store.files())
 
 
-def _is_backup_of(cluster: str, why: str) -> bool:
+def _is_backup_of(cluster: str, error: str) -> bool:
     """A snapshot without a manifest is no backup: a run may be storing it right now."""
-    name = FILE_NAME.search(why)
-    return NO_MANIFEST not in why and (not name or name["cluster"] == cluster)
+    name = FILE_NAME.search(error)
+    return NO_MANIFEST not in error and (not name or name["cluster"] == cluster)
 
 
 def _read_records(store: Store, cluster: str) -> Iterator[TimelineRecord]:
-    for name, size in store.files(FOLDER).items():
+    for name, size in store.files(TIMELINES_DIR).items():
         parts = RECORD_NAME.fullmatch(name)
         if not parts or parts["cluster"] != cluster:
             continue
-        content = b"".join(store.read(f"{FOLDER}/{name}")) if size <= MAX_SIZE else b""
+        content = (
+            b"".join(store.read(f"{TIMELINES_DIR}/{name}")) if size <= MAX_SIZE else b""
+        )
         with suppress(ValidationError):
             record = TimelineRecord.model_validate_json(file_encoding.decode(content))
             if record.name == name and record.format == 1:

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.create import snapshot_cluster, warn_of_v2_keys
+from etcdops.recovery.snapshots.create import snapshot_cluster, warn_about_v2_keys
 from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store import workspace
-from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.recovery.store.age_keys import key_mismatch
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.remote.runs.run import Run
@@ -28,9 +28,9 @@ def backup_without_pruning(run: Run, views: Views, repository: Repository) -> Ma
 def take_snapshot(run: Run, views: Views, path: Path, destination: str) -> Manifest:
     """Save a verified snapshot to ``path``, for a backup to ``destination``."""
     run.sync.require_recipients()
-    warn_of_v2_keys(run)
-    if misfit := key_misfit(run.config):
-        run.ui.warn(misfit.message)
+    warn_about_v2_keys(run)
+    if mismatch := key_mismatch(run.config):
+        run.ui.warn(mismatch.message)
     run.ui.step(f"Back up {run.config.cluster.name} to {destination}")
     return snapshot_cluster(run, views, path)
 
@@ -41,13 +41,13 @@ def add_backup(
     """Store a verified snapshot as an ordinary backup, with what ``hosts`` enforce."""
     run = repository.run
     catalog = repository.catalog(manifest.cluster_id)
-    known = {
+    fields = {
         "retention": RetentionSettings.of(run.config),
         "trust": read_trust(run, hosts),
         "accepted": catalog.history.accepts(manifest.cluster_id),
         "stored_revision": catalog.timeline(manifest.cluster_id).stored_revision,
     }
     with run.ui.transfer("store") as progress:
-        stored = repository.add(path, manifest.model_copy(update=known), progress)
+        stored = repository.add(path, manifest.model_copy(update=fields), progress)
     repository.remember_backup(stored)
     return stored

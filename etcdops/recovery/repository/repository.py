@@ -14,29 +14,32 @@ from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.recovery_target import flags_of
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.last_seen import (
-    MOUNT_IT,
+    MOUNT_HINT,
     KnownWindow,
     LastBackup,
-    Scrubbed,
+    ScrubRecord,
 )
 from etcdops.recovery.repository.listing import (
     UnsentRecords,
     read_listing,
 )
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage
+from etcdops.recovery.repository.unreadable_files import (
+    in_cold_storage,
+    undecryptable_backups,
+)
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.factory import store_of
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.factory import create_store
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
 
 T = TypeVar("T")
 
-RESCUES = ".etcdops/rescues"  # for backups that the store does not take
+RESCUE_DIR = ".etcdops/rescues"  # for backups that the store does not take
 
 
 class Repository:
@@ -68,13 +71,13 @@ class Repository:
     def store(self) -> Store:
         """It is opened late, because that takes time, and needs optional packages."""
         if self.failure and not self._store:  # nothing is listed, so nothing is read
-            return self._rescues
-        self._store = self._store or store_of(self.run.config)
+            return self._rescue_store
+        self._store = self._store or create_store(self.run.config)
         return self._store
 
     @property
-    def _rescues(self) -> Store:
-        return FolderStore(self.run.config.resolve(RESCUES))
+    def _rescue_store(self) -> Store:
+        return LocalStore(self.run.config.resolve(RESCUE_DIR))
 
     def close(self) -> None:
         if self._store:
@@ -103,19 +106,19 @@ class Repository:
     def manifests(self) -> list[Manifest]:
         """The backups of any cluster, the newest first. This is quicker than the whole
         ``listing``, and also works if only the rest of that fails."""
-        self._unless_failing(self._read_manifests)
+        self._try_read(self._read_manifests)
         return self._manifests or []
 
     def listing(self) -> Listing:
         is_new = self._listing is None
-        listing = self._unless_failing(self._read_listing)
+        listing = self._try_read(self._read_listing)
         if not listing:
-            return Listing(self.store.where, why_gone=str(self.failure))
+            return Listing(self.store.where, missing_backup_reason=str(self.failure))
         if is_new and self._is_optional:
             if denial := listing.denial:
-                self._go_on_without("a part of the store", str(denial), denial.hint)
-            elif why := listing.why_gone:
-                self._go_on_without("what the store has lost", why, MOUNT_IT)
+                self._continue_without("a part of the store", str(denial), denial.hint)
+            elif reason := listing.missing_backup_reason:
+                self._continue_without("what the store has lost", reason, MOUNT_HINT)
         return listing
 
     def require_store(self) -> None:
@@ -141,7 +144,7 @@ class Repository:
             self._listing = read_listing(self.run.config, self.store, backups)
         return self._listing
 
-    def _unless_failing(self, read: Callable[[], T]) -> T | None:
+    def _try_read(self, read: Callable[[], T]) -> T | None:
         if self.failure:  # each try may take a minute
             return None
         try:
@@ -150,17 +153,19 @@ class Repository:
             if not self._is_optional:
                 raise
             self.failure = error
-            self._go_on_without("the store", str(error), error.hint)
+            self._continue_without("the store", str(error), error.hint)
             return None
 
-    def _go_on_without(self, what: str, why: str, repair: str) -> None:
-        way = "`inv snapshot.list`"  # after a restore, plain `latest` means its result
+    def _continue_without(self, what: str, reason: str, hint: str) -> None:
+        command = (
+            "`inv snapshot.list`"  # after a restore, plain `latest` means its result
+        )
         if self.id_:
-            way = f"`inv restore {flags_of(Latest(self.id_))} --dry-run`"
-        self.run.go_on_despite(
-            f"going on without {what}, which may have later writes: {why}; when it is"
-            f" back, this shows them: {way}",
-            Reason(f"the store cannot be used ({why})", repair),
+            command = f"`inv restore {flags_of(Latest(self.id_))} --dry-run`"
+        self.run.warn_and_continue(
+            f"going on without {what}, which may have later writes: {reason}; when it is"
+            f" back, this shows them: {command}",
+            Reason(f"the store cannot be used ({reason})", hint),
         )
 
     def catalog(self, *ids: str) -> Catalog:
@@ -185,18 +190,18 @@ class Repository:
             running,
             self.run.now(),
             self._shortfall(catalog),
-            LastTry.read(self.run.config),
+            ArchiverRecord.read(self.run.config),
         )
 
     def damage(self, catalog: Catalog) -> Damage:
         """The files that this machine is known not to be able to read."""
-        whole = for_other_keys(catalog) | in_cold_storage(catalog)
-        return Damage(self.scrubbed.damaged_in(catalog) | whole)
+        unreadable = undecryptable_backups(catalog) | in_cold_storage(catalog)
+        return Damage(self.scrub_record.damaged_in(catalog) | unreadable)
 
     @property
-    def scrubbed(self) -> Scrubbed:
+    def scrub_record(self) -> ScrubRecord:
         where = self.store.where
-        return Scrubbed.of(self.run.config, where) or Scrubbed(store=where)
+        return ScrubRecord.of(self.run.config, where) or ScrubRecord(store=where)
 
     @property
     def last_backup(self) -> LastBackup | None:
@@ -205,9 +210,9 @@ class Repository:
     def refuse_other_store(self) -> None:
         """``Refused`` if the last backup is gone: a folder on a disk that is not
         mounted would be made anew on the disk below it."""
-        if why := self.listing().why_gone:
-            message = f"no backup was made: {why}"
-            raise Refused(message, hint=MOUNT_IT, kind="other-store")
+        if reason := self.listing().missing_backup_reason:
+            message = f"no backup was made: {reason}"
+            raise Refused(message, hint=MOUNT_HINT, kind="other-store")
 
     def add(self, snapshot: Path, manifest: Manifest, progress: Progress) -> Manifest:
         self.run.sync.require_recipients()
@@ -223,32 +228,36 @@ class Repository:
         ui = self.run.ui
         rescue = manifest.model_copy(update={"purpose": "rescue"})
         try:
-            if why := self.listing().why_gone:  # a mount would hide the file
-                raise OpsError(why)
+            if (
+                reason := self.listing().missing_backup_reason
+            ):  # a mount would hide the file
+                raise OpsError(reason)
             with ui.transfer("store") as progress:
                 rescue = self.add(snapshot, rescue, progress)
         except OpsError as error:
-            return self._keep_here(snapshot, rescue, error)
+            return self._keep_rescue_locally(snapshot, rescue, error)
         ui.line(f"{rescue.file} in {self.store.where}")
         return rescue
 
-    def rescues_here(self) -> dict[str, Manifest]:
+    def local_rescues(self) -> dict[str, Manifest]:
         """The rescue backups that the store has not taken, by their paths."""
-        folder = self._rescues
+        directory = self._rescue_store
         return {
-            f"{folder.where}/{backup.file}": backup
-            for backup in folder.manifests()
+            f"{directory.where}/{backup.file}": backup
+            for backup in directory.manifests()
             if backup.purpose == "rescue"
         }
 
-    def _keep_here(self, snapshot: Path, rescue: Manifest, why: OpsError) -> Manifest:
+    def _keep_rescue_locally(
+        self, snapshot: Path, rescue: Manifest, reason: OpsError
+    ) -> Manifest:
         run = self.run
-        directory = run.config.resolve(RESCUES)
-        warning = f"the store has not taken {rescue.name}: {why}"
+        directory = run.config.resolve(RESCUE_DIR)
+        warning = f"the store has not taken {rescue.name}: {reason}"
         try:
             rescue = add_locally(run, directory, snapshot, rescue)
         except OpsError as error:
-            run.go_on_despite(
+            run.warn_and_continue(
                 f"{warning}; nor has this machine: {error}",
                 Reason(
                     f"{rescue.name} is not kept, so only the hosts have that data",
@@ -257,7 +266,7 @@ class Repository:
             )
             return rescue
         path = directory / rescue.file
-        run.go_on_despite(
+        run.warn_and_continue(
             f"{warning}; it is kept in {directory}",
             Reason(
                 f"{path} has the data from before, and is only on this machine",
@@ -268,33 +277,33 @@ class Repository:
 
     def remember_backup(self, backup: Manifest) -> None:
         record = LastBackup(store=self.store.where, manifest=backup)
-        record.try_to_write(self.run.config)
+        record.try_write(self.run.config)
 
     def remember_window(self, catalog: Catalog) -> None:
         """Unless the store falls short: that must not be forgotten."""
         if not self._shortfall(catalog):
             window = KnownWindow(store=self.store.where, spans=stored_window(catalog))
-            self._within_keep(window).try_to_write(self.run.config)
+            self._within_retention(window).try_write(self.run.config)
 
     def forget_expired_window(self) -> None:
         """Call it before old files are deleted: ``keep`` may be raised afterwards."""
-        self._promised_window().try_to_write(self.run.config)
+        self._promised_window().try_write(self.run.config)
 
     def forget_window(self) -> None:
-        KnownWindow(store=self.store.where).try_to_write(self.run.config)
+        KnownWindow(store=self.store.where).try_write(self.run.config)
 
     def _shortfall(self, catalog: Catalog) -> Reason | None:
-        if catalog.listing.why_gone:
-            return Reason(catalog.listing.why_gone, MOUNT_IT)
+        if catalog.listing.missing_backup_reason:
+            return Reason(catalog.listing.missing_backup_reason, MOUNT_HINT)
         return self._promised_window().shortfall(catalog)
 
     def _promised_window(self) -> KnownWindow:
         where = self.store.where
         known = KnownWindow.of(self.run.config, where) or KnownWindow(store=where)
-        return self._within_keep(known)
+        return self._within_retention(known)
 
-    def _within_keep(self, window: KnownWindow) -> KnownWindow:
-        return window.within_keep(self.run.config, self.run.now())
+    def _within_retention(self, window: KnownWindow) -> KnownWindow:
+        return window.within_retention(self.run.config, self.run.now())
 
 
 def add_locally(
@@ -302,7 +311,7 @@ def add_locally(
 ) -> Manifest:
     """Save a backup in ``directory``, compressed and encrypted as in the store."""
     config = run.config
-    store = CompressedStore(FolderStore(directory), config.backup, config.resolve)
+    store = CompressedStore(LocalStore(directory), config.backup, config.resolve)
     with run.ui.transfer("store") as progress:
         return store.add(snapshot, manifest, progress)
 

@@ -12,7 +12,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.formats.etcd.releases import minor
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
-from etcdops.recovery.plan.planner import Plan, Refusal, plan
+from etcdops.recovery.plan.planner import Plan, PlanRefused, plan
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import (
     STOP,
@@ -20,17 +20,17 @@ from etcdops.recovery.store.archive.file_names import (
     WalRange,
     end_of,
 )
-from etcdops.recovery.store.key_check import OTHER_RECIPIENTS
-from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
+from etcdops.recovery.store.key_check import WRONG_RECIPIENTS_MESSAGE
+from etcdops.recovery.store.manifest import Manifest, by_age, is_future_dated
 from etcdops.recovery.store.revision_times import by_revision
 
 # The backups under the archive are at most so far apart. That bounds the time of a
 # restore, and for how much longer than ``keep`` a segment stays.
-LONGEST_WAL = 256_000_000  # bytes in the store
-LONGEST_TIME = timedelta(hours=20)  # so that each daily backup counts
-OLDEST_BASE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
+MAX_WAL_BETWEEN_BASES = 256_000_000  # bytes in the store
+MAX_TIME_BETWEEN_BASES = timedelta(hours=20)  # so that each daily backup counts
+MAX_BASE_AGE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
 # Refusals of `latest` that no further backup ends
-UNDECIDED = ("timeline-unknown", "latest-unknown")
+AMBIGUOUS_KINDS = ("timeline-unknown", "latest-unknown")
 
 
 @dataclass(frozen=True)
@@ -42,10 +42,10 @@ class Retention:
     expired_segments: Sequence[ArchiveFile] = ()
     # The backups that take the place of what is deleted. They must be whole.
     successors: Sequence[Manifest] = ()
-    doubt: str = ""  # why nothing is deleted
+    blocker: str = ""  # why nothing is deleted
 
 
-def retention_of(
+def plan_retention(
     catalog: Catalog,
     damage: Damage,
     keep: KeepSection,
@@ -57,17 +57,21 @@ def retention_of(
     if not catalog.history.is_ours:
         return Retention()
     if unreadable := [*catalog.listing.unreadable, *damage.reasons]:
-        return Retention(doubt=unreadable[0])
+        return Retention(blocker=unreadable[0])
     try:
         latest = plan(catalog, Latest())
-    except Refusal as why:
-        return Retention(doubt=why.message if catalog.history.has_data else "")
+    except PlanRefused as refusal:
+        return Retention(blocker=refusal.message if catalog.history.has_data else "")
     backups = [backup for timeline in catalog.followed for backup in timeline.bases]
     kept = kept_by_rule(backups, keep, now)
     successors = [*filter(None, [latest.base, latest.later])]
     for backup in successors:
         kept.setdefault(backup.name, "restore latest needs it")
-    ranges = [wal for one in catalog.followed for wal in Coverage(one, damage).ranges]
+    ranges = [
+        wal
+        for timeline in catalog.followed
+        for wal in Coverage(timeline, damage).ranges
+    ]
     # After a disaster the archive does not grow any more, and must not run out.
     end = max((wal.end.time for wal in ranges), default=now)
     since = min(now, end) - window if window else None
@@ -82,8 +86,8 @@ def retention_of(
         successors += bases[:1] if expired else []
     for timeline in catalog.followed:
         # The mark of lost writes goes with the last segment before it.
-        left = set(timeline.archive) - set(segments)
-        segments += left if all(file.kind == STOP for file in left) else []
+        remaining = set(timeline.archive) - set(segments)
+        segments += remaining if all(file.kind == STOP for file in remaining) else []
     old = [backup for backup in backups if backup.name not in kept]
     return Retention(kept, sorted(old, key=by_age), segments, successors)
 
@@ -97,7 +101,10 @@ def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
     yield last
     for base in later:
         size = wal.size_until(base) - wal.size_until(last)
-        if size >= LONGEST_WAL or base.taken - last.taken >= LONGEST_TIME:
+        if (
+            size >= MAX_WAL_BETWEEN_BASES
+            or base.taken - last.taken >= MAX_TIME_BETWEEN_BASES
+        ):
             last = base
             yield base
 
@@ -124,16 +131,16 @@ def kept_by_rule(
     each timeline, which is the last one if it was dated too early.
     """
     newest_first = sorted(backups, key=by_age, reverse=True)
-    if not keep.deletes:
-        why = "backup.keep is not set, so no backup is deleted"
-        return {backup.name: why for backup in newest_first}
-    future = (backup for backup in newest_first if is_ahead(backup, now))
+    if not keep.deletes_backups:
+        reason = "backup.keep is not set, so no backup is deleted"
+        return {backup.name: reason for backup in newest_first}
+    future = (backup for backup in newest_first if is_future_dated(backup, now))
     reasons = {backup.name: "dated in the future" for backup in future}
-    past = [backup for backup in newest_first if not is_ahead(backup, now)]
+    past = [backup for backup in newest_first if not is_future_dated(backup, now)]
     highest_first = sorted(past, key=by_revision, reverse=True)
     for backup in past[: keep.last]:
         reasons[backup.name] = f"one of the newest {keep.last}"
-    for what, candidates, name_group, number in (
+    for label, candidates, name_group, number in (
         ("the newest", past, _day, keep.daily),
         ("the newest", past, _week, keep.weekly),
         ("the newest", past, _timeline, None),
@@ -143,7 +150,7 @@ def kept_by_rule(
         for backup in candidates:
             first.setdefault(name_group(backup), backup)
         for group in list(first)[:number]:
-            reasons.setdefault(first[group].name, f"{what} of {group}")
+            reasons.setdefault(first[group].name, f"{label} of {group}")
     return reasons
 
 
@@ -159,7 +166,7 @@ def _timeline(backup: Manifest) -> str:
     return f"timeline {backup.cluster_id or 'unknown'}"
 
 
-def why_backup_is_due(
+def backup_due_reason(
     catalog: Catalog, damage: Damage, id_: str, version: str = ""
 ) -> str:
     """Why the newest writes of a timeline cannot be restored as config.yaml promises,
@@ -170,28 +177,31 @@ def why_backup_is_due(
     """
     keys = catalog.listing.keys
     if any(map(keys.is_outdated, catalog.timeline(id_).bases[-1:])):
-        return OTHER_RECIPIENTS
-    if keys.misfit:  # this machine could not read a further backup either
-        damage = damage.without(keys.for_other_keys)
+        return WRONG_RECIPIENTS_MESSAGE
+    if keys.mismatch:  # this machine could not read a further backup either
+        damage = damage.without(keys.undecryptable_backups)
     # Plain `latest` also counts backups whose manifests cannot be read.
     needs_name = id_ in catalog.timelines and catalog.history.chosen != [id_]
     try:
         latest = plan(catalog, Latest(id_ if needs_name else ""), damage)
-    except Refusal as why:
-        is_unused = why.kind == "no-backup" and not catalog.history.has_data
-        if why.kind in UNDECIDED or (is_unused and not version):
+    except PlanRefused as refusal:
+        is_unused = refusal.kind == "no-backup" and not catalog.history.has_data
+        if refusal.kind in AMBIGUOUS_KINDS or (is_unused and not version):
             return ""
-        return f"restore latest is refused: {why}"
-    return _why_base_is_outdated(latest, id_, version) if version else ""
+        return f"restore latest is refused: {refusal}"
+    return _outdated_base_reason(latest, id_, version) if version else ""
 
 
-def _why_base_is_outdated(latest: Plan, id_: str, version: str) -> str:
+def _outdated_base_reason(latest: Plan, id_: str, version: str) -> str:
     base = latest.base
     if not base or base.cluster_id != id_ or base.entry is None:
         return "no backup leads into the WAL archive"
     if minor(base.etcd_version) != minor(version):
         return f"the newest backup is of etcd {base.etcd_version}"
     size = sum(file.size for file in latest.segments)
-    if size >= LONGEST_WAL or latest.timeline.ended - base.taken > OLDEST_BASE:
+    if (
+        size >= MAX_WAL_BETWEEN_BASES
+        or latest.timeline.ended - base.taken > MAX_BASE_AGE
+    ):
         return "the WAL since the newest backup is long"
     return ""

@@ -14,21 +14,21 @@ from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.planner import plan_or_none
 from etcdops.recovery.repository.last_seen import (
-    Scrubbed,
+    ScrubRecord,
 )
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import (
-    present_key_since,
+    current_key_since,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import AccessDenied, Store, checked
+from etcdops.recovery.store.store import AccessDenied, Store, verified_chunks
 
-File = Manifest | ArchiveFile
-READ_AGAIN = 256 * MIB  # bytes that one scrub reads of files that were whole before
-LARGE_AGAIN = timedelta(days=7)
+StoredFile = Manifest | ArchiveFile
+RECHECK_BUDGET = 256 * MIB  # bytes that one scrub reads of files that were whole before
+LARGE_FILE_RECHECK_INTERVAL = timedelta(days=7)
 
 
 def scrub(repository: Repository) -> None:
@@ -37,33 +37,37 @@ def scrub(repository: Repository) -> None:
     run = repository.run
     catalog = repository.catalog()
     repository.remember_window(catalog)
-    present = catalog.own_files
-    last = repository.scrubbed
-    whole = {name: time for name, time in last.whole.items() if name in present}
+    stored = catalog.own_files
+    last = repository.scrub_record
+    whole = {name: time for name, time in last.whole.items() if name in stored}
     damaged = last.damaged_in(catalog)
-    Scrubbed(store=last.store, whole=whole, damaged=damaged).try_to_write(run.config)
+    ScrubRecord(store=last.store, whole=whole, damaged=damaged).try_write(run.config)
     seen: set[str] = set()
-    budget = READ_AGAIN
+    budget = RECHECK_BUDGET
     read = 0
     # Another backup takes the place of a damaged one, and is read in the next turn.
-    while names := {*_needed(catalog, repository.damage(catalog)), *damaged} - seen:
+    while (
+        names := {*_needed_files(catalog, repository.damage(catalog)), *damaged} - seen
+    ):
         seen |= names
-        files = [present[name] for name in sorted(names - whole.keys())]
+        files = [stored[name] for name in sorted(names - whole.keys())]
         for name in sorted(names & whole.keys(), key=whole.__getitem__):
             # A large backup costs time and traffic, so it waits for longer.
-            is_overdue = budget > 0 and run.now() - whole[name] > LARGE_AGAIN
-            if present[name].size <= budget or is_overdue:
-                files.append(present[name])
-                budget -= present[name].size
+            is_overdue = (
+                budget > 0 and run.now() - whole[name] > LARGE_FILE_RECHECK_INTERVAL
+            )
+            if stored[name].size <= budget or is_overdue:
+                files.append(stored[name])
+                budget -= stored[name].size
         check_files(repository, files, catalog)
         read += len(files)
     run.ui.line(f"{count(read, 'file')} of the store read")
 
 
-def _needed(catalog: Catalog, damage: Damage) -> set[str]:
+def _needed_files(catalog: Catalog, damage: Damage) -> set[str]:
     """The names of the files on which the recovery window and `latest` rest."""
     latest = plan_or_none(catalog, Latest(), damage)
-    files: list[File] = [latest.base] if latest and latest.base else []
+    files: list[StoredFile] = [latest.base] if latest and latest.base else []
     for timeline in catalog.followed:
         files += [file for file in timeline.archive if file.kind != STOP]
         for wal in Coverage(timeline, damage).ranges:
@@ -72,7 +76,7 @@ def _needed(catalog: Catalog, damage: Damage) -> set[str]:
 
 
 def check_files(
-    repository: Repository, files: Iterable[File], catalog: Catalog | None = None
+    repository: Repository, files: Iterable[StoredFile], catalog: Catalog | None = None
 ) -> dict[str, str]:
     """Read these files. Returns how each damaged one is damaged, by its name.
 
@@ -80,44 +84,52 @@ def check_files(
     """
     run = repository.run
     store = repository.store
-    key_since = present_key_since(catalog) if catalog else {}
+    key_since = current_key_since(catalog) if catalog else {}
     whole = {}
     damaged = {}
-    no_key = ""
+    key_error = ""
     denied = []
     for file in files:
         if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
             continue  # it is not damaged, and ``Repository.damage`` names it
         try:
-            _read(run.config, store, file, key_since.get(file.cluster_id, -1))
+            _verify_file(run.config, store, file, key_since.get(file.cluster_id, -1))
         except HostError:
             raise  # the server failed, which says nothing about the file
         except AccessDenied as error:
             denied.append(error)
         except UsageError as error:
-            no_key = error.message
+            key_error = error.message
         except OpsError as error:
             damaged[file.name] = error.message
         else:
             whole[file.name] = run.now()
-    if no_key:
-        run.ui.warn(f"encrypted segments cannot be checked here: {no_key}")
-    last = repository.scrubbed
-    Scrubbed(
+    if key_error:
+        run.ui.warn(f"encrypted segments cannot be checked here: {key_error}")
+    last = repository.scrub_record
+    ScrubRecord(
         store=store.where,
-        whole={n: time for n, time in (last.whole | whole).items() if n not in damaged},
-        damaged={
-            n: why for n, why in (last.damaged | damaged).items() if n not in whole
+        whole={
+            name: time
+            for name, time in (last.whole | whole).items()
+            if name not in damaged
         },
-    ).try_to_write(run.config)
+        damaged={
+            name: reason
+            for name, reason in (last.damaged | damaged).items()
+            if name not in whole
+        },
+    ).try_write(run.config)
     if denied:
         raise denied[0]
     return damaged
 
 
-def _read(config: Config, store: Store, file: File, key_since: float) -> None:
+def _verify_file(
+    config: Config, store: Store, file: StoredFile, key_since: float
+) -> None:
     if isinstance(file, Manifest):
-        deque(checked(store.read(file.file), file, lambda *_: None), maxlen=0)
+        deque(verified_chunks(store.read(file.file), file, lambda *_: None), maxlen=0)
         return
     try:
         ArchiveReader(config, store, [file], set()).check(file, key_since)

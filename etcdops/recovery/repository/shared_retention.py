@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.recovery.store.retention_settings import RetentionSettings
 
-IN_USE = timedelta(days=7)  # for so long after its last backup, a folder counts
+ACTIVE_PERIOD = timedelta(days=7)  # for so long after its last backup, a folder counts
 
 
 def longest_retention(
@@ -20,13 +20,13 @@ def longest_retention(
     newest = {
         backup.retention.folder: (backup, backup.retention)
         for backup in sorted(backups, key=by_age)
-        if backup.retention and now - backup.taken <= IN_USE
+        if backup.retention and now - backup.taken <= ACTIVE_PERIOD
     }
     newest.pop(own.folder, None)
     longest = own
-    reasons = []
+    evidence = []
     for backup, other in newest.values():
         if longest.at_least(other) != longest:
             longest = longest.at_least(other)
-            reasons.append(backup)
-    return longest, reasons
+            evidence.append(backup)
+    return longest, evidence

@@ -19,7 +19,7 @@ RESTORE = re.compile(r"\binv restore (?!.*--of-cluster)")
 OTHER_TASK = re.compile(r"\binv (?!restore )")
 
 
-class OtherRepository(Repository):
+class SourceRepository(Repository):
     """Its ``run`` has the name and the store of the other cluster, and our hosts."""
 
     is_own = False
@@ -49,11 +49,11 @@ class CopyReporter(Reporter):
         self._ui = ui
         self._cluster = cluster
 
-    def _say(self, text: str) -> None:
-        self._ui._say(advice_for_copy(text, self._cluster))
+    def _print_message(self, text: str) -> None:
+        self._ui._print_message(rewrite_hint_for_copy(text, self._cluster))
 
 
-def advice_for_copy(text: str, cluster: str) -> str:
+def rewrite_hint_for_copy(text: str, cluster: str) -> str:
     """Hints are written for the folder of ``cluster``. In that of a copy, a restore
     needs its flag, and every other task would work on the copy."""
     parts = []
@@ -65,28 +65,28 @@ def advice_for_copy(text: str, cluster: str) -> str:
     return "; ".join(parts)
 
 
-def config_of(config: Config, cluster: str) -> Config:
+def source_config(config: Config, cluster: str) -> Config:
     """``config`` with the name and the store of the other ``cluster``. Without
     ``copy_of``, the two share a store."""
     backup = config.backup
     if config.copy_of and config.copy_of.cluster == cluster:
-        place = {key: getattr(config.copy_of, key) for key in ("dir", "s3", "sftp")}
-        backup = backup.model_copy(update=place)
+        location = {key: getattr(config.copy_of, key) for key in ("dir", "s3", "sftp")}
+        backup = backup.model_copy(update=location)
     renamed = config.cluster.model_copy(update={"name": cluster})
     return config.model_copy(update={"cluster": renamed, "backup": backup})
 
 
 @contextmanager
-def backups_of(cluster: str, own: Backups) -> Iterator[Backups]:
+def open_source_backups(cluster: str, own: Backups) -> Iterator[Backups]:
     """The backups of ``cluster``; the ``own`` ones if that is '' or this cluster."""
     if cluster in ("", own.run.config.cluster.name):
         yield own
         return
-    run = own.run.with_config(config_of(own.run.config, cluster))
+    run = own.run.with_config(source_config(own.run.config, cluster))
     run.ui = CopyReporter(own.run.ui, cluster)
-    with closing(OtherRepository(run, is_optional=True)) as repository:
+    with closing(SourceRepository(run, is_optional=True)) as repository:
         try:
             yield Backups(repository, own.work)
         except OpsError as error:
-            error.hint = advice_for_copy(error.hint, cluster)
+            error.hint = rewrite_hint_for_copy(error.hint, cluster)
             raise

@@ -14,38 +14,44 @@ from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage
-from etcdops.recovery.plan.planner import MISSING, Plan, Refusal, describe, plan
+from etcdops.recovery.plan.planner import (
+    MISSING_STORE_HINT,
+    Plan,
+    PlanRefused,
+    describe_timeline,
+    plan,
+)
 from etcdops.recovery.plan.recovery_window import Span, stored_window
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.retention import why_backup_is_due
+from etcdops.recovery.repository.retention import backup_due_reason
 from etcdops.recovery.repository.unreadable_files import (
-    for_other_keys,
     in_cold_storage,
+    undecryptable_backups,
     unreadable_reasons,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Latest
-from etcdops.recovery.store.archive.file_names import End, is_stopped
+from etcdops.recovery.store.archive.file_names import WalPosition, is_stopped
 from etcdops.recovery.store.manifest import CLOCK_SKEW
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.time_args import show
 
-FOLLOW = (
+FOLLOW_HINT = (
     "to store it, or to see why that fails: `inv backup --follow`; to install or"
     " restart the archiver's service: `inv upkeep.schedule`"
 )
-KEEP_RUNNING = "to go on with the running cluster: `inv backup --new-timeline`"
-REPAIR = (
+NEW_TIMELINE_HINT = "to go on with the running cluster: `inv backup --new-timeline`"
+REPAIR_HINT = (
     "nothing old is deleted until you put a good copy in its place, or delete it from"
     " the store; then `inv upkeep`"
 )
 
 
-def patience(settings: ContinuousSection) -> timedelta:
+def max_archive_lag(settings: ContinuousSection) -> timedelta:
     """How old the end of the archive may become before somebody is told."""
     return 3 * settings.every + timedelta(seconds=30)
 
 
-def lost_writes(end: End, member: str) -> Reason:
+def lost_writes_reason(end: WalPosition, member: str) -> Reason:
     return Reason(
         f"the cluster has lost writes that the store has, up to {end.record}:"
         " VM snapshots may have been rolled back; no more WAL is archived",
@@ -54,13 +60,13 @@ def lost_writes(end: End, member: str) -> Reason:
     )
 
 
-def lost_cluster(catalog: Catalog) -> Reason | None:
+def lost_cluster_reason(catalog: Catalog) -> Reason | None:
     """What to say of empty hosts, if the store has data for them, or may have."""
     if catalog.listing.is_missing:
         return Reason(
             f"these hosts are empty, and {catalog.listing.where} does not exist",
             (
-                f"{MISSING}, then `inv restore latest`; to make a new cluster:"
+                f"{MISSING_STORE_HINT}, then `inv restore latest`; to make a new cluster:"
                 " `inv deploy`"
             ),
         )
@@ -74,26 +80,28 @@ def lost_cluster(catalog: Catalog) -> Reason | None:
     )
 
 
-def unchosen(catalog: Catalog, id_: str) -> Reason:
+def unchosen_reason(catalog: Catalog, id_: str) -> Reason:
     """Why the cluster that runs on this timeline is not backed up."""
     history = catalog.history
     was_replaced = any(record.cluster_id == id_ for record in history.switches)
-    what = "was replaced, and has come back" if was_replaced else "is new"
-    stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
+    state = "was replaced, and has come back" if was_replaced else "is new"
+    stored = " or ".join(
+        describe_timeline(catalog.timeline(chosen_id)) for chosen_id in history.chosen
+    )
     kept = f"timeline {stored}" if stored else "a backup that cannot be read"
     hint = (
         "to bring the stored data back, in place of all data of the running cluster:"
-        f" `inv restore latest`; {KEEP_RUNNING}"
+        f" `inv restore latest`; {NEW_TIMELINE_HINT}"
     )
     if was_replaced and (others := catalog.chosen_elsewhere(catalog.addresses_of(id_))):
-        what = "was replaced"
+        state = "was replaced"
         kept += f", which was restored at {' or '.join(others.values())}"
         hint = (
-            f"if that was a rehearsal, {KEEP_RUNNING}; if clients use that one now,"
+            f"if that was a rehearsal, {NEW_TIMELINE_HINT}; if clients use that one now,"
             " stop this one: `inv stop`"
         )
     return Reason(
-        f"this cluster {what} (timeline {id_}), so it is not backed up: the store keeps"
+        f"this cluster {state} (timeline {id_}), so it is not backed up: the store keeps"
         f" to {kept}",
         hint,
     )
@@ -109,14 +117,14 @@ class StoreHealth:
     running: Mapping[str, str]
     now: datetime
     shortfall: Reason | None = None  # what it has lost since this machine saw it
-    last_try: LastTry | None = None  # of the archiver on this machine
+    last_try: ArchiverRecord | None = None  # of the archiver on this machine
 
     @cached_property
-    def latest(self) -> Plan | Refusal:
+    def latest(self) -> Plan | PlanRefused:
         """What `inv restore latest` would do."""
         try:
             return plan(self.catalog, Latest(), self.damage)
-        except Refusal as refusal:
+        except PlanRefused as refusal:
             return refusal
 
     @property
@@ -125,9 +133,9 @@ class StoreHealth:
         return self.latest.end.time if isinstance(self.latest, Plan) else None
 
     @cached_property
-    def why_backup_is_due(self) -> str:
+    def backup_due_reason(self) -> str:
         id_ = self.timeline.id if self.timeline else ""
-        return why_backup_is_due(self.catalog, self.damage, id_)
+        return backup_due_reason(self.catalog, self.damage, id_)
 
     @cached_property
     def window(self) -> list[Span]:
@@ -147,7 +155,7 @@ class StoreHealth:
         return switches[-1].began if switches else None
 
     @property
-    def archiver_failure(self) -> LastTry | None:
+    def archiver_failure(self) -> ArchiverRecord | None:
         """The archiver's last attempt, if it failed on the current timeline."""
         last = self.last_try
         if not last or not last.error:
@@ -163,9 +171,9 @@ class StoreHealth:
             where = self.catalog.listing.where
             return f"{start}, the store has no backup to give: {where} does not exist"
         is_empty = not self.catalog.history.has_data
-        if isinstance(latest, Refusal) and latest.kind == "no-backup" and is_empty:
+        if isinstance(latest, PlanRefused) and latest.kind == "no-backup" and is_empty:
             return f"{start}, all data would be lost: the store has no backup"
-        if isinstance(latest, Refusal) or not latest.end.time:
+        if isinstance(latest, PlanRefused) or not latest.end.time:
             return f"{start}, restore latest would be refused"
         age = format_duration(max(self.now - latest.end.time, timedelta()))
         return (
@@ -174,10 +182,10 @@ class StoreHealth:
         )
 
     @property
-    def what_is_left(self) -> str:
+    def recovery_summary(self) -> str:
         """In the place of ``cost``, if the hosts are lost already."""
         latest = self.latest
-        if isinstance(latest, Refusal) or not latest.end.time:
+        if isinstance(latest, PlanRefused) or not latest.end.time:
             return "restore latest would be refused"
         return (
             f"a restore brings back revision {latest.end.revision} of"
@@ -187,7 +195,7 @@ class StoreHealth:
     @property
     def document(self) -> dict[str, Any] | None:
         latest = self.latest
-        if isinstance(latest, Refusal) or not latest.end.time:
+        if isinstance(latest, PlanRefused) or not latest.end.time:
             return None
         return {
             "timeline": latest.timeline.id,
@@ -200,29 +208,29 @@ class StoreHealth:
         """What somebody has to look at."""
         yield from self.timeline_reasons()
         if settings and self.timeline:
-            of_archive = [*self.archive_reasons(settings, self.timeline)]
-            yield from self._archiver_reasons(settings, of_archive)
-            yield from of_archive
+            archive_problems = [*self.archive_reasons(settings, self.timeline)]
+            yield from self._archiver_reasons(settings, archive_problems)
+            yield from archive_problems
         yield from self.settings_reasons()
         yield from self.damage_reasons()
 
     def _archiver_reasons(
-        self, settings: ContinuousSection, of_archive: list[Reason]
+        self, settings: ContinuousSection, archive_problems: list[Reason]
     ) -> Iterator[Reason]:
         """Its last error, if the archive is behind, or if it goes on failing while
         upkeep archives in its place."""
         last = self.archiver_failure
         if not last:
             return
-        is_behind = any(reason.hint == FOLLOW for reason in of_archive)
-        is_failing = last.has_lasted and last.age <= patience(settings)
-        if is_behind or (is_failing and not of_archive):
+        is_behind = any(reason.hint == FOLLOW_HINT for reason in archive_problems)
+        is_failing = last.has_lasted and last.age <= max_archive_lag(settings)
+        if is_behind or (is_failing and not archive_problems):
             yield last.reason
 
     def settings_reasons(self) -> Iterator[Reason]:
         """Where the store gives less than config.yaml promises."""
-        if misfit := self.catalog.listing.keys.misfit:
-            yield misfit
+        if mismatch := self.catalog.listing.keys.mismatch:
+            yield mismatch
         if self.shortfall:
             yield self.shortfall
 
@@ -234,7 +242,7 @@ class StoreHealth:
             if self.catalog.history.accepts(id_):
                 continue
             if not self.timeline:
-                yield unchosen(self.catalog, id_)
+                yield unchosen_reason(self.catalog, id_)
                 continue
             chosen = member_of[self.timeline.id]
             yield Reason(
@@ -245,32 +253,36 @@ class StoreHealth:
             )
         timeline = self.timeline
         if timeline and timeline.archive_end and self._is_rolled_back(timeline):
-            yield lost_writes(
+            yield lost_writes_reason(
                 timeline.archive_end, member_of.get(timeline.id, "MEMBER")
             )
-        if isinstance(latest, Refusal) and latest.kind == "timeline-unknown":
-            hints = [KEEP_RUNNING, latest.hint] if self.running else [latest.hint]
+        if isinstance(latest, PlanRefused) and latest.kind == "timeline-unknown":
+            hints = [NEW_TIMELINE_HINT, latest.hint] if self.running else [latest.hint]
             yield Reason(f"restore latest is refused: {latest}", "; or ".join(hints))
 
     def _is_rolled_back(self, timeline: Timeline) -> bool:
         """The catalog leaves out the backups from after a rollback."""
-        stored = sum(one.cluster_id == timeline.id for one in self.catalog.own_backups)
+        stored = sum(
+            backup.cluster_id == timeline.id for backup in self.catalog.own_backups
+        )
         return is_stopped(timeline.archive) or stored > len(timeline.backups)
 
     def damage_reasons(self) -> Iterator[Reason]:
         latest = self.latest
         # If the key does not fit, that has to be corrected first.
-        if self.why_backup_is_due and not self.catalog.listing.keys.misfit:
-            yield Reason(self.why_backup_is_due, "`inv backup`")
-        if isinstance(latest, Refusal) and latest.kind == "latest-unknown":
+        if self.backup_due_reason and not self.catalog.listing.keys.mismatch:
+            yield Reason(self.backup_due_reason, "`inv backup`")
+        if isinstance(latest, PlanRefused) and latest.kind == "latest-unknown":
             yield Reason(latest.message, latest.hint)
         yield from unreadable_reasons(self.catalog)
-        whole = for_other_keys(self.catalog) | in_cold_storage(self.catalog)
-        damage = self.damage.without(whole)
+        unreadable = undecryptable_backups(self.catalog) | in_cold_storage(self.catalog)
+        damage = self.damage.without(unreadable)
         if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
             more = f" (and {len(damaged) - 1} more files)" if damaged[1:] else ""
             denial = self.catalog.listing.denial
-            hint = denial.hint if denial and denial.message == damaged[0] else REPAIR
+            hint = (
+                denial.hint if denial and denial.message == damaged[0] else REPAIR_HINT
+            )
             yield Reason(f"in the store, {damaged[0]}{more}", hint)
 
     def archive_reasons(
@@ -279,7 +291,9 @@ class StoreHealth:
         end = timeline.archive_end
         if not end:
             since = ", only from before a restore" if self.window else ""
-            yield Reason(f"the store has no WAL of this cluster yet{since}", FOLLOW)
+            yield Reason(
+                f"the store has no WAL of this cluster yet{since}", FOLLOW_HINT
+            )
             return
         age = self.now - end.time
         if self._is_rolled_back(timeline):
@@ -290,7 +304,9 @@ class StoreHealth:
                 " known whether it still grows",
                 "to compare the clocks: `inv doctor`",
             )
-        elif age > patience(settings):
-            yield Reason(f"the WAL archive ends {format_duration(age)} ago", FOLLOW)
+        elif age > max_archive_lag(settings):
+            yield Reason(
+                f"the WAL archive ends {format_duration(age)} ago", FOLLOW_HINT
+            )
         if not timeline.bases:
             yield Reason("no backup leads into the WAL archive", "`inv backup`")

@@ -13,16 +13,16 @@ from etcdops.errors import OpsError, Refused
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
-USUAL_INTERVAL = timedelta(seconds=10)  # between two segments
+DEFAULT_SEGMENT_INTERVAL = timedelta(seconds=10)  # between two segments
 # A longer time between two segments was a pause, or is that of upkeep.
-LONGEST_INTERVAL = timedelta(minutes=1)
+MAX_SEGMENT_INTERVAL = timedelta(minutes=1)
 # Nobody waits for an archiver that config.yaml makes slower than this.
-LONGEST_SETTING = timedelta(minutes=5)
+MAX_CONFIGURED_INTERVAL = timedelta(minutes=5)
 MARGIN = timedelta(seconds=10)
-LOOK_EVERY = 2.0  # seconds
+POLL_INTERVAL = 2.0  # seconds
 
 
 def check_take_over(repository: Repository) -> None:
@@ -31,35 +31,37 @@ def check_take_over(repository: Repository) -> None:
     run = repository.run
     catalog = repository.catalog()
     name = catalog.cluster
-    copy = (
+    copy_hint = (
         "to rehearse, or for a copy, in a new folder: `etcdops init"
         f" {_store_flags(run.config)} --of-cluster={name} --name=staging ADDRESS...`"
     )
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
         if id_ == repository.id_:  # its hosts have got new addresses
             continue
-        if not run.takes_over and _stores_more(repository, catalog.timeline(id_)):
+        if not run.takes_over and _is_still_archiving(
+            repository, catalog.timeline(id_)
+        ):
             raise Refused(
                 f"{name} still runs at {addresses}, and writes to"
                 f" {catalog.listing.where}: this restore would replace it there",
-                hint=f"{copy}; to replace it: the same command with --take-over",
+                hint=f"{copy_hint}; to replace it: the same command with --take-over",
                 kind="cluster-still-writes",
             )
         run.ui.warn(
             f"this is no rehearsal: in the store, it replaces {name} at {addresses},"
-            f" whose backups stop if it still runs; {copy}"
+            f" whose backups stop if it still runs; {copy_hint}"
         )
 
 
 def _store_flags(config: Config) -> str:
-    flags = [f"--from={address_of(config)}"]
+    flags = [f"--from={store_address(config)}"]
     if age := config.backup.age:
         identity = config.resolve(age.identity) if age.identity else "FILE"
         flags.append(f"--identity={identity}")
     return shlex.join(flags)
 
 
-def time_to_watch(
+def watch_duration(
     timeline: Timeline, now: datetime, settings: ContinuousSection | None
 ) -> timedelta:
     """For how long its archive must still be silent, to show that it has ended.
@@ -70,7 +72,7 @@ def time_to_watch(
     if not times:
         return timedelta()
     interval = _interval(times)
-    if settings and settings.every <= LONGEST_SETTING:
+    if settings and settings.every <= MAX_CONFIGURED_INTERVAL:
         interval = max(interval, settings.every)
     silence = 2 * interval + MARGIN
     return min(max(times[-1] + silence - now, timedelta()), silence)
@@ -78,24 +80,24 @@ def time_to_watch(
 
 def _interval(times: Sequence[datetime]) -> timedelta:
     interval = times[-1] - times[0]
-    is_known = timedelta() < interval <= LONGEST_INTERVAL
-    return interval if is_known else USUAL_INTERVAL
+    is_known = timedelta() < interval <= MAX_SEGMENT_INTERVAL
+    return interval if is_known else DEFAULT_SEGMENT_INTERVAL
 
 
-def _stores_more(repository: Repository, timeline: Timeline) -> bool:
+def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
     """Whether its archive has grown since it was listed, or does so soon."""
     run = repository.run
-    wait = time_to_watch(timeline, run.now(), run.config.backup.continuous)
+    wait = watch_duration(timeline, run.now(), run.config.backup.continuous)
     if wait:
         run.ui.step(
             f"See whether the stored cluster still writes: {format_duration(wait)} at"
             " most, or add --take-over"
         )
-    until = time.monotonic() + wait.total_seconds()
+    deadline = time.monotonic() + wait.total_seconds()
     while not _has_grown(repository, timeline):
-        if time.monotonic() >= until:
+        if time.monotonic() >= deadline:
             return False
-        time.sleep(LOOK_EVERY)
+        time.sleep(POLL_INTERVAL)
     return True
 
 

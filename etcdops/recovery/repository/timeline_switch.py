@@ -10,38 +10,40 @@ from operator import attrgetter
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.recovery_target import command_for
+from etcdops.recovery.plan.recovery_target import restore_command_for
 from etcdops.recovery.plan.timeline_history import TimelineHistory
-from etcdops.recovery.plan.timeline_record import FOLDER, TimelineRecord
+from etcdops.recovery.plan.timeline_record import TIMELINES_DIR, TimelineRecord
 from etcdops.recovery.repository.last_seen import (
-    MOUNT_IT,
+    MOUNT_HINT,
 )
 from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import (
-    KEEP_RUNNING,
-    unchosen,
+    NEW_TIMELINE_HINT,
+    unchosen_reason,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
-_what = attrgetter("cluster_id", "cause")
+_id_and_cause = attrgetter("cluster_id", "cause")
 
 
-class NotChosen(Refused):
+class TimelineNotChosen(Refused):
     """Only the operator can let this timeline into the store."""
 
 
 def require_chosen(catalog: Catalog, id_: str) -> None:
     if not catalog.history.accepts(id_):
-        reason = unchosen(catalog, id_)
-        raise NotChosen(reason.message, hint=reason.hint, kind="timeline-not-chosen")
+        reason = unchosen_reason(catalog, id_)
+        raise TimelineNotChosen(
+            reason.message, hint=reason.hint, kind="timeline-not-chosen"
+        )
 
 
-def begin_timeline(
+def start_timeline(
     repository: Repository,
     cause: str,
     source: Manifest | None = None,
@@ -53,9 +55,9 @@ def begin_timeline(
     error is only a warning.
     """
     run = repository.run
-    id_ = cluster_id_of(ask_members(run.without_password(), queries="status"))
+    id_ = cluster_id_of(query_members(run.without_password(), queries="status"))
     if not id_:
-        run.ui.warn(f"no member tells the id of the new timeline; {KEEP_RUNNING}")
+        run.ui.warn(f"no member tells the id of the new timeline; {NEW_TIMELINE_HINT}")
         return
     record = _new_record(run, cause, id_)
     if source and source.cluster == record.cluster:
@@ -77,7 +79,7 @@ def begin_timeline(
             _queue(run, record)
         return
     if not catalog.history.accepts(id_):
-        run.ui.warn(unchosen(catalog, id_).text)
+        run.ui.warn(unchosen_reason(catalog, id_).text)
 
 
 def choose_timeline(repository: Repository, id_: str) -> None:
@@ -88,7 +90,7 @@ def choose_timeline(repository: Repository, id_: str) -> None:
     for other in sorted(set(before) - {id_}):
         run.ui.line(
             f"timeline {id_} replaces {other}; until retention deletes it, this brings"
-            f" that back, in place of the current data: {command_for(Latest(other))}"
+            f" that back, in place of the current data: {restore_command_for(Latest(other))}"
         )
 
 
@@ -110,25 +112,27 @@ def _add_record(repository: Repository, record: TimelineRecord) -> Catalog:
     """Store a record so that it comes after all others. Returns the catalog with it."""
     before = repository.catalog(record.cluster_id, record.parent)
     last = before.history.switches[-1:]
-    if record.cause != "backup" and _what(record) in map(_what, last):
+    if record.cause != "backup" and _id_and_cause(record) in map(_id_and_cause, last):
         send_records(repository)  # a run that was killed has made it
         return repository.catalog(record.cluster_id)
     replaced = [*map(before.timeline, {*before.history.chosen} - {record.cluster_id})]
     later = [other.order + timedelta(seconds=1) for other in before.history.records]
     later += [timeline.last_stored for timeline in replaced]
-    seen = {
+    fields = {
         "order": max([record.order, *later]),
-        "replaced_revision": max((one.stored_revision for one in replaced), default=0),
+        "replaced_revision": max(
+            (timeline.stored_revision for timeline in replaced), default=0
+        ),
     }
-    _queue(repository.run, record.model_copy(update=seen))
+    _queue(repository.run, record.model_copy(update=fields))
     send_records(repository)
     return repository.catalog(record.cluster_id)
 
 
 def _queue(run: Run, record: TimelineRecord) -> None:
     records = UnsentRecords.of(run.config)
-    same = attrgetter("cluster_id", "cause", "began")
-    if same(record) not in map(same, records):
+    identity = attrgetter("cluster_id", "cause", "began")
+    if identity(record) not in map(identity, records):
         UnsentRecords(records=(*records, record)).write(run.config)
 
 
@@ -143,13 +147,13 @@ def send_records(repository: Repository) -> None:
     if not records:
         return
     catalog = repository.catalog(*(record.cluster_id for record in records))
-    if catalog.listing.why_gone:
-        raise OpsError(catalog.listing.why_gone, hint=MOUNT_IT)
+    if catalog.listing.missing_backup_reason:
+        raise OpsError(catalog.listing.missing_backup_reason, hint=MOUNT_HINT)
     if not catalog.listing.backups:
         return
     with repository.writing() as store:
         _put_records(store, records, catalog.history)
-    newer = [one for one in UnsentRecords.of(config) if one not in records]
+    newer = [record for record in UnsentRecords.of(config) if record not in records]
     UnsentRecords(records=tuple(newer)).write(config)
 
 
@@ -157,13 +161,13 @@ def _put_records(
     store: Store, records: Sequence[TimelineRecord], history: TimelineHistory
 ) -> None:
     names = tuple(record.name for record in records)
-    present = store.files(FOLDER)
+    existing = store.files(TIMELINES_DIR)
     for record in records:
         # A deploy is chosen if it replaces nothing, whatever is stored afterwards.
         is_chosen = record.chosen or record in history.switches
         text = record.model_copy(update={"chosen": is_chosen}).model_dump_json(indent=2)
-        if record.name not in present:
-            store.put(f"{FOLDER}/{record.name}", f"{text}\n".encode())
-    for name in present:  # of a run that was killed
+        if record.name not in existing:
+            store.put(f"{TIMELINES_DIR}/{record.name}", f"{text}\n".encode())
+    for name in existing:  # of a run that was killed
         if name.endswith(".part") and name.startswith(names):
-            store.delete(f"{FOLDER}/{name}")
+            store.delete(f"{TIMELINES_DIR}/{name}")

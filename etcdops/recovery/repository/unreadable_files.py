@@ -14,9 +14,9 @@ from etcdops.recovery.store.archive.file_names import ArchiveFile, entry_of, ran
 from etcdops.recovery.store.manifest import Manifest
 
 
-def for_other_keys(catalog: Catalog) -> dict[str, str]:
+def undecryptable_backups(catalog: Catalog) -> dict[str, str]:
     """Why each of these backups cannot be read, by its name; the newest first."""
-    names = catalog.listing.keys.for_other_keys
+    names = catalog.listing.keys.undecryptable_backups
     return {
         backup.name: f"{backup.file} is encrypted for another key"
         for backup in (catalog.own_backups if names else ())
@@ -24,19 +24,19 @@ def for_other_keys(catalog: Catalog) -> dict[str, str]:
     }
 
 
-def bases_for_present_key(catalog: Catalog, id_: str) -> list[Manifest]:
+def bases_for_current_key(catalog: Catalog, id_: str) -> list[Manifest]:
     """The backups of a timeline since the last one for another key."""
-    others = catalog.listing.keys.for_other_keys
+    undecryptable = catalog.listing.keys.undecryptable_backups
     newest_first = reversed(catalog.timeline(id_).bases)
-    return [*takewhile(lambda base: base.name not in others, newest_first)][::-1]
+    return [*takewhile(lambda base: base.name not in undecryptable, newest_first)][::-1]
 
 
-def present_key_since(catalog: Catalog) -> dict[str, float]:
+def current_key_since(catalog: Catalog) -> dict[str, float]:
     """For each timeline, the entry after which the key here must fit its WAL."""
-    if catalog.listing.keys.misfit:
+    if catalog.listing.keys.mismatch:
         return dict.fromkeys(catalog.timelines, inf)
     return {
-        id_: min(map(entry_of, bases_for_present_key(catalog, id_)), default=inf)
+        id_: min(map(entry_of, bases_for_current_key(catalog, id_)), default=inf)
         for id_ in catalog.timelines
     }
 
@@ -44,7 +44,7 @@ def present_key_since(catalog: Catalog) -> dict[str, float]:
 def in_cold_storage(
     catalog: Catalog, without: Container[ArchiveFile] = ()
 ) -> dict[str, str]:
-    """Like ``for_other_keys``, of the files that `latest` or the recovery window
+    """Like ``undecryptable_backups``, of the files that `latest` or the recovery window
     needs, ``without`` some segments. Older backups may be there on purpose."""
     archived = catalog.listing.archived
     paths: dict[str, str] = {}
@@ -56,13 +56,13 @@ def in_cold_storage(
             paths |= {file.name: file.path for file in wal.files}
         paths |= {backup.name: backup.file for backup in backups}
     return {
-        name: describe_cold(path, archived)
+        name: describe_cold_file(path, archived)
         for name, path in paths.items()
         if path in archived
     }
 
 
-def describe_cold(path: str, archived: Mapping[str, str]) -> str:
+def describe_cold_file(path: str, archived: Mapping[str, str]) -> str:
     return f"{path} is in cold storage; to read it in some hours: {archived[path]}"
 
 
@@ -72,10 +72,10 @@ def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
     names = [
         backup.name
         for backup in catalog.own_backups
-        if backup.name in keys.for_other_keys
+        if backup.name in keys.undecryptable_backups
         and {*backup.recipients}.isdisjoint(keys.recipients)
     ]
-    if names and not keys.misfit:
+    if names and not keys.mismatch:
         yield Reason(
             f"backup.age.identity cannot read {count(len(names), 'backup')}, the newest"
             f" {names[0]}, so nothing old is deleted",

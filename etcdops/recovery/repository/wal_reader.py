@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import BinaryIO
 
 from etcdops import host_scripts
-from etcdops.errors import OpsError, raise_local
+from etcdops.errors import OpsError, raise_local_error
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry
 from etcdops.output import MIB, Reporter
 from etcdops.recovery.plan.coverage import Gap
 from etcdops.recovery.plan.member_wal import MemberWal
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.store.archive.file_names import End
+from etcdops.recovery.store.archive.file_names import WalPosition
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.runs.run import Run
@@ -45,7 +45,7 @@ class _Source:
         return self.name
 
 
-def _name_of(host: str, member_wal: MemberWal) -> str:
+def _source_name(host: str, member_wal: MemberWal) -> str:
     return f"{host} in {member_wal.aside}" if member_wal.aside else host
 
 
@@ -64,7 +64,7 @@ class WalReader:
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
     # WALs that have more after a record that cannot be read, and the entry there
-    _ends_early: dict[str, int] = field(default_factory=dict)
+    _damaged_at: dict[str, int] = field(default_factory=dict)
     _last: WalEntry | None = None  # the one before ``next_entry``
     _tails: list[Sequence[WalEntry]] = field(default_factory=list)
 
@@ -80,24 +80,24 @@ class WalReader:
         """With a None where one WAL ends, and the next one would be fetched."""
         self._sources = [
             _Source(
-                _name_of(host, member_wal),
+                _source_name(host, member_wal),
                 member_wal.files[0].first_entry,
-                partial(self._beside_archive, host, member_wal),
+                partial(self._host_entries_with_witnesses, host, member_wal),
             )
-            for host, member_wal in sorted(self.timeline.wals, key=self._turn)
+            for host, member_wal in sorted(self.timeline.wals, key=self._source_order)
         ]
         if (stored := self.stored) and stored.files:
-            read = partial(self._in_store, replace(stored, errors=self.errors))
+            read = partial(self._archive_entries, replace(stored, errors=self.errors))
             first = stored.files[0].first
             self._sources.append(_Source(stored.store.where, first, read))
         term = 0
         while source := self._next_source():
-            for entry in self._going_on(source):
+            for entry in self._read_source(source):
                 term = entry.term
                 self.next_entry += 1
                 yield entry
             yield None
-        newest = max(self._tails, key=_end_of, default=())
+        newest = max(self._tails, key=_tail_position, default=())
         for entry in newest:
             if entry.index == self.next_entry and entry.term >= term:
                 self.next_entry += 1
@@ -108,7 +108,7 @@ class WalReader:
         """After ``entries``: why later writes may be missing; '' if every WAL has
         ended."""
         damaged = [
-            name for name, entry in self._ends_early.items() if entry >= self.next_entry
+            name for name, entry in self._damaged_at.items() if entry >= self.next_entry
         ]
         gaps = [
             f"{name}: its WAL has no entry {self.next_entry}, or a damaged one"
@@ -120,26 +120,30 @@ class WalReader:
         """After ``entries``, which have led to ``revision``: why they end there."""
         known = self.timeline.times()
         times = [record.time for record in known if record.revision <= revision]
-        end = End(
+        end = WalPosition(
             self.next_entry - 1, max(times, default=self.timeline.began), revision
         )
-        why = self.trouble or f"the WAL ends at revision {revision}"
-        return Gap(self.timeline.id, end, why)
+        reason = self.trouble or f"the WAL ends at revision {revision}"
+        return Gap(self.timeline.id, end, reason)
 
-    def _turn(self, host_and_wal: tuple[str, MemberWal]) -> tuple[bool, bool, float]:
+    def _source_order(
+        self, host_and_wal: tuple[str, MemberWal]
+    ) -> tuple[bool, bool, float]:
         """Members that serve come first, and of these the leader last: it has more to
         do than the others."""
         host, member_wal = host_and_wal
         view = None if member_wal.aside else self.timeline.running.get(host)
-        serves = view is not None and view.has_quorum
+        is_serving = view is not None and view.has_quorum
         is_leader = view is not None and view.is_leader
-        return not serves, is_leader, -member_wal.written.timestamp()
+        return not is_serving, is_leader, -member_wal.written.timestamp()
 
     def _next_source(self) -> _Source | None:
-        usable = (one for one in self._sources if one.next_entry <= self.next_entry)
+        usable = (
+            source for source in self._sources if source.next_entry <= self.next_entry
+        )
         return next(usable, None)
 
-    def _going_on(self, source: _Source) -> Iterator[WalEntry]:
+    def _read_source(self, source: _Source) -> Iterator[WalEntry]:
         """The entries of a WAL from ``next_entry`` on, until it ends or has a gap."""
         self.run.ui.line(f"read the WAL of {source}")
         for entry in source.read():
@@ -155,7 +159,7 @@ class WalReader:
                 break
         self._sources.remove(source)
 
-    def _in_store(self, archive: ArchiveReader) -> Iterator[WalEntry]:
+    def _archive_entries(self, archive: ArchiveReader) -> Iterator[WalEntry]:
         # with the last one that was read, to compare it
         try:
             yield from archive.entries_from(
@@ -166,9 +170,11 @@ class WalReader:
                 raise
             self.errors.append(error)  # the hosts may have all that is needed
 
-    def _beside_archive(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
+    def _host_entries_with_witnesses(
+        self, host: str, member_wal: MemberWal
+    ) -> Iterator[WalEntry]:
         """The entries of a host. The archive is read one entry ahead of them."""
-        entries = self._on_host(host, member_wal)
+        entries = self._host_entries(host, member_wal)
         if self.stored and self.needs_witnesses:
             for index in _readable_indexes(self.stored, self.next_entry):
                 while self.next_entry < index:
@@ -177,23 +183,23 @@ class WalReader:
                     yield entry
         yield from entries
 
-    def _on_host(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
+    def _host_entries(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
         first = member_wal.file_with(self.next_entry)
         assert first  # ``_next_source`` has seen to that
         number = first.number
         reader = EntryReader()
         path = self.work / "log.wal"
-        goes_on: bool | None = True
-        while goes_on:
-            goes_on = self._fetch(host, member_wal, number, path)
-            if goes_on is None:
+        has_next_file: bool | None = True
+        while has_next_file:
+            has_next_file = self._fetch(host, member_wal, number, path)
+            if has_next_file is None:
                 return
             with path.open("rb") as stream:
                 path.unlink()
                 yield from reader.committed_in(stream)
-                if has_more(stream):
+                if has_trailing_data(stream):
                     end = self.next_entry + len(reader.tail)
-                    self._ends_early[_name_of(host, member_wal)] = end
+                    self._damaged_at[_source_name(host, member_wal)] = end
             number += 1
         # A WAL says late what is committed. But its member has said what is applied.
         view = None if member_wal.aside else self.timeline.running.get(host)
@@ -213,13 +219,13 @@ class WalReader:
         None if the host has failed."""
         require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
-        answers = self.run.fleet.try_all(
+        results = self.run.fleet.try_all(
             lambda host: fetch_wal_file(self.run.ui, host, member_wal, number, path),
             [name],
         )
-        raise_local(answers.errors.values())
-        self.errors += answers.errors.values()
-        return answers.get(name)
+        raise_local_error(results.errors.values())
+        self.errors += results.errors.values()
+        return results.get(name)
 
 
 def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
@@ -232,18 +238,20 @@ def fetch_wal_file(
     ui: Reporter, host: Host, member_wal: MemberWal, number: int, path: Path
 ) -> bool:
     """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
-    send = partial(host.run, host_scripts.SEND_WAL_FILE, member_wal.folder, str(number))
+    send = partial(
+        host.run, host_scripts.SEND_WAL_FILE, member_wal.directory, str(number)
+    )
     with ui.transfer("fetch a WAL file from") as progress:
         report = fetch_file(host, send, path, progress)
     return "goes_on" in report
 
 
-def has_more(stream: BinaryIO) -> bool:
+def has_trailing_data(stream: BinaryIO) -> bool:
     """Whether the rest of a file has more than the zeros that follow a WAL."""
     chunks = iter(partial(stream.read, MIB), b"")
     return any(chunk != bytes(len(chunk)) for chunk in chunks)
 
 
-def _end_of(tail: Sequence[WalEntry]) -> tuple[int, int]:
+def _tail_position(tail: Sequence[WalEntry]) -> tuple[int, int]:
     """As in raft, the WAL with the higher term at its end is the newer one."""
     return tail[-1].term, tail[-1].index

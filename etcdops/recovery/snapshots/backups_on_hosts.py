@@ -10,14 +10,14 @@ from pathlib import Path
 from etcdops import host_scripts
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd_files.verify import SnapshotInfo, verify_snapshot
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-LIST = r"""
+LIST_MANIFESTS = r"""
 cd -- "$1" 2>/dev/null || exit 0
 set --
 for file in *Z-r*.json; do
@@ -27,12 +27,12 @@ done
 """
 
 
-def manifests_by_host(run: Run) -> Answers[list[Manifest]]:
+def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
     """The manifests of the complete backups on each host that answers."""
 
     def read(host: Host) -> list[Manifest]:
         text = host.run(
-            host_scripts.COMMON.then(LIST), run.config.backup.schedule.dir
+            host_scripts.COMMON.then(LIST_MANIFESTS), run.config.backup.schedule.dir
         ).stdout
         manifests = []
         for name, document in Report(text).texts("manifest").items():
@@ -64,8 +64,8 @@ def copy(
         info = verify_snapshot(path)
         manifest.check_file(info, path)
     except OpsError as error:
-        what = error.message.removeprefix(f"{path}: ")
+        problem = error.message.removeprefix(f"{path}: ")
         hint = f"if this happens again, delete {manifest.name}.db and .json there"
-        damaged = HostError(f"{source}: {what}", host=name, hint=hint)
+        damaged = HostError(f"{source}: {problem}", host=name, hint=hint)
         raise HostsFailed([damaged]) from None
     return path, info

@@ -11,12 +11,12 @@ from etcdops.errors import (
     HostsFailed,
     OpsError,
     Unhealthy,
-    raise_local,
+    raise_local_error,
 )
 from etcdops.formats.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
-from etcdops.formats.etcd.split_brain import find_split
+from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.recovery.snapshots.take_snapshot import take
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.fetch_file import require_free_space
@@ -25,8 +25,8 @@ from etcdops.remote.cluster import compare_data
 from etcdops.remote.runs.run import Run
 
 
-def warn_of_v2_keys(run: Run) -> None:
-    if v2 := api_v2.not_in_backups(run.config.cluster.settings):
+def warn_about_v2_keys(run: Run) -> None:
+    if v2 := api_v2.v2_backup_warning(run.config.cluster.settings):
         run.ui.warn(v2.text)
 
 
@@ -58,7 +58,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
             others = [other for other in views if other != name]
             times = _recorded_times(run, manifest.cluster_id, others)
             return manifest.model_copy(
-                update={"times": revision_times.completed(manifest, times)}
+                update={"times": revision_times.merge_member_records(manifest, times)}
             )
         except HostError as error:
             failed.append(error)
@@ -70,28 +70,28 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
 
 def require_one_cluster(views: Views) -> None:
     """A backup of one of several clusters would lack the writes of the others."""
-    if split := find_split(views):
+    if split := find_split_brain(views):
         raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)
 
 
 def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
     """At which revision the cluster was when, as each of these members has recorded."""
-    words = host_scripts.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
-    answers = run.fleet.try_all(lambda host: host.run(*words), names)
-    return [done.stdout for done in answers.values()]
+    argv = host_scripts.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
+    results = run.fleet.try_all(lambda host: host.run(*argv), names)
+    return [result.stdout for result in results.values()]
 
 
-def snapshot_as_it_is(run: Run, views: Views, path: Path) -> Manifest:
+def snapshot_best_effort(run: Run, views: Views, path: Path) -> Manifest:
     """``snapshot_cluster``; but without a quorum, or if the members' data differs, what
     the furthest member has. All ``views`` have a status."""
-    if is_backed_up_whole(views):
+    if can_take_complete_snapshot(views):
         return snapshot_cluster(run, views, path)
     statuses = quorum_and_leader.statuses_of(views)
     furthest = max(views, key=lambda name: (statuses[name].term, statuses[name].index))
     return snapshot_member(run, views, furthest, path, quorum=False)
 
 
-def is_backed_up_whole(views: Views) -> bool:
+def can_take_complete_snapshot(views: Views) -> bool:
     """Whether a snapshot can have all that the cluster has committed."""
     can_commit = any(view.can_commit for view in views.values())
     return can_commit and not quorum_and_leader.is_corrupt(views)
@@ -106,7 +106,7 @@ def snapshot_member(
     size = status.db_size if status else 0
     require_free_space(path.parent, size)
     with run.ui.transfer("fetch from") as progress:
-        answers = run.fleet.try_all(
+        results = run.fleet.try_all(
             lambda host: take(
                 host,
                 run.config.cluster.name,
@@ -116,10 +116,10 @@ def snapshot_member(
             ),
             [name],
         )
-    raise_local(answers.errors.values())
-    if not answers:
-        raise answers.errors[name]
-    return answers[name]
+    raise_local_error(results.errors.values())
+    if not results:
+        raise results.errors[name]
+    return results[name]
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:

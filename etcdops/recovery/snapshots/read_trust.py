@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from etcdops import host_scripts, paths
 from etcdops.pki import revocation
 from etcdops.pki.extra_cas import fingerprints_in
-from etcdops.recovery.store.host_trust import HostTrust, as_serials
+from etcdops.recovery.store.host_trust import HostTrust, format_serials
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 
@@ -25,11 +25,11 @@ def read_trust(run: Run, names: Sequence[str]) -> HostTrust | None:
     """Return what these hosts enforce, or None if none of them reports it."""
     if not run.config.cluster.tls:
         return None
-    answers = run.fleet.try_all(
+    results = run.fleet.try_all(
         lambda host: Report(host.run(READ_FILES, *CA_FILES, paths.REVOKED).stdout),
         names,
     )
-    return combine([report for report in answers.values() if report])
+    return combine([report for report in results.values() if report])
 
 
 def combine(reports: Sequence[Report]) -> HostTrust | None:
@@ -41,7 +41,9 @@ def combine(reports: Sequence[Report]) -> HostTrust | None:
     revoked: set[int] = set()
     for report in reports:
         files = {path: base64.b64decode(content) for path, content in report.items()}
-        revoked |= revocation.not_revoked(files.pop(paths.REVOKED, b""), None)
+        revoked |= revocation.revoked_only_on_host(files.pop(paths.REVOKED, b""), None)
         cas.update(fingerprints_in(b"\n".join(files.values())))
     trusted = sorted(ca for ca, hosts in cas.items() if 2 * hosts >= len(reports))
-    return HostTrust(cas=tuple(trusted), revoked=as_serials(revoked)) if cas else None
+    return (
+        HostTrust(cas=tuple(trusted), revoked=format_serials(revoked)) if cas else None
+    )

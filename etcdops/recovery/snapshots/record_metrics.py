@@ -13,7 +13,7 @@ from etcdops.remote.runs.run import Run
 
 def record(
     run: Run,
-    what: Literal["backup", "drill", "upkeep", "recovery-point"],
+    event: Literal["backup", "drill", "upkeep", "recovery-point"],
     *values: datetime | int | None,
     names: list[str] | None = None,
 ) -> None:
@@ -25,10 +25,10 @@ def record(
         if value is not None
     ]
     run.fleet.try_all(
-        lambda host: host.run(host_scripts.RECORD_METRICS, what, *numbers), names
+        lambda host: host.run(host_scripts.RECORD_METRICS, event, *numbers), names
     )
 
 
-def exporting(views: Views) -> list[str]:
+def exporting_members(views: Views) -> list[str]:
     """The members whose hosts export metrics: the others need not be told."""
     return [name for name, view in views.items() if view.exports_metrics]

@@ -28,7 +28,7 @@ class HostSchedule:
 
     every: timedelta
     unchanged_for: timedelta
-    timer_runs: bool
+    is_timer_active: bool
     last_run_failed: bool
     newest: Manifest | None
     age: timedelta  # of the newest backup
@@ -40,18 +40,18 @@ class HostSchedule:
 
 def parse(report: Report) -> HostSchedule | None:
     """``None`` if no schedule is installed on the host."""
-    answers = report.texts("answer")
-    if "schedule" not in answers:
+    responses = report.texts("answer")
+    if "schedule" not in responses:
         return None
-    values = dict(line.split("=", 1) for line in answers["schedule"].splitlines())
+    values = dict(line.split("=", 1) for line in responses["schedule"].splitlines())
     now = datetime.fromtimestamp(int(values["now"]), UTC)
     newest = None
     with suppress(KeyError, OpsError):  # without a readable manifest it is no backup
-        newest = Manifest.load(answers["backup"].encode(), "the newest backup")
+        newest = Manifest.load(responses["backup"].encode(), "the newest backup")
     return HostSchedule(
         every=timedelta(seconds=int(values.get("every") or 0)),
         unchanged_for=now - datetime.fromtimestamp(int(values["since"]), UTC),
-        timer_runs=values.get("timer") == "active",
+        is_timer_active=values.get("timer") == "active",
         last_run_failed=values.get("service") == "failed",
         newest=newest,
         age=now - newest.taken if newest else timedelta(),
@@ -78,7 +78,9 @@ class ScheduleStatus:
     age: timedelta
     overdue: bool
     reasons: tuple[Reason, ...]
-    some_silent: bool = False  # hosts that do not answer may have backups, too
+    has_unresponsive_hosts: bool = (
+        False  # hosts that do not answer may have backups, too
+    )
 
     def document(self, back_to: datetime | None) -> dict[str, Any]:
         """For `inv status --json`.
@@ -112,9 +114,9 @@ def summarize(views: Views) -> ScheduleStatus | None:
         return None
     every = max(schedule.every for schedule in installed)
     with_backup = [schedule for schedule in installed if schedule.newest]
-    youngest = min(with_backup or installed, key=attrgetter("age"))
-    newest = youngest.newest
-    age = youngest.age
+    freshest = min(with_backup or installed, key=attrgetter("age"))
+    newest = freshest.newest
+    age = freshest.age
     limit = every + min(GRACE, every / 4)
     # A schedule that was installed a moment ago has not missed a backup yet.
     unchanged_for = min(schedule.unchanged_for for schedule in installed)
@@ -122,14 +124,14 @@ def summarize(views: Views) -> ScheduleStatus | None:
     reasons = list(_reasons(schedules))
     if overdue:
         where = " on the hosts that answer" if views.errors else ""
-        late = (
+        overdue_message = (
             f"the newest backup{where} is {format_duration(age)} old"
             if newest
             else f"there is no backup{where}"
         )
         reasons.append(
             Reason(
-                f"{late}, and one is due every {format_duration(every)}",
+                f"{overdue_message}, and one is due every {format_duration(every)}",
                 "for the cause, on the hosts: `journalctl -u etcdops-backup`",
             )
         )
@@ -141,15 +143,15 @@ def summarize(views: Views) -> ScheduleStatus | None:
 def _reasons(schedules: Mapping[str, HostSchedule | None]) -> Iterator[Reason]:
     for name, schedule in schedules.items():
         if schedule is None:
-            what = "makes no scheduled backups, but other hosts do"
-            yield Reason(what, "`inv snapshot.schedule`", name)
+            message = "makes no scheduled backups, but other hosts do"
+            yield Reason(message, "`inv snapshot.schedule`", name)
             continue
         if future := schedule.from_future:
-            way = f"check the clock of {name}, and if it is right, delete that backup"
-            yield Reason(f"its backup {future} is dated in the future", way, name)
-        if not schedule.timer_runs:
-            what = "the timer of its scheduled backups does not run"
-            yield Reason(what, "`inv snapshot.schedule`", name)
+            hint = f"check the clock of {name}, and if it is right, delete that backup"
+            yield Reason(f"its backup {future} is dated in the future", hint, name)
+        if not schedule.is_timer_active:
+            message = "the timer of its scheduled backups does not run"
+            yield Reason(message, "`inv snapshot.schedule`", name)
         elif schedule.last_run_failed:
-            way = "for the cause, on the host: `journalctl -u etcdops-backup`"
-            yield Reason("its last scheduled backup failed", way, name)
+            hint = "for the cause, on the host: `journalctl -u etcdops-backup`"
+            yield Reason("its last scheduled backup failed", hint, name)

@@ -29,13 +29,13 @@ class Snapshot:
     info: SnapshotInfo
     manifest: Manifest | None
     # if an etcd has made it in this run: for which revision and auth revision
-    made_for: tuple[int, int] | None = None
+    generated_for: tuple[int, int] | None = None
     last_entry: int = 0  # up to which a restore has replayed the WAL for it
 
     @property
     def fingerprint(self) -> str:
         """The same in each run. But no etcd writes the same bytes twice."""
-        if not self.made_for:
+        if not self.generated_for:
             return self.info.sha256[:8]
         origin = self.manifest.cluster_id if self.manifest else self.name
-        return hashlib.sha256(f"{origin} {self.made_for}".encode()).hexdigest()[:8]
+        return hashlib.sha256(f"{origin} {self.generated_for}".encode()).hexdigest()[:8]

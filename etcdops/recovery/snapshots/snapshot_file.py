@@ -11,7 +11,7 @@ from pathlib import Path
 
 from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError, UsageError
-from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NoDatabase
+from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import find_readable, is_database
 from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
 from etcdops.output import Reporter
@@ -20,13 +20,13 @@ from etcdops.recovery.snapshots.snapshot_ref import LocalFile
 from etcdops.recovery.store import unpack
 from etcdops.recovery.store.manifest import (
     FILE_NAME,
+    InvalidManifest,
     Manifest,
-    NoManifest,
     manifest_path,
 )
 
 
-class Tolerates(Enum):
+class Tolerance(Enum):
     """What may be wrong with a file. The user is warned of it."""
 
     NOTHING = 0
@@ -36,54 +36,54 @@ class Tolerates(Enum):
 
 @contextmanager
 def open_file(
-    ui: Reporter, file: LocalFile, tolerates: Tolerates
+    ui: Reporter, file: LocalFile, tolerates: Tolerance
 ) -> Iterator[Snapshot]:
     """``read_file`` for a task that only reads, and has no folder of its own. The end
     of the block checks that the file has not changed."""
     require_file(file)
     with ExitStack() as stack:
-        stack.enter_context(unchanged(file.path))
+        stack.enter_context(require_unchanged(file.path))
         work = file.path.parent  # nothing is written there
         if unpack.is_compressed(file.path):
-            work = stack.enter_context(temporary_folder())
+            work = stack.enter_context(temporary_dir())
         snapshot = read_file(ui, file, work, tolerates)
-        with _named_as(file.path, snapshot.path):
+        with _errors_with_path(file.path, snapshot.path):
             yield snapshot
 
 
 def read_file(
-    ui: Reporter, file: LocalFile, work: Path, tolerates: Tolerates = Tolerates.NOTHING
+    ui: Reporter, file: LocalFile, work: Path, tolerates: Tolerance = Tolerance.NOTHING
 ) -> Snapshot:
     """Verify the snapshot in a file. A compressed one is unpacked into ``work``."""
     path = file.path
     database = work / "unpacked.db" if unpack.is_compressed(path) else path
     manifest = None
-    with _named_as(path, database):
+    with _errors_with_path(path, database):
         try:
             if database != path:
                 unpack.unpack(path, database)
             info = _verify(ui, file, database, tolerates)
         except DamagedData as damage:
             if not database.exists():
-                raise NoDatabase(damage.message, hint=damage.hint) from None
-            if tolerates is not Tolerates.DAMAGE or not is_database(database):
+                raise NotADatabase(damage.message, hint=damage.hint) from None
+            if tolerates is not Tolerance.DAMAGE or not is_database(database):
                 raise
-            what = damage.message.replace(str(database), str(path))
-            if isinstance(damage, NoDatabase):
-                what = f"{path}: both of its meta pages are damaged"
-            ui.warn(f"{what}; so any value that is printed may be wrong")
-        if tolerates is Tolerates.DAMAGE:
-            info = _what_is_left(ui, file, database)
-        elif manifest := manifest_of(ui, path):
+            problem = damage.message.replace(str(database), str(path))
+            if isinstance(damage, NotADatabase):
+                problem = f"{path}: both of its meta pages are damaged"
+            ui.warn(f"{problem}; so any value that is printed may be wrong")
+        if tolerates is Tolerance.DAMAGE:
+            info = _inspect_damaged(ui, file, database)
+        elif manifest := find_manifest(ui, path):
             manifest.check_file(info, path)
     return Snapshot(path.name, database, info, manifest)
 
 
 def _verify(
-    ui: Reporter, file: LocalFile, database: Path, tolerates: Tolerates
+    ui: Reporter, file: LocalFile, database: Path, tolerates: Tolerance
 ) -> SnapshotInfo:
-    has_only_pages = database.stat().st_size % min(PAGE_SIZES) == 0
-    if file.raw or tolerates is Tolerates.NOTHING or not has_only_pages:
+    is_page_aligned = database.stat().st_size % min(PAGE_SIZES) == 0
+    if file.raw or tolerates is Tolerance.NOTHING or not is_page_aligned:
         return verify_snapshot(database, raw=file.raw)
     info = verify_snapshot(database, raw=True)
     ui.warn(
@@ -93,10 +93,10 @@ def _verify(
     return info
 
 
-def _what_is_left(ui: Reporter, file: LocalFile, database: Path) -> SnapshotInfo:
+def _inspect_damaged(ui: Reporter, file: LocalFile, database: Path) -> SnapshotInfo:
     readable = find_readable(database)
     if readable.is_empty and readable.gaps:
-        raise NoDatabase(
+        raise NotADatabase(
             f"{file.word}: is damaged: no key in it can be read", hint=DamagedData.HINT
         )
     if readable.is_scanned:
@@ -113,7 +113,7 @@ def _what_is_left(ui: Reporter, file: LocalFile, database: Path) -> SnapshotInfo
     return readable.info
 
 
-def manifest_of(ui: Reporter, path: Path) -> Manifest | None:
+def find_manifest(ui: Reporter, path: Path) -> Manifest | None:
     """The manifest beside the file ``path``, if there is one.
 
     Other tools write JSON beside a snapshot, too, such as `etcdutl snapshot status -w
@@ -121,15 +121,15 @@ def manifest_of(ui: Reporter, path: Path) -> Manifest | None:
     manifest.
     """
     # of NAME.db.zip
-    document = manifest_path(
+    manifest_file = manifest_path(
         path.with_suffix("") if unpack.is_compressed(path) else path
     )
-    if document == path or not document.is_file():
+    if manifest_file == path or not manifest_file.is_file():
         return None
     try:
-        return Manifest.read(document)
-    except NoManifest as error:
-        if FILE_NAME.fullmatch(document.name):
+        return Manifest.read(manifest_file)
+    except InvalidManifest as error:
+        if FILE_NAME.fullmatch(manifest_file.name):
             raise
         ui.warn(f"{error.message}; ignored")
         return None
@@ -140,7 +140,7 @@ def encrypted_backup_in(ui: Reporter, file: LocalFile) -> Manifest | None:
     a file which somebody has decrypted by hand."""
     require_file(file)
     is_age = next(read_chunks(file.path, len(AGE)), b"") == AGE
-    manifest = manifest_of(ui, file.path) if is_age else None
+    manifest = find_manifest(ui, file.path) if is_age else None
     return manifest if manifest and manifest.encrypted else None
 
 
@@ -154,20 +154,20 @@ def require_file(file: LocalFile) -> None:
             ),
         )
     if file.path.is_dir():
-        raise folder_error(file.word, file.path)
+        raise is_directory_error(file.word, file.path)
     if not file.path.is_file():
         raise UsageError(
             f"{file.word} is a pipe or a device", hint="save the snapshot in a file"
         )
 
 
-def folder_error(word: str, folder: Path) -> OpsError:
+def is_directory_error(word: str, directory: Path) -> OpsError:
     """The error for a folder in the place of a file. It names a snapshot in there."""
-    if not os.access(folder, os.R_OK | os.X_OK):
+    if not os.access(directory, os.R_OK | os.X_OK):
         return OpsError(f"{word}: cannot be read: Permission denied")
     snapshots = [
         path
-        for path in (*folder.glob("[!.]*"), folder / "member/snap/db")
+        for path in (*directory.glob("[!.]*"), directory / "member/snap/db")
         if os.access(path, os.R_OK) and path.is_file()
         if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
     ]
@@ -178,16 +178,16 @@ def folder_error(word: str, folder: Path) -> OpsError:
 
 
 @contextmanager
-def temporary_folder(parent: Path | None = None) -> Iterator[Path]:
+def temporary_dir(parent: Path | None = None) -> Iterator[Path]:
     """A private folder in ``parent`` or in $TMPDIR, until the block ends."""
     with file_errors(parent or Path("$TMPDIR")):
-        folder = tempfile.TemporaryDirectory(prefix="etcdops-", dir=parent)
-    with folder as name:
+        directory = tempfile.TemporaryDirectory(prefix="etcdops-", dir=parent)
+    with directory as name:
         yield Path(name).absolute()
 
 
 @contextmanager
-def unchanged(path: Path) -> Iterator[None]:
+def require_unchanged(path: Path) -> Iterator[None]:
     """``OpsError`` if the file is written during the block. A running member reuses the
     pages of its database, so what was read may be wrong, or only seem to be damaged."""
     before = path.stat().st_mtime_ns
@@ -202,7 +202,7 @@ def unchanged(path: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _named_as(path: Path, database: Path) -> Iterator[None]:
+def _errors_with_path(path: Path, database: Path) -> Iterator[None]:
     """Errors name the ``path`` that the user knows, not its unpacked ``database``."""
     try:
         yield

@@ -36,10 +36,10 @@ class Latest:
     word = "latest"
 
 
-Stored = LocalFile | Backup | Latest
+SnapshotRef = LocalFile | Backup | Latest
 
 
-def parse_stored(word: str, *, raw: bool = False) -> Stored:
+def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
     """A word is a file if one has that name, or if it has a slash.
 
     ``UsageError`` for '', as from an unset variable.

@@ -27,7 +27,7 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.script_report import decode
-from etcdops.remote.ssh import Completed, Host, seconds_for
+from etcdops.remote.ssh import CommandResult, Host, timeout_for_size
 
 DATABASE_SIZE = host_scripts.MEMBER.then(
     'find_member; stat -c %s -- "$member_data/member/snap/db" || echo 0'
@@ -64,8 +64,8 @@ def take(
     data = MemberData()
     with suppress(OpsError):  # without an answer the backup is still good
         # a test restore compares that
-        data = compare_data.ask(host, info.revision, info.size)
-    manifest = manifest_of(host, cluster, report, info, data)
+        data = compare_data.query_member_data(host, info.revision, info.size)
+    manifest = build_manifest(host, cluster, report, info, data)
     return manifest.model_copy(update={"entry": last_entry_in(target)})
 
 
@@ -93,7 +93,7 @@ def save_stopped_member(
             host=host.name,
         )
     size = int(host.run(DATABASE_SIZE).stdout)
-    seconds = temporary_certificates.START_TIMEOUT + seconds_for(size)
+    seconds = temporary_certificates.START_TIMEOUT + timeout_for_size(size)
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
         host_scripts.SAVE_STOPPED_MEMBER,
@@ -113,12 +113,12 @@ def save_stopped_member(
     identity = parse_object(decode(report.get("identity", "")))
     for name, id_ in (("cluster_id", log.cluster_id), ("member_id", log.member_id)):
         report[name] = str(id_ or int(identity.get(name, "0"), 16))
-    return manifest_of(host, cluster, report, info, data), bool(report["ahead"])
+    return build_manifest(host, cluster, report, info, data), bool(report["ahead"])
 
 
 def fetch(
     host: Host,
-    script: Callable[..., Completed],
+    script: Callable[..., CommandResult],
     target: Path,
     progress: Progress,
     silent_seconds: float = 0,
@@ -133,14 +133,14 @@ def fetch(
         return report, verify_snapshot(target)
     except DamagedData as error:
         # etcd copies damaged pages without noticing
-        what = error.message.removeprefix(f"{target}: ")
+        problem = error.message.removeprefix(f"{target}: ")
         raise HostError(
-            f"its snapshot {what}; its own database may have the same damage",
+            f"its snapshot {problem}; its own database may have the same damage",
             host=host.name,
         ) from None
 
 
-def manifest_of(
+def build_manifest(
     host: Host,
     cluster: str,
     report: dict[str, str],

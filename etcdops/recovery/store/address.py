@@ -14,11 +14,13 @@ from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 from etcdops.config.settings import Config, SftpSection, SshSection
 from etcdops.errors import UsageError
 
-FORMS = "a folder, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
+ADDRESS_FORMATS = (
+    "a folder, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
+)
 SSH_PORT = 22
 
 
-def address_of(config: Config) -> str:
+def store_address(config: Config) -> str:
     if s3 := config.backup.s3:
         options = s3.model_dump(include={"endpoint", "region"}, exclude_defaults=True)
         query = f"?{urlencode(options, safe=':/')}" if options else ""
@@ -49,30 +51,35 @@ def with_login(sftp: SftpSection, ssh: SshSection) -> SftpSection:
     return sftp.model_copy(update=login)
 
 
-def settings_of(address: str) -> list[dict[str, Any]]:
+def parse_address(address: str) -> list[dict[str, Any]]:
     """The keys of the section ``backup`` for each store that the address can mean.
 
     The path of an SFTP server may begin in the account's home, or at the root.
     """
     if "://" not in address:
         return [{"dir": str(Path(address).expanduser().absolute())}]
-    wrong = UsageError(f"{address} is no address of a store", hint=f"write {FORMS}")
+    invalid = UsageError(
+        f"{address} is no address of a store", hint=f"write {ADDRESS_FORMATS}"
+    )
     try:
         url = urlsplit(address)
         port = url.port
     except ValueError:
-        raise wrong from None
+        raise invalid from None
     path = unquote(url.path).strip("/")
     if url.scheme == "s3":
         bucket = {"bucket": url.netloc, "prefix": path, **dict(parse_qsl(url.query))}
-        return [{"s3": _given(bucket)}]
+        return [{"s3": _without_empty(bucket)}]
     if url.scheme != "sftp" or url.password:
-        raise wrong
+        raise invalid
     # not ``hostname``, which is in lower case: this may be an alias of ~/.ssh/config
     host = url.netloc.rpartition("@")[2].removesuffix(f":{port}").strip("[]")
-    login = _given({"host": host, "user": url.username, "port": port})
-    return [{"sftp": {**login, "path": one}} for one in (path or ".", f"/{path}")]
+    login = _without_empty({"host": host, "user": url.username, "port": port})
+    return [
+        {"sftp": {**login, "path": candidate}}
+        for candidate in (path or ".", f"/{path}")
+    ]
 
 
-def _given(values: dict[str, Any]) -> dict[str, Any]:
+def _without_empty(values: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in values.items() if value}

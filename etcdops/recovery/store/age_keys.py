@@ -12,15 +12,15 @@ from typing import Any
 from etcdops import file_encoding
 from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Reason, UsageError
-from etcdops.extras import extra_missing
+from etcdops.extras import missing_extra_error
 
-IDENTITY = (
+IDENTITY_HINT = (
     "set backup.age.identity in config.yaml to the file with the secret key, as"
     " age-keygen writes it"
 )
 
 
-class OtherKey(OpsError):
+class NoMatchingKey(OpsError):
     """A file is for none of the secret keys here. A damaged header looks the same."""
 
 
@@ -42,15 +42,17 @@ class AgeKeys:
         )
 
     @cached_property
-    def own_keys(self) -> set[str]:
+    def identity_public_keys(self) -> set[str]:
         """The public keys of backup.age.identity; none if that cannot be read."""
         with suppress(UsageError):
             return {str(identity.to_public()) for identity in self.identities("")}
         return set()
 
-    def misfit(self) -> Reason | None:
+    def mismatch(self) -> Reason | None:
         """Why backup.age.identity, if it is set, cannot read what is encrypted now."""
-        if not self._identity or self.own_keys.intersection(self.public_keys):
+        if not self._identity or self.identity_public_keys.intersection(
+            self.public_keys
+        ):
             return None
         try:
             own = self.identities("")[0].to_public()
@@ -73,7 +75,7 @@ class AgeKeys:
         try:
             return bytes(pyrage.decrypt(content, identities))
         except (pyrage.DecryptError, OSError) as error:  # OSError: damaged bytes
-            raise not_decrypted(name, error) from None
+            raise decryption_error(name, error) from None
 
     def identities(self, name: str) -> list[Any]:
         """All secret keys in the file that backup.age.identity names, to read the
@@ -82,7 +84,7 @@ class AgeKeys:
         if path is None:
             raise UsageError(
                 f"{name} is encrypted, and no secret key is configured",
-                hint=IDENTITY,
+                hint=IDENTITY_HINT,
             )
         pyrage = load_pyrage()
         try:
@@ -90,7 +92,7 @@ class AgeKeys:
         except OSError as error:
             raise UsageError(
                 f"{path}: the secret key of age cannot be read: {error.strerror}",
-                hint=IDENTITY,
+                hint=IDENTITY_HINT,
             ) from None
         if text.startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED FILE")):
             raise UsageError(
@@ -102,12 +104,12 @@ class AgeKeys:
                 ),
             )
         identities = []
-        post_quantum = 0  # the line of such a key
+        post_quantum_line = 0  # the line of such a key
         for number, line in enumerate(text.splitlines(), 1):
             # other lines may say whose key it is
             if key := re.match(r"[^#]*?(AGE-SECRET-KEY-[\w-]+)", line):
                 if key[1].startswith("AGE-SECRET-KEY-PQ-"):
-                    post_quantum = number
+                    post_quantum_line = number
                     continue
                 try:
                     identities.append(pyrage.x25519.Identity.from_str(key[1]))
@@ -118,28 +120,29 @@ class AgeKeys:
                     ) from None
         if identities:
             return identities
-        if post_quantum:
+        if post_quantum_line:
             raise UsageError(
-                f"{path}: line {post_quantum} is a post-quantum key of age, which"
+                f"{path}: line {post_quantum_line} is a post-quantum key of age, which"
                 " etcdops cannot use",
                 hint="make a pair of the other kind: age-keygen -pq=false -o FILE",
             )
         raise UsageError(
-            f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)", hint=IDENTITY
+            f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)",
+            hint=IDENTITY_HINT,
         )
 
 
-def key_misfit(config: Config) -> Reason | None:
-    """``AgeKeys.misfit``, or that pyrage is missing."""
+def key_mismatch(config: Config) -> Reason | None:
+    """``AgeKeys.mismatch``, or that pyrage is missing."""
     try:
-        return AgeKeys(config.backup.age, config.resolve).misfit()
+        return AgeKeys(config.backup.age, config.resolve).mismatch()
     except UsageError as error:
         return Reason(error.message, error.hint)
 
 
-def not_decrypted(name: str, error: Exception) -> OpsError:
-    kind = OtherKey if "No matching keys" in str(error) else OpsError
-    return kind(
+def decryption_error(name: str, error: Exception) -> OpsError:
+    error_type = NoMatchingKey if "No matching keys" in str(error) else OpsError
+    return error_type(
         f"{name}: cannot be decrypted with backup.age.identity: {error}",
         hint=(
             "if it was encrypted for another key, set backup.age.identity to the file"
@@ -152,7 +155,7 @@ def load_pyrage() -> Any:
     try:
         import pyrage
     except ImportError:
-        raise extra_missing(
+        raise missing_extra_error(
             "age", "backup.age needs the Python package pyrage, which is not installed"
         ) from None
     return pyrage

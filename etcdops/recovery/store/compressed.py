@@ -10,17 +10,17 @@ import gzip
 from collections.abc import Callable
 from pathlib import Path
 
-from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
+from etcdops.atomic_file import CHUNK_SIZE, create_private, file_errors, read_chunks
 from etcdops.config.settings import BackupSection
 from etcdops.errors import DamagedData
 from etcdops.output import Progress
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import Store, stored_as
-from etcdops.recovery.store.unpack import UNREADABLE
+from etcdops.recovery.store.store import Store, describe_stored_file
+from etcdops.recovery.store.unpack import DECOMPRESSION_ERRORS
 
-LEVEL = 6  # as the program gzip
+GZIP_LEVEL = 6  # as the program gzip
 
 
 class CompressedStore(EncryptedStore):
@@ -41,10 +41,10 @@ class CompressedStore(EncryptedStore):
             with (
                 file_errors(compressed),
                 create_private(compressed) as file,
-                gzip.GzipFile(f"{manifest.name}.db", "wb", LEVEL, file) as stream,
+                gzip.GzipFile(f"{manifest.name}.db", "wb", GZIP_LEVEL, file) as stream,
             ):
                 stream.writelines(read_chunks(source))
-            manifest = stored_as(compressed, manifest, compressed=True)
+            manifest = describe_stored_file(compressed, manifest, compressed=True)
             return super().add(compressed, manifest, progress)
         finally:
             compressed.unlink(missing_ok=True)
@@ -70,11 +70,11 @@ def _decompress(compressed: Path, target: Path, manifest: Manifest) -> None:
     """Write no more bytes than ``manifest`` names: free space was checked for these."""
     try:
         with gzip.open(compressed) as stream, create_private(target) as file:
-            while chunk := stream.read(CHUNK):
+            while chunk := stream.read(CHUNK_SIZE):
                 if file.tell() + len(chunk) > manifest.size:
                     raise gzip.BadGzipFile(f"it has more than {manifest.size} bytes")
                 file.write(chunk)
-    except UNREADABLE as error:
+    except DECOMPRESSION_ERRORS as error:
         raise DamagedData(
             f"{manifest.file}: cannot be decompressed: {error}", hint=DamagedData.HINT
         ) from None

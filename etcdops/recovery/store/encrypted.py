@@ -11,9 +11,9 @@ from pathlib import Path
 from etcdops.atomic_file import create_private, file_errors
 from etcdops.config.settings import AgeSection
 from etcdops.output import Progress
-from etcdops.recovery.store.age_keys import AgeKeys, load_pyrage, not_decrypted
+from etcdops.recovery.store.age_keys import AgeKeys, decryption_error, load_pyrage
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import Store, stored_as
+from etcdops.recovery.store.store import Store, describe_stored_file
 
 
 class EncryptedStore(Store):
@@ -33,8 +33,8 @@ class EncryptedStore(Store):
         self._store = store
         self._keys = AgeKeys(section, resolve)
 
-    def files(self, folder: str = "") -> dict[str, int]:
-        return self._store.files(folder)
+    def files(self, directory: str = "") -> dict[str, int]:
+        return self._store.files(directory)
 
     def exists(self) -> bool:
         return self._store.exists()
@@ -68,7 +68,7 @@ class EncryptedStore(Store):
                     pyrage.encrypt_file(str(source), str(target), self._keys.recipients)
                 except pyrage.EncryptError as error:  # also for a full disk
                     raise OSError(str(error)) from None
-            manifest = stored_as(
+            manifest = describe_stored_file(
                 target, manifest, encrypted=True, recipients=self._keys.public_keys
             )
             return self._store.add(target, manifest, progress)
@@ -92,7 +92,7 @@ class EncryptedStore(Store):
             target.unlink(missing_ok=True)
             if not isinstance(error, pyrage.DecryptError):
                 raise
-            raise not_decrypted(manifest.file, error) from None
+            raise decryption_error(manifest.file, error) from None
         finally:
             encrypted.unlink(missing_ok=True)
 

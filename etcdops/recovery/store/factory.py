@@ -6,17 +6,17 @@ from contextlib import closing
 
 from etcdops.config.settings import Config
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store
 
 
 def open_store(config: Config) -> closing[Store]:
-    return closing(store_of(config))
+    return closing(create_store(config))
 
 
-def store_of(config: Config) -> Store:
+def create_store(config: Config) -> Store:
     """The store that config.yaml describes.
 
     It connects, and creates its folder, only when that is needed.
@@ -28,5 +28,5 @@ def store_of(config: Config) -> Store:
     elif backup.sftp:
         store = SftpStore(backup.sftp, config.ssh, config.resolve)
     else:
-        store = FolderStore(config.resolve(backup.dir))
+        store = LocalStore(config.resolve(backup.dir))
     return CompressedStore(store, backup, config.resolve)

@@ -12,21 +12,21 @@ from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import DiskFull, HostError
 from etcdops.output import MIB, Progress, format_size
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Completed, Host, Limit
+from etcdops.remote.ssh import CommandResult, Host, TimeoutPolicy
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.compression import Unpacker
+from etcdops.remote.ssh.compression import BlockDecompressor
 
 SYNC_INTERVAL = 0.2  # seconds
 MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine
 
 
-def require_free_space(folder: Path, size: int) -> None:
+def require_free_space(directory: Path, size: int) -> None:
     """``OpsError`` if a snapshot of ``size`` bytes would fill the disk of this
     machine."""
-    free = shutil.disk_usage(folder).free
+    free = shutil.disk_usage(directory).free
     if free < size + MIN_FREE:
         raise DiskFull(
-            f"{folder}: {format_size(free)} free,"
+            f"{directory}: {format_size(free)} free,"
             f" {format_size(size + MIN_FREE)} needed",
             hint=(
                 "free some space there; unless backups are encrypted, you can also set"
@@ -37,7 +37,7 @@ def require_free_space(folder: Path, size: int) -> None:
 
 def fetch_file(
     host: Host,
-    script: Callable[..., Completed],
+    script: Callable[..., CommandResult],
     path: Path,
     progress: Progress,
     silent_seconds: float = 0,
@@ -49,40 +49,40 @@ def fetch_file(
     what the script reports; ``HostError`` with its last lines if it failed.
     """
     messages: list[bytes] = []
-    ending = threading.Event()
+    finished = threading.Event()
 
     def sync() -> None:
         """Sync what has arrived, so that little is left to sync at the end."""
-        while not ending.wait(SYNC_INTERVAL):
+        while not finished.wait(SYNC_INTERVAL):
             sync_file(file)
 
     def write(chunk: bytes) -> None:
         # else the connection would take an error of the disk for one of its own
         with file_errors(path):
             file.write(chunk)
-        arrived = file.tell()
-        progress(host.name, arrived, max(arrived, unpacker.total))
+        received = file.tell()
+        progress(host.name, received, max(received, unpacker.total))
 
-    unpacker = Unpacker(write)
-    limit = Limit(silent_seconds, is_transfer=True)
+    unpacker = BlockDecompressor(write)
+    limit = TimeoutPolicy(silent_seconds, is_transfer=True)
     path.unlink(missing_ok=True)  # a run may need the same file again
     with file_errors(path), create_private(path) as file:
-        syncing = in_background(sync)
+        sync_future = in_background(sync)
         try:
-            done = script(
-                relay=(unpacker.take, messages.append), timeout=limit, check=False
+            result = script(
+                relay=(unpacker.feed, messages.append), timeout=limit, check=False
             )
         finally:
-            ending.set()
-        syncing.result()
+            finished.set()
+        sync_future.result()
     text = b"".join(messages).decode(errors="replace")
-    if done.rc == 0 and unpacker.is_whole:
+    if result.rc == 0 and unpacker.is_complete:
         return Report(text)
     # those with a tab are facts, which the script has reported before it failed
     lines = [line for line in text.splitlines() if line.strip() and "\t" not in line]
-    without_words = (
-        f"exit status {done.rc} without an error message"
-        if done.rc
+    fallback_message = (
+        f"exit status {result.rc} without an error message"
+        if result.rc
         else "a file that it has sent is not complete"
     )
-    raise HostError("; ".join(lines[-2:]) or without_words, host=host.name)
+    raise HostError("; ".join(lines[-2:]) or fallback_message, host=host.name)

@@ -27,7 +27,7 @@ class HostTrust(BaseModel):
     revoked: tuple[Serial, ...] = ()
 
 
-def as_serials(numbers: Iterable[int]) -> tuple[str, ...]:
+def format_serials(numbers: Iterable[int]) -> tuple[str, ...]:
     """Format serial numbers, omitting any that no revocation list can hold."""
     texts = (f"{number:X}" for number in numbers)
     return tuple(sorted(text for text in texts if re.fullmatch(SERIAL, text)))

@@ -20,25 +20,25 @@ from etcdops.recovery.store.store import (
     DeletionRefused,
     NoAccess,
     Store,
-    checked,
-    own_part,
-    part_of,
+    part_path,
     sha256,
+    unique_part_name,
+    verified_chunks,
 )
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
-from etcdops.remote.ssh.timeouts import seconds_for
+from etcdops.remote.ssh.timeouts import timeout_for_size
 
 # vfat; CIFS; exFAT on macOS, where this is another number; sshfs; one mount in another
-NO_HARD_LINKS = (
+NO_HARD_LINK_ERRNOS = (
     errno.EPERM,
     errno.EOPNOTSUPP,
     errno.ENOTSUP,
     errno.ENOSYS,
     errno.EXDEV,
 )
-NO_PERMISSION = (errno.EACCES, errno.EPERM)
+PERMISSION_ERRNOS = (errno.EACCES, errno.EPERM)
 # A share has lost its server, or the control machine is short of something.
-PASSING = (
+TRANSIENT_ERRNOS = (
     errno.EAGAIN,
     errno.ECONNABORTED,
     errno.ECONNRESET,
@@ -53,7 +53,7 @@ PASSING = (
 )
 
 
-def keep(path: Path, store: Path, work: Path) -> Path:
+def pin_in_workspace(path: Path, store: Path, work: Path) -> Path:
     """Where the file ``path`` stays as long as the workspace ``work``.
 
     `inv backup` may delete a backup while another run uses it. So the backup gets a
@@ -62,15 +62,15 @@ def keep(path: Path, store: Path, work: Path) -> Path:
     """
     if path.parent.resolve() != store.resolve():
         return path
-    own = work / path.name
+    pinned = work / path.name
     with file_errors(path, "read"):
-        own.unlink(missing_ok=True)
-        if not _link(path.resolve(), own):
-            shutil.copyfile(path, own)
-    return own
+        pinned.unlink(missing_ok=True)
+        if not _try_hard_link(path.resolve(), pinned):
+            shutil.copyfile(path, pinned)
+    return pinned
 
 
-class FolderStore(Store):
+class LocalStore(Store):
     """A folder of the control machine. If the store creates it, only its owner can read
     it. One run at a time writes there.
 
@@ -78,16 +78,16 @@ class FolderStore(Store):
     snapshot is renamed first.
     """
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(str(folder))
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        super().__init__(str(directory))
+        self._directory = directory
 
-    def files(self, folder: str = "") -> dict[str, int]:
+    def files(self, directory: str = "") -> dict[str, int]:
         files: dict[str, int] = {}
         with (
-            file_errors(self._folder / folder, "read"),
+            file_errors(self._directory / directory, "read"),
             suppress(FileNotFoundError),
-            os.scandir(self._folder / folder) as entries,
+            os.scandir(self._directory / directory) as entries,
         ):
             for entry in entries:
                 with suppress(FileNotFoundError):  # another run has renamed it since
@@ -96,16 +96,19 @@ class FolderStore(Store):
         return files
 
     def exists(self) -> bool:
-        return self._folder.is_dir()
+        return self._directory.is_dir()
 
     def read(self, name: str) -> Iterator[bytes]:
-        path = self._folder / name
-        with _errors_as(NoAccess, PASSING), _errors_as(AccessDenied, NO_PERMISSION):
+        path = self._directory / name
+        with (
+            _translate_errnos(NoAccess, TRANSIENT_ERRNOS),
+            _translate_errnos(AccessDenied, PERMISSION_ERRNOS),
+        ):
             yield from read_chunks(path)
 
     def put(self, name: str, content: bytes) -> None:
-        path = self._folder / name
-        part = self._folder / own_part(name)
+        path = self._directory / name
+        part = self._directory / unique_part_name(name)
         with file_errors(path):
             if not path.parent.is_dir():
                 self._require_backup()
@@ -119,26 +122,29 @@ class FolderStore(Store):
                 part.unlink(missing_ok=True)
 
     def delete(self, name: str) -> None:
-        path = self._folder / name
-        with _errors_as(DeletionRefused, NO_PERMISSION), file_errors(path, "removed"):
+        path = self._directory / name
+        with (
+            _translate_errnos(DeletionRefused, PERMISSION_ERRNOS),
+            file_errors(path, "removed"),
+        ):
             path.unlink(missing_ok=True)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
-        with file_errors(self._folder):
-            atomic_file.secret_folder(self._folder)
+        with file_errors(self._directory):
+            atomic_file.create_secret_dir(self._directory)
         with self._locked(manifest):
             self._delete_unfinished()
-            target = self._folder / manifest.file
-            document = self._folder / manifest.document
+            target = self._directory / manifest.file
+            document = self._directory / manifest.document
             with file_errors(target):
                 try:
-                    self._copy(source, manifest, part_of(target), progress)
-                    with create_private(part_of(document)) as stream:
+                    self._copy(source, manifest, part_path(target), progress)
+                    with create_private(part_path(document)) as stream:
                         stream.write(manifest.dump())
                         atomic_file.sync_file(stream)
-                    part_of(target).replace(target)
-                    part_of(document).replace(document)
-                    atomic_file.sync(self._folder)
+                    part_path(target).replace(target)
+                    part_path(document).replace(document)
+                    atomic_file.sync(self._directory)
                 except BaseException:  # also after Ctrl-C, no half backup may stay
                     self._delete_unfinished()
                     raise
@@ -146,27 +152,27 @@ class FolderStore(Store):
 
     def _locked(self, manifest: Manifest) -> AbstractContextManager[None]:
         """Another run may be copying a backup of about this size."""
-        seconds = LOCK_TIMEOUT + seconds_for(manifest.stored_size)
-        return atomic_file.locked(self._folder, seconds)
+        timeout = LOCK_TIMEOUT + timeout_for_size(manifest.stored_size)
+        return atomic_file.locked(self._directory, timeout)
 
     def remove(self, manifest: Manifest) -> None:
-        document = self._folder / manifest.document
+        document = self._directory / manifest.document
         with (
-            file_errors(self._folder / manifest.file, "removed"),
+            file_errors(self._directory / manifest.file, "removed"),
             self._locked(manifest),
         ):
             self._delete_unfinished()
             if document.exists():
-                document.replace(part_of(document))
+                document.replace(part_path(document))
                 self._delete_unfinished()
-                atomic_file.sync(self._folder)
+                atomic_file.sync(self._directory)
 
     def _copy(
         self, source: Path, manifest: Manifest, part: Path, progress: Progress
     ) -> None:
         """Copy ``source`` to ``part``, or link it there if it is in a workspace of this
         folder."""
-        if self._folder in source.parents and _link(source, part):
+        if self._directory in source.parents and _try_hard_link(source, part):
             part.chmod(0o600)
             if part.stat().st_size != manifest.stored_size:
                 raise OpsError(
@@ -178,7 +184,7 @@ class FolderStore(Store):
             progress(manifest.name, manifest.stored_size, manifest.stored_size)
             return
         with create_private(part) as copy:
-            copy.writelines(checked(read_chunks(source), manifest, progress))
+            copy.writelines(verified_chunks(read_chunks(source), manifest, progress))
             atomic_file.sync_file(copy)
             # so that the next read comes from the disk; macOS has no function for that
             if sys.platform != "darwin":
@@ -197,41 +203,43 @@ class FolderStore(Store):
         If the manifest still has its name with ``.part``, the snapshot may have been
         renamed already.
         """
-        for part in self._folder.glob(".*.part"):
-            whole = self._folder / part.name.removeprefix(".").removesuffix(".part")
-            name = FILE_NAME.fullmatch(whole.name)
+        for part in self._directory.glob(".*.part"):
+            final = self._directory / part.name.removeprefix(".").removesuffix(".part")
+            name = FILE_NAME.fullmatch(final.name)
             if not name:
                 continue
-            if name["kind"] == "json" and not whole.exists():
-                whole.with_suffix(".db").unlink(missing_ok=True)
-                whole.with_suffix(".db.age").unlink(missing_ok=True)
+            if name["kind"] == "json" and not final.exists():
+                final.with_suffix(".db").unlink(missing_ok=True)
+                final.with_suffix(".db.age").unlink(missing_ok=True)
                 # NAME.db.gz may be a copy that somebody has compressed: ask the
                 # manifest
                 with suppress(OpsError):
                     manifest = Manifest.read(part)
-                    if manifest.document == whole.name:
-                        (self._folder / manifest.file).unlink(missing_ok=True)
+                    if manifest.document == final.name:
+                        (self._directory / manifest.file).unlink(missing_ok=True)
             part.unlink(missing_ok=True)
 
 
 @contextmanager
-def _errors_as(kind: type[OpsError], numbers: Container[int]) -> Iterator[None]:
+def _translate_errnos(
+    error_type: type[OpsError], errnos: Container[int]
+) -> Iterator[None]:
     """Give the errors of ``file_errors`` another class if they have these numbers."""
     try:
         yield
     except OpsError as error:
-        if getattr(error.__context__, "errno", 0) not in numbers:
+        if getattr(error.__context__, "errno", 0) not in errnos:
             raise
-        raise kind(error.message, hint=error.hint) from None
+        raise error_type(error.message, hint=error.hint) from None
 
 
-def _link(source: Path, target: Path) -> bool:
+def _try_hard_link(source: Path, target: Path) -> bool:
     """Make ``target`` a hard link to ``source``; False if the file system has no hard
     links."""
     try:
         os.link(source, target)
     except OSError as error:
-        if error.errno in NO_HARD_LINKS:
+        if error.errno in NO_HARD_LINK_ERRNOS:
             return False
         raise
     return True

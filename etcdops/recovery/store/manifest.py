@@ -42,17 +42,17 @@ HexDigest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{0,16}$")]
 
 
-def _in_utc(time: datetime) -> datetime:
+def _to_utc(time: datetime) -> datetime:
     try:
         return time.astimezone(UTC).replace(microsecond=0)
     except OverflowError as error:  # pydantic reports only a ValueError
         raise ValueError(error) from None
 
 
-UtcTime = Annotated[AwareDatetime, AfterValidator(_in_utc)]
+UtcTime = Annotated[AwareDatetime, AfterValidator(_to_utc)]
 
 
-class NoManifest(OpsError):
+class InvalidManifest(OpsError):
     """A file has the name of a manifest, but is none."""
 
 
@@ -157,7 +157,7 @@ class Manifest(BaseModel):
 
     @classmethod
     def load(cls, data: bytes, where: object) -> Manifest:
-        """Parse a manifest; ``NoManifest`` names ``where`` it came from."""
+        """Parse a manifest; ``InvalidManifest`` names ``where`` it came from."""
         try:
             # Editors and PowerShell put a byte-order mark before the text.
             return cls.model_validate_json(
@@ -166,9 +166,11 @@ class Manifest(BaseModel):
         except ValidationError as error:
             first = error.errors()[0]
             key = ".".join(str(part) for part in first["loc"])
-            what = f"{key}: {first['msg']}" if key else first["msg"]
+            problem = f"{key}: {first['msg']}" if key else first["msg"]
             hint = "copy it again from where the backup was made, or use another backup"
-            raise NoManifest(f"{where}: is not a manifest: {what}", hint=hint) from None
+            raise InvalidManifest(
+                f"{where}: is not a manifest: {problem}", hint=hint
+            ) from None
 
     @classmethod
     def read(cls, path: Path) -> Manifest:
@@ -177,12 +179,12 @@ class Manifest(BaseModel):
 
     def dump(self) -> bytes:
         # where these are not used, the file stays as it was before they came
-        left_out = {
+        omitted = {
             key for key in ("compressed", "recipients") if not getattr(self, key)
         }
         optional = ("retention", "trust", "accepted", "stored_revision")
-        left_out |= {key for key in optional if getattr(self, key) is None}
-        values = self.model_dump(mode="json", exclude=left_out)
+        omitted |= {key for key in optional if getattr(self, key) is None}
+        values = self.model_dump(mode="json", exclude=omitted)
         return json.dumps(values, indent=2).encode() + b"\n"
 
     def check_file(self, info: SnapshotInfo, where: object) -> None:
@@ -201,7 +203,7 @@ def by_age(manifest: Manifest) -> tuple[datetime, int, str]:
     return manifest.taken, manifest.revision, manifest.name
 
 
-def is_ahead(manifest: Manifest, now: datetime) -> bool:
+def is_future_dated(manifest: Manifest, now: datetime) -> bool:
     """Whether a backup is dated in the future, so that one of two clocks is wrong."""
     return manifest.taken > now + CLOCK_SKEW
 
@@ -215,7 +217,7 @@ def describe_age(age: timedelta) -> str:
     )
 
 
-def describe_other(manifest: Manifest) -> str:
+def describe_other_cluster(manifest: Manifest) -> str:
     where = ", ".join(sorted(manifest.addresses))
     return (
         "of another cluster of this name, with the id"

@@ -35,7 +35,7 @@ class RetentionSettings(BaseModel):
 
     def at_least(self, other: RetentionSettings) -> RetentionSettings:
         """What deletes nothing stays so."""
-        names = ["last", "daily", "weekly"] if self.keep.deletes else []
+        names = ["last", "daily", "weekly"] if self.keep.deletes_backups else []
         names += ["wal_s"] if self.wal_s else []
         larger = {
             name: max(getattr(self, name), getattr(other, name)) for name in names

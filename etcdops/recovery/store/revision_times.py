@@ -22,7 +22,7 @@ from etcdops.remote.runs.time_args import show
 MAX_GAP = 5 * PERIOD
 
 by_revision = attrgetter("revision")
-in_order = attrgetter("revision", "time")
+by_revision_and_time = attrgetter("revision", "time")
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class RevisionTime:
 EARLIEST = RevisionTime(datetime.min.replace(tzinfo=UTC), 0)
 
 
-def recorded(
+def from_backup(
     manifest: Manifest | None, others: Iterable[Manifest] = ()
 ) -> list[RevisionTime]:
     """The known times of the revisions in a backup, in the order of the revisions; none
@@ -64,26 +64,33 @@ def recorded(
     same_cluster = [
         other for other in others if other.cluster_id == manifest.cluster_id
     ]
-    return filled_from(known, same_cluster)
+    return fill_from_backups(known, same_cluster)
 
 
-def filled_from(
+def fill_from_backups(
     known: list[RevisionTime], backups: Iterable[Manifest]
 ) -> list[RevisionTime]:
     """``known``, with what backups of the same cluster know of the times before it and
     in its gaps."""
     known = list(known)
     for backup in sorted(backups, key=by_revision, reverse=True):
-        more = _known_to(backup)
+        extra = _records_in_backup(backup)
         # Only the part around its records is looked at, or this would be quadratic.
-        begin = bisect_left(known, min(map(in_order, more)), key=in_order)
-        end = bisect_right(known, max(map(in_order, more)), key=in_order) + 1
-        before = known[begin - 1] if begin else EARLIEST
-        known[begin:end] = _fill_gaps(known[begin:end], more, before)
+        start = bisect_left(
+            known, min(map(by_revision_and_time, extra)), key=by_revision_and_time
+        )
+        end = (
+            bisect_right(
+                known, max(map(by_revision_and_time, extra)), key=by_revision_and_time
+            )
+            + 1
+        )
+        before = known[start - 1] if start else EARLIEST
+        known[start:end] = _fill_gaps(known[start:end], extra, before)
     return known
 
 
-def oldest_in(backup: Manifest) -> int:
+def oldest_revision_in(backup: Manifest) -> int:
     """The revision at which the history in a backup begins.
 
     A scheduled backup does not say that, but its first record does.
@@ -92,31 +99,33 @@ def oldest_in(backup: Manifest) -> int:
     return backup.compact_revision or min([backup.revision, *first])
 
 
-def completed(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
+def merge_member_records(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
     """``manifest.times``, with the gaps filled from the ``records`` of other
     members."""
-    known = recorded(manifest)
+    known = from_backup(manifest)
     for text in records:
         known = _fill_gaps(known, parse_records(text.splitlines()))
     known.pop()  # the time of the backup itself is no record
-    return as_lines(known)
+    return format_records(known)
 
 
-def as_lines(known: Iterable[RevisionTime]) -> tuple[str, ...]:
+def format_records(known: Iterable[RevisionTime]) -> tuple[str, ...]:
     """For ``Manifest.times``."""
     return tuple(
         f"{record.time:%Y-%m-%dT%H:%M:%SZ} {record.revision}" for record in known
     )
 
 
-def with_archived(
+def merge_archived(
     known: Sequence[RevisionTime], stored: Iterable[RevisionTime]
 ) -> list[RevisionTime]:
     """The times of the WAL archive, which are closer to each other than those that are
     ``known`` of members and backups; and of these, what it lacks."""
     ordered = sorted(stored, key=attrgetter("revision", "time", "entry"))
     # The name of a file tells a record, and its content the same one with its entry.
-    stored = list({(one.revision, one.time): one for one in ordered}.values())
+    stored = list(
+        {(record.revision, record.time): record for record in ordered}.values()
+    )
     if not stored:
         return list(known)
     last = stored[-1]
@@ -128,34 +137,38 @@ def with_archived(
     return [*_fill_gaps(stored, known), *later]
 
 
-def recorded_by_members(records: Iterable[str]) -> list[RevisionTime]:
+def from_member_records(records: Iterable[str]) -> list[RevisionTime]:
     """What several members have recorded, which may have been down at times."""
     known: list[RevisionTime] = []
     for text in sorted(records, key=len, reverse=True):
-        more = parse_records(text.splitlines())
-        known = _fill_gaps(known, more) if known else more
+        extra = parse_records(text.splitlines())
+        known = _fill_gaps(known, extra) if known else extra
     return known
 
 
 def _fill_gaps(
     known: Sequence[RevisionTime],
-    more: Sequence[RevisionTime],
+    extra: Sequence[RevisionTime],
     before: RevisionTime = EARLIEST,
 ) -> list[RevisionTime]:
-    """``known``, with those of ``more`` that lie in its gaps, or between ``before`` and
+    """``known``, with those of ``extra`` that lie in its gaps, or between ``before`` and
     its beginning.
 
     Clocks differ, so where minute follows minute, the other's records do not count.
     """
     filled: list[RevisionTime] = []
-    more = sorted(more, key=in_order)
+    extra = sorted(extra, key=by_revision_and_time)
     for after in known:
         if after.time - before.time > 2 * PERIOD:
-            begin = bisect_right(more, in_order(before), key=in_order)
-            end = bisect_left(more, in_order(after), key=in_order)
+            start = bisect_right(
+                extra, by_revision_and_time(before), key=by_revision_and_time
+            )
+            end = bisect_left(
+                extra, by_revision_and_time(after), key=by_revision_and_time
+            )
             filled += [
                 record
-                for record in more[begin:end]
+                for record in extra[start:end]
                 if before.time < record.time < after.time
             ]
         filled.append(after)
@@ -163,7 +176,7 @@ def _fill_gaps(
     return filled
 
 
-def _known_to(backup: Manifest) -> list[RevisionTime]:
+def _records_in_backup(backup: Manifest) -> list[RevisionTime]:
     """The records of another backup, and when its own revision had been reached.
 
     That is a moment after its own time: it also has what was written until the snapshot

@@ -12,42 +12,42 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from etcdops.atomic_file import CHUNK, file_errors, read_chunks
+from etcdops.atomic_file import CHUNK_SIZE, file_errors, read_chunks
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
-from etcdops.extras import extra_missing
+from etcdops.extras import missing_extra_error
 from etcdops.output import Progress
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.s3_errors import (
-    OF_CREDENTIALS,
+    CREDENTIAL_ERRORS,
     NoSuchObject,
     aws_login_unsupported,
     is_aws_login,
-    not_s3,
+    not_s3_error,
     one_line,
     translated_errors,
 )
 from etcdops.recovery.store.store import (
-    AT_ONCE,
-    Archived,
+    PREFETCH_BATCH_SIZE,
     DeletionRefused,
+    InColdStorage,
     Store,
-    checked,
     sha256,
+    verified_chunks,
 )
 from etcdops.remote.ssh.background import in_background
 
 # bytes: boto3 sends a file in such parts, or in larger ones if there were more than
 # 10,000
-PART = 8 << 20
-PARTS_AT_ONCE = 3  # in memory; boto3 would take 10
+PART_SIZE = 8 << 20
+MAX_BUFFERED_PARTS = 3  # in memory; boto3 would take 10
 CONNECT_TIMEOUT = 10  # seconds
 READ_TIMEOUT = 60  # seconds without a byte
 ATTEMPTS = 3  # for each request, with growing pauses between them
 # Objects of these classes must be ordered hours before they can be read.
-COLD = ("GLACIER", "DEEP_ARCHIVE")
+COLD_STORAGE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 # Each listing has one of these. boto3 takes the web page of a proxy for an empty one.
-OF_A_LISTING = {"Name", "IsTruncated", "KeyCount", "Contents"}
+LISTING_FIELDS = {"Name", "IsTruncated", "KeyCount", "Contents"}
 
 
 class S3Store(Store):
@@ -68,48 +68,54 @@ class S3Store(Store):
         self._section = section
         self._client = _client(section)
 
-    def files(self, folder: str = "") -> dict[str, int]:
-        start = f"{folder}/" if folder else ""
-        objects = self._list(start)
+    def files(self, directory: str = "") -> dict[str, int]:
+        prefix = f"{directory}/" if directory else ""
+        objects = self._list(prefix)
         if any(map(_is_archived, objects.values())):
             # Not every server knows this option, so it is sent only where it matters.
             with suppress(OpsError):
-                objects = self._list(start, OptionalObjectAttributes=["RestoreStatus"])
+                objects = self._list(prefix, OptionalObjectAttributes=["RestoreStatus"])
         for path, entry in objects.items():
             if _is_archived(entry):
                 self.archived[path] = self._restore_command(path)
             else:
                 self.archived.pop(path, None)
-        return {path.removeprefix(start): one["Size"] for path, one in objects.items()}
+        return {
+            path.removeprefix(prefix): entry["Size"] for path, entry in objects.items()
+        }
 
     def read(self, name: str) -> Iterator[bytes]:
         try:
             with translated_errors(f"{self.where}/{name}"):
-                body = self._client.get_object(**self._object(name))["Body"]
+                body = self._client.get_object(**self._object_params(name))["Body"]
                 with body:
-                    yield from body.iter_chunks(CHUNK)
-        except Archived as error:
+                    yield from body.iter_chunks(CHUNK_SIZE)
+        except InColdStorage as error:
             # in the message, because a restore that tries other files keeps only that
             command = self._restore_command(name)
-            raise Archived(f"{error}; to read it in some hours: `{command}`") from None
+            raise InColdStorage(
+                f"{error}; to read it in some hours: `{command}`"
+            ) from None
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
         reads = {
             name: in_background(partial(b"".join, self.read(name))) for name in files
         }
         return {
-            name: one.result() for name, one in reads.items() if not one.exception()
+            name: future.result()
+            for name, future in reads.items()
+            if not future.exception()
         }
 
     def put(self, name: str, content: bytes) -> None:
         with self._writing(name, len(content)):  # the server compares the MD5
-            self._client.put_object(**self._object(name), Body=content)
+            self._client.put_object(**self._object_params(name), Body=content)
 
     def delete(self, name: str) -> None:
         try:
             # Google answers 404 where Amazon says that it is done.
             with suppress(NoSuchObject), translated_errors(self.where):
-                self._client.delete_object(**self._object(name))
+                self._client.delete_object(**self._object_params(name))
         except (HostError, UsageError):
             raise
         except OpsError as error:
@@ -120,7 +126,9 @@ class S3Store(Store):
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         etag = expected_etag(
-            checked(read_chunks(source, PART), manifest, lambda name, done, total: None)
+            verified_chunks(
+                read_chunks(source, PART_SIZE), manifest, lambda name, done, total: None
+            )
         )
         document = manifest.dump()
         try:
@@ -159,7 +167,7 @@ class S3Store(Store):
         stream: BinaryIO,
         etag: str,
         expected: str,
-        advance: Callable[[int], None] | None = None,
+        on_progress: Callable[[int], None] | None = None,
     ) -> None:
         """Upload a file.
 
@@ -169,12 +177,12 @@ class S3Store(Store):
 
         key = self._prefix + name
         config = TransferConfig()
-        config.max_in_memory_upload_chunks = PARTS_AT_ONCE
+        config.max_in_memory_upload_chunks = MAX_BUFFERED_PARTS
         size = stream.seek(0, io.SEEK_END)
         stream.seek(0)
         with self._writing(name, size):
             self._client.upload_fileobj(
-                stream, self._bucket, key, Callback=advance, Config=config
+                stream, self._bucket, key, Callback=on_progress, Config=config
             )
         if self._head(name)["ETag"].strip('"') == etag:
             return
@@ -203,26 +211,26 @@ class S3Store(Store):
 
     def _head(self, name: str) -> Any:
         with translated_errors(self.where):
-            return self._client.head_object(**self._object(name))
+            return self._client.head_object(**self._object_params(name))
 
-    def _list(self, start: str, **options: object) -> dict[str, Any]:
+    def _list(self, prefix: str, **options: object) -> dict[str, Any]:
         """What the server says of each object in a folder such as 'log/', by path."""
         objects = {}
         with translated_errors(self.where):
             pages = self._client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._bucket,
-                Prefix=self._prefix + start,
+                Prefix=self._prefix + prefix,
                 Delimiter="/",
                 **options,
             )
             for page in pages:
-                if OF_A_LISTING.isdisjoint(page):
-                    raise not_s3(self.where)
+                if LISTING_FIELDS.isdisjoint(page):
+                    raise not_s3_error(self.where)
                 for entry in page.get("Contents", []):
                     objects[entry["Key"].removeprefix(self._prefix)] = entry
         return objects
 
-    def _object(self, name: str) -> dict[str, str]:
+    def _object_params(self, name: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + name}
 
     def _restore_command(self, name: str) -> str:
@@ -233,24 +241,26 @@ class S3Store(Store):
             "region": self._section.region,
             "endpoint-url": self._section.endpoint,
         }
-        words = [f"--{option}={value}" for option, value in options.items() if value]
-        return f"aws s3api restore-object {shlex.join(words)}"
+        args = [f"--{option}={value}" for option, value in options.items() if value]
+        return f"aws s3api restore-object {shlex.join(args)}"
 
 
 def _is_archived(entry: Mapping[str, Any]) -> bool:
     """An object keeps its class while a restored copy of it can be read."""
     is_restored = "RestoreExpiryDate" in entry.get("RestoreStatus", {})
-    return entry.get("StorageClass") in COLD and not is_restored
+    return entry.get("StorageClass") in COLD_STORAGE_CLASSES and not is_restored
 
 
 def expected_etag(parts: Iterable[bytes]) -> str:
     """The ETag that most servers give an object which they got in these parts, unless
     they encrypt it with KMS."""
-    sums = [hashlib.md5(part, usedforsecurity=False) for part in parts]
-    if len(sums) == 1:
-        return sums[0].hexdigest()
-    whole = hashlib.md5(b"".join(part.digest() for part in sums), usedforsecurity=False)
-    return f"{whole.hexdigest()}-{len(sums)}"
+    digests = [hashlib.md5(part, usedforsecurity=False) for part in parts]
+    if len(digests) == 1:
+        return digests[0].hexdigest()
+    combined = hashlib.md5(
+        b"".join(part.digest() for part in digests), usedforsecurity=False
+    )
+    return f"{combined.hexdigest()}-{len(digests)}"
 
 
 def _client(section: S3Section) -> Any:
@@ -259,14 +269,14 @@ def _client(section: S3Section) -> Any:
         from botocore.config import Config
         from botocore.exceptions import BotoCoreError
     except ImportError:
-        raise extra_missing(
+        raise missing_extra_error(
             "s3", "backup.s3 needs the Python package boto3, which is not installed"
         ) from None
     config = Config(
         s3={"addressing_style": "path"} if section.endpoint else {},
         connect_timeout=CONNECT_TIMEOUT,
         read_timeout=READ_TIMEOUT,
-        max_pool_connections=AT_ONCE,
+        max_pool_connections=PREFETCH_BATCH_SIZE,
         retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
         # Many servers refuse the checksums that boto3 would send after the data.
         request_checksum_calculation="when_required",
@@ -286,7 +296,7 @@ def _client(section: S3Section) -> Any:
             region_name=region,
             config=config,
         )
-    except (BotoCoreError, *OF_CREDENTIALS) as error:
+    except (BotoCoreError, *CREDENTIAL_ERRORS) as error:
         if is_aws_login(error):
             raise aws_login_unsupported(f"s3://{section.bucket}") from None
         hint = "see ~/.aws/config and AWS_PROFILE"

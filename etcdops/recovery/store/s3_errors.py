@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any
 
 from etcdops.errors import HostError, OpsError, UsageError
-from etcdops.recovery.store.store import AccessDenied, Archived, NoAccess
+from etcdops.recovery.store.store import AccessDenied, InColdStorage, NoAccess
 
 
 class NoSuchObject(OpsError):
@@ -18,20 +18,20 @@ class NoSuchObject(OpsError):
 
 # boto3 lets these through if credentials have expired, or if the program of
 # credential_process is missing or prints something else than credentials.
-OF_CREDENTIALS = (RuntimeError, OSError, ValueError)
-RENEW = "renew them, or see credential_process in ~/.aws/config"
+CREDENTIAL_ERRORS = (RuntimeError, OSError, ValueError)
+RENEW_HINT = "renew them, or see credential_process in ~/.aws/config"
 EXPORT_CREDENTIALS = "aws configure export-credentials --format env"
 # Beside all answers with a status from 500 on
-PASSING_STATUS = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
-PASSING_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
-LATER = "this may pass: run the same command again"
-CREDENTIALS = (
+TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+TRANSIENT_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
+RETRY_HINT = "this may pass: run the same command again"
+CREDENTIALS_HINT = (
     "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them into"
     " ~/.aws/credentials (AWS_PROFILE)"
 )
 # For answers that refuse a request: the codes, which differ between servers, the error,
 # and what to do
-REFUSALS = (
+KNOWN_ERRORS = (
     (
         "NoSuchBucket",
         UsageError,
@@ -43,7 +43,7 @@ REFUSALS = (
         "|(Expired|Invalid)Token|TokenRefreshRequired",
         NoAccess,
         "the server refuses the credentials: {code}: {text}",
-        CREDENTIALS,
+        CREDENTIALS_HINT,
     ),
     (
         "AccessDenied|AllAccessDisabled|403|Forbidden",
@@ -66,7 +66,7 @@ REFUSALS = (
     ),
     (
         "InvalidObjectState",
-        Archived,
+        InColdStorage,
         "is in cold storage",
         "",
     ),
@@ -95,63 +95,74 @@ def translated_errors(where: str) -> Iterator[None]:
     try:
         yield
     except ClientError as error:
-        raise refusal(where, error.response) from None
+        raise error_from_response(where, error.response) from None
     except ResponseParserError:
-        raise not_s3(where) from None
+        raise not_s3_error(where) from None
     except HTTPError as error:  # of TLS, in the middle of an object
-        raise HostError(f"{where}: {one_line(error)}", hint=LATER) from None
-    except (BotoCoreError, *OF_CREDENTIALS) as error:
-        raise _failure(where, error) from None
+        raise HostError(f"{where}: {one_line(error)}", hint=RETRY_HINT) from None
+    except (BotoCoreError, *CREDENTIAL_ERRORS) as error:
+        raise _error_from_exception(where, error) from None
 
 
-def not_s3(where: str) -> HostError:
+def not_s3_error(where: str) -> HostError:
     return HostError(
         f"{where}: the answer is not that of an S3 server",
         hint="check backup.s3.endpoint, and the proxies on the way there",
     )
 
 
-def refusal(where: str, response: Mapping[str, Any]) -> OpsError:
+def error_from_response(where: str, response: Mapping[str, Any]) -> OpsError:
     """The error for an answer that refuses the request."""
-    answer = response.get("Error", {})
+    details = response.get("Error", {})
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
-    code = str(answer.get("Code") or status)
-    text = one_line(answer.get("Message") or f"status {status}").removesuffix(".")
-    said = f"{where}: the server says {code}: {text}"
-    is_failing = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in PASSING_STATUS
-    if is_failing or re.search(PASSING_CODES, code):
-        return HostError(said, hint=LATER)
-    for codes, kind, what, hint in REFUSALS:
+    code = str(details.get("Code") or status)
+    text = one_line(details.get("Message") or f"status {status}").removesuffix(".")
+    message = f"{where}: the server says {code}: {text}"
+    is_transient = (
+        status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in TRANSIENT_STATUSES
+    )
+    if is_transient or re.search(TRANSIENT_CODES, code):
+        return HostError(message, hint=RETRY_HINT)
+    for codes, error_type, template, hint in KNOWN_ERRORS:
         if re.fullmatch(codes, code):
-            return kind(f"{where}: {what.format(code=code, text=text)}", hint=hint)
-    return AccessDenied(said, hint="see the server's log")
+            return error_type(
+                f"{where}: {template.format(code=code, text=text)}", hint=hint
+            )
+    return AccessDenied(message, hint="see the server's log")
 
 
-def _failure(where: str, error: Exception) -> OpsError:
+def _error_from_exception(where: str, error: Exception) -> OpsError:
     """The error for a request that was not sent, or not answered."""
-    from botocore import exceptions as of
+    from botocore import exceptions as boto_errors
 
     text = one_line(error)
-    if isinstance(error, of.NoCredentialsError | of.PartialCredentialsError):
+    if isinstance(
+        error, boto_errors.NoCredentialsError | boto_errors.PartialCredentialsError
+    ):
         return UsageError(
-            f"{where}: there are no credentials: {text}", hint=CREDENTIALS
+            f"{where}: there are no credentials: {text}", hint=CREDENTIALS_HINT
         )
     if is_aws_login(error):
         return aws_login_unsupported(where)
-    if isinstance(error, of.SSLError):
+    if isinstance(error, boto_errors.SSLError):
         return HostError(
             f"{where}: no trusted TLS connection: {text}",
             hint="set AWS_CA_BUNDLE to a file with the server's CA",
         )
     if isinstance(
-        error, of.ConnectionError | of.HTTPClientError | of.IncompleteReadError
+        error,
+        boto_errors.ConnectionError
+        | boto_errors.HTTPClientError
+        | boto_errors.IncompleteReadError,
     ):
         return HostError(
             f"{where}: {text}",
             hint="check that the server runs, and backup.s3.endpoint",
         )
-    if isinstance(error, (*OF_CREDENTIALS, of.CredentialRetrievalError)):
-        return NoAccess(f"{where}: the credentials cannot be used: {text}", hint=RENEW)
+    if isinstance(error, (*CREDENTIAL_ERRORS, boto_errors.CredentialRetrievalError)):
+        return NoAccess(
+            f"{where}: the credentials cannot be used: {text}", hint=RENEW_HINT
+        )
     return UsageError(
         f"{where}: {text}",
         hint="see backup.s3 in config.yaml, and ~/.aws/config",

@@ -16,9 +16,9 @@ from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
     DeletionRefused,
     Store,
-    checked,
-    own_part,
     sha256,
+    unique_part_name,
+    verified_chunks,
 )
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 # seconds until an unfinished file counts as a killed run's, even if the two clocks
 # differ
-ABANDONED = 24 * 3600.0
+ABANDONED_AFTER = 24 * 3600.0
 
 
 class SftpStore(Store):
@@ -44,9 +44,9 @@ class SftpStore(Store):
         self._resolve = resolve
         self._sftp: Sftp | None = None
 
-    def files(self, folder: str = "") -> dict[str, int]:
+    def files(self, directory: str = "") -> dict[str, int]:
         with self._open() as sftp:
-            files = sftp.listing(self._path(folder))
+            files = sftp.listing(self._path(directory))
         return {name: file.size for name, file in files.items()}
 
     def exists(self) -> bool:
@@ -60,7 +60,7 @@ class SftpStore(Store):
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
         sizes = {self._path(name): size for name, size in files.items()}
         with self._open() as sftp:
-            contents = sftp.read_together(sizes)
+            contents = sftp.read_many(sizes)
         return {
             name: content
             for name in files
@@ -69,14 +69,14 @@ class SftpStore(Store):
 
     def put(self, name: str, content: bytes) -> None:
         path = self._path(name)
-        part = own_part(path)
+        part = unique_part_name(path)
         with self._open() as sftp:
             if sftp.size(path) == len(content):
                 return
-            folder = str(PurePosixPath(path).parent)
-            if not sftp.exists(folder):
+            directory = str(PurePosixPath(path).parent)
+            if not sftp.exists(directory):
                 self._require_backup()
-                sftp.make_folder(folder)
+                sftp.make_dir(directory)
             sftp.write(part, [content])
             if sftp.exists(path):
                 sftp.replace(part, path)
@@ -95,29 +95,29 @@ class SftpStore(Store):
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with self._open() as sftp:
-            sftp.make_folder(self._section.path)
+            sftp.make_dir(self._section.path)
             target = self._path(manifest.file)
             document = self._path(manifest.document)
-            own = [document, target, f"{target}.part", f"{document}.part"]
+            own_paths = [document, target, f"{target}.part", f"{document}.part"]
             files = sftp.listing(self._section.path)
             unfinished = [
                 self._path(name)
                 for name, file in files.items()
                 if name.endswith(".part")
                 and FILE_NAME.fullmatch(name.removesuffix(".part"))
-                and file.written < time.time() - ABANDONED
+                and file.written < time.time() - ABANDONED_AFTER
             ]
             # Of a run that was killed: a backup that a member has made keeps its name
             # when it is sent again.
             if manifest.document not in files:
-                unfinished += own
+                unfinished += own_paths
             for path in unfinished:
                 sftp.remove(path)
             try:
                 self._write(
                     sftp,
                     target,
-                    checked(read_chunks(source), manifest, progress),
+                    verified_chunks(read_chunks(source), manifest, progress),
                     manifest.stored_sha256,
                 )
                 self._write(
@@ -125,7 +125,7 @@ class SftpStore(Store):
                 )
             except BaseException:  # also after Ctrl-C, no half backup may stay
                 with suppress(OpsError):
-                    for path in own:
+                    for path in own_paths:
                         sftp.remove(path)
                 raise
         return manifest
@@ -149,7 +149,7 @@ class SftpStore(Store):
 
         section = self._section
         try:
-            if self._sftp is None or not self._sftp.alive:
+            if self._sftp is None or not self._sftp.is_alive:
                 self._sftp = Sftp(
                     self._ssh, self._resolve, section.host, section.user, section.port
                 )
@@ -168,7 +168,7 @@ class SftpStore(Store):
         """Write ``path``.part, and give it its final name if its SHA-256 is
         ``expected``."""
         sftp.write(f"{path}.part", chunks)
-        if not sftp.is_sha256(f"{path}.part", expected):
+        if not sftp.has_sha256(f"{path}.part", expected):
             raise HostError(
                 f"{path}: was written, but other bytes were read back",
                 hint="check the disk of that host",

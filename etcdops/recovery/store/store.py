@@ -19,9 +19,11 @@ from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import Progress
 from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
 
-LISTINGS = 3  # how often a store is read that changes all the time
+MAX_LISTING_ATTEMPTS = 3  # how often a store is read that changes all the time
 NO_MANIFEST = "has no manifest, so it is not a complete backup"
-AT_ONCE = 32  # manifests that are read together, because each takes a round trip
+PREFETCH_BATCH_SIZE = (
+    32  # manifests that are read together, because each takes a round trip
+)
 
 
 class NoAccess(HostError):
@@ -35,7 +37,7 @@ class AccessDenied(OpsError):
     That file may be whole, and others may be readable."""
 
 
-class Archived(OpsError):
+class InColdStorage(OpsError):
     """A file is in cold storage, such as Glacier, and has to be ordered first."""
 
 
@@ -63,7 +65,7 @@ class Store(ABC):
         self._downloaded: dict[str, bytes] = {}
 
     @abstractmethod
-    def files(self, folder: str = "") -> dict[str, int]:
+    def files(self, directory: str = "") -> dict[str, int]:
         """The files in the store or in one of its folders, with their size in bytes."""
 
     def exists(self) -> bool:
@@ -116,28 +118,30 @@ class Store(ABC):
         Another run may add or delete a backup meanwhile, and then it looks damaged. So
         the store is read again if there are other files now.
         """
-        for _ in range(LISTINGS):
+        for _ in range(MAX_LISTING_ATTEMPTS):
             files = self.files()
-            manifests = self._manifests(files)
+            manifests = self._read_manifests(files)
             if not self.damaged or self.files().keys() == files.keys():
                 break
         return manifests
 
-    def _manifests(self, files: Mapping[str, int]) -> list[Manifest]:
+    def _read_manifests(self, files: Mapping[str, int]) -> list[Manifest]:
         manifests: list[Manifest] = []
         self.damaged = []
         self.denied = {}
-        documents = []
+        manifest_names = []
         for name in sorted(files):
             parts = FILE_NAME.fullmatch(name)
             if parts and parts["kind"] == "json":
-                documents.append(name)
+                manifest_names.append(name)
             elif parts and f"{parts['name']}.json" not in files:
-                what = f"{NO_MANIFEST}: its run goes on or was killed, or it was lost"
-                self.damaged.append(f"{name}: {what}")
-        for name, content in self._prefetched(documents, files):
+                problem = (
+                    f"{NO_MANIFEST}: its run goes on or was killed, or it was lost"
+                )
+                self.damaged.append(f"{name}: {problem}")
+        for name, content in self._prefetched(manifest_names, files):
             try:
-                manifests.append(self._manifest(name, content, files))
+                manifests.append(self._read_manifest(name, content, files))
             except (HostError, UsageError):
                 raise  # the server failed, which says nothing about the file
             except AccessDenied as error:
@@ -152,15 +156,15 @@ class Store(ABC):
         self, names: Sequence[str], sizes: Mapping[str, int]
     ) -> Iterator[tuple[str, bytes]]:
         """Each of ``names`` with its content; with b'' if that is still to be read."""
-        for start in range(0, len(names), AT_ONCE):
-            batch = names[start : start + AT_ONCE]
+        for start in range(0, len(names), PREFETCH_BATCH_SIZE):
+            batch = names[start : start + PREFETCH_BATCH_SIZE]
             new = [name for name in batch if name not in self._downloaded]
             small = {name: sizes[name] for name in new if sizes[name] <= MAX_SIZE}
             contents = self.prefetch(small)
             for name in batch:
                 yield name, contents.get(name) or self._downloaded.get(name, b"")
 
-    def _manifest(
+    def _read_manifest(
         self, name: str, content: bytes, files: Mapping[str, int]
     ) -> Manifest:
         if files[name] > MAX_SIZE:
@@ -187,7 +191,7 @@ class Store(ABC):
             try:
                 with create_private(target) as stream:
                     stream.writelines(
-                        checked(self.read(manifest.file), manifest, progress)
+                        verified_chunks(self.read(manifest.file), manifest, progress)
                     )
             except BaseException:  # also after Ctrl-C, no half file may stay
                 target.unlink(missing_ok=True)
@@ -197,26 +201,26 @@ class Store(ABC):
         """Close the connections, if there are any."""
 
 
-def checked(
+def verified_chunks(
     chunks: Iterable[bytes], manifest: Manifest, progress: Progress
 ) -> Iterator[bytes]:
     """Pass ``chunks`` on; ``OpsError`` after the last one if size or SHA-256 are not
     those in ``manifest``."""
     digest = hashlib.sha256()
-    done = 0
+    transferred = 0
     for chunk in chunks:
         digest.update(chunk)
         yield chunk
-        done += len(chunk)
-        progress(manifest.name, done, manifest.stored_size)
-    if done != manifest.stored_size:
+        transferred += len(chunk)
+        progress(manifest.name, transferred, manifest.stored_size)
+    if transferred != manifest.stored_size:
         raise OpsError(
-            f"{manifest.file}: has {done} bytes instead of {manifest.stored_size}",
+            f"{manifest.file}: has {transferred} bytes instead of {manifest.stored_size}",
             hint=DamagedData.HINT,
         )
     if digest.hexdigest() != manifest.stored_sha256:
-        what = f"its SHA-256 is {digest.hexdigest()}, not {manifest.stored_sha256}"
-        raise OpsError(f"{manifest.file}: is damaged: {what}", hint=DamagedData.HINT)
+        problem = f"its SHA-256 is {digest.hexdigest()}, not {manifest.stored_sha256}"
+        raise OpsError(f"{manifest.file}: is damaged: {problem}", hint=DamagedData.HINT)
 
 
 def sha256(chunks: Iterable[bytes]) -> str:
@@ -226,21 +230,21 @@ def sha256(chunks: Iterable[bytes]) -> str:
     return digest.hexdigest()
 
 
-def part_of(path: Path) -> Path:
+def part_path(path: Path) -> Path:
     """The name that the local file ``path`` has until it is complete."""
     return path.with_name(f".{path.name}.part")
 
 
-def own_part(name: str) -> str:
+def unique_part_name(name: str) -> str:
     """The name of a file until ``put`` has written it. Two runs may write the same."""
     return f"{name}.{secrets.token_hex(4)}.part"
 
 
-def stored_as(path: Path, manifest: Manifest, **how: object) -> Manifest:
-    """``manifest`` for the file ``path``, which was made of its snapshot. ``how`` is
+def describe_stored_file(path: Path, manifest: Manifest, **fields: object) -> Manifest:
+    """``manifest`` for the file ``path``, which was made of its snapshot. ``fields`` is
     such as ``compressed=True``."""
     size = path.stat().st_size
     digest = sha256(read_chunks(path))
     return manifest.model_copy(
-        update={"stored_size": size, "stored_sha256": digest, **how}
+        update={"stored_size": size, "stored_sha256": digest, **fields}
     )

@@ -20,23 +20,23 @@ from typing import Any, cast
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError
-from etcdops.formats.etcd_files.bbolt import NoDatabase
+from etcdops.formats.etcd_files.bbolt import NotADatabase
 from etcdops.output import KIB, format_size
 
-GZIP = b"\x1f\x8b"
-ZIP = b"PK\x03\x04"
-TAR = b"ustar"
-TAR_AT = 257  # the byte at which it stands
-BBOLT = bytes.fromhex("edda0ced")
-BBOLT_AT = 16
-USABLE = 0.9  # of the free space: other programs write to this disk, too
+GZIP_MAGIC = b"\x1f\x8b"
+ZIP_MAGIC = b"PK\x03\x04"
+TAR_MAGIC = b"ustar"
+TAR_MAGIC_OFFSET = 257  # the byte at which it stands
+BBOLT_MAGIC = bytes.fromhex("edda0ced")
+BBOLT_MAGIC_OFFSET = 16
+USABLE_SPACE_FRACTION = 0.9  # of the free space: other programs write to this disk, too
 # bytes; a library drops the piece in which it finds a wrong checksum
 CHUNK = 64 * KIB
 MAX_HEADER = 256 * KIB  # of a file in a tar archive, with its name
 # Python cannot limit the memory for the others, bzip2 and LZMA.
 ZIP_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 # what the libraries raise for damage; RuntimeError for a password or an unknown method
-UNREADABLE = (
+DECOMPRESSION_ERRORS = (
     EOFError,
     LookupError,
     OverflowError,
@@ -59,8 +59,8 @@ class _LimitedHeader(tarfile.TarInfo):
 
 def is_compressed(path: Path) -> bool:
     """A plain tar archive counts, too."""
-    start = _first_bytes(path)
-    return start.startswith((GZIP, ZIP)) or _is_tar(start)
+    header = _first_bytes(path)
+    return header.startswith((GZIP_MAGIC, ZIP_MAGIC)) or _is_tar(header)
 
 
 def may_be_snapshot(path: Path) -> bool:
@@ -72,15 +72,15 @@ def unpack(compressed: Path, target: Path) -> None:
     """Write the one database that ``compressed`` has to the new file ``target``."""
     names = []
 
-    def target_of(name: str, start: bytes) -> Path | None:
-        if not _is_database(start):
+    def target_of(name: str, header: bytes) -> Path | None:
+        if not _is_database(header):
             return None
         names.append(name)
         return target if len(names) == 1 else None
 
     extract(compressed, target.parent, target_of)
     if not names:
-        raise NoDatabase(
+        raise NotADatabase(
             f"{compressed}: has no etcd database in it", hint=DamagedData.HINT
         )
     if len(names) > 1:
@@ -91,29 +91,29 @@ def unpack(compressed: Path, target: Path) -> None:
 
 
 def names_in(compressed: Path) -> Iterator[str]:
-    with _errors_of(compressed, "read"):
+    with _decompression_errors(compressed, "read"):
         for name, _ in _files_in(compressed):
             yield name
 
 
 def extract(
-    compressed: Path, folder: Path, target_of: Callable[[str, bytes], Path | None]
+    compressed: Path, directory: Path, target_of: Callable[[str, bytes], Path | None]
 ) -> None:
-    """Write each file in ``compressed`` to the new file in ``folder`` that
+    """Write each file in ``compressed`` to the new file in ``directory`` that
     ``target_of`` gives for its name and its first bytes."""
-    with _errors_of(compressed, f"decompressed into {folder}"):
+    with _decompression_errors(compressed, f"decompressed into {directory}"):
         for name, stream in _files_in(compressed):
-            start = stream.read(BBOLT_AT + len(BBOLT))
-            if target := target_of(name, start):
-                _copy(start, stream, compressed, target)
+            header = stream.read(BBOLT_MAGIC_OFFSET + len(BBOLT_MAGIC))
+            if target := target_of(name, header):
+                _copy(header, stream, compressed, target)
 
 
 @contextmanager
-def _errors_of(compressed: Path, what: str) -> Iterator[None]:
-    with file_errors(compressed, what):
+def _decompression_errors(compressed: Path, action: str) -> Iterator[None]:
+    with file_errors(compressed, action):
         try:
             yield
-        except UNREADABLE as error:
+        except DECOMPRESSION_ERRORS as error:
             raise DamagedData(
                 f"{compressed}: cannot be decompressed: {error}",
                 hint="copy it again, or decompress it yourself",
@@ -122,13 +122,13 @@ def _errors_of(compressed: Path, what: str) -> Iterator[None]:
 
 def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
     """The name and the content of each file in ``compressed``."""
-    start = _first_bytes(compressed)
-    if start.startswith(ZIP):
+    header = _first_bytes(compressed)
+    if header.startswith(ZIP_MAGIC):
         yield from _files_in_zip(compressed)
         return
-    is_gzip = start.startswith(GZIP)
+    is_gzip = header.startswith(GZIP_MAGIC)
     with gzip.open(compressed) if is_gzip else compressed.open("rb") as stream:
-        is_tar = _is_tar(stream.read(TAR_AT + len(TAR)))
+        is_tar = _is_tar(stream.read(TAR_MAGIC_OFFSET + len(TAR_MAGIC)))
         stream.seek(0)
         if not is_tar:
             yield compressed.stem, stream
@@ -152,14 +152,14 @@ def _files_in_zip(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
                 yield entry.filename, cast(BufferedIOBase, content)
 
 
-def _copy(start: bytes, rest: BufferedIOBase, compressed: Path, target: Path) -> None:
-    """Write ``start`` and ``rest`` to ``target``, but do not fill its disk.
+def _copy(header: bytes, rest: BufferedIOBase, compressed: Path, target: Path) -> None:
+    """Write ``header`` and ``rest`` to ``target``, but do not fill its disk.
 
     The bytes are counted, because the size that a compressed file states may be false.
     """
-    space = int(shutil.disk_usage(target.parent).free * USABLE)
+    space = int(shutil.disk_usage(target.parent).free * USABLE_SPACE_FRACTION)
     with create_private(target) as file:
-        size = file.write(start)
+        size = file.write(header)
         while chunk := rest.read1(CHUNK):
             size += len(chunk)
             if size > space:
@@ -172,12 +172,12 @@ def _copy(start: bytes, rest: BufferedIOBase, compressed: Path, target: Path) ->
 
 
 def _first_bytes(path: Path) -> bytes:
-    return next(read_chunks(path, TAR_AT + len(TAR)), b"")
+    return next(read_chunks(path, TAR_MAGIC_OFFSET + len(TAR_MAGIC)), b"")
 
 
-def _is_tar(start: bytes) -> bool:
-    return start.startswith(TAR, TAR_AT)
+def _is_tar(header: bytes) -> bool:
+    return header.startswith(TAR_MAGIC, TAR_MAGIC_OFFSET)
 
 
-def _is_database(start: bytes) -> bool:
-    return start.startswith(BBOLT, BBOLT_AT)
+def _is_database(header: bytes) -> bool:
+    return header.startswith(BBOLT_MAGIC, BBOLT_MAGIC_OFFSET)

@@ -17,9 +17,9 @@ from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.remote.runs.time_args import show
 
 # Two looks that lie this far apart were not made during the same write.
-APART = timedelta(seconds=2)
+MIN_SAMPLE_SPACING = timedelta(seconds=2)
 # Under load, about one look in 700 names an entry that came after its revision.
-MOST_LATE_IN_A_ROW = 3
+MAX_CONSECUTIVE_LATE = 3
 
 
 @dataclass(frozen=True)
@@ -55,33 +55,33 @@ class AuthWitness(NamedTuple):
     revision: int
 
 
-class Contradiction(Refused):
-    """The replay is not what the cluster was. It was at the point ``held``."""
+class ReplayMismatch(Refused):
+    """The replay is not what the cluster was. It was at the point ``last_good``."""
 
-    def __init__(self, what: str, held: Witness) -> None:
+    def __init__(self, message: str, last_good: Witness) -> None:
         super().__init__(
-            f"{what}; the last point that held is {held}",
+            f"{message}; the last point that held is {last_good}",
             kind="data-differs",
         )
-        self.held = held
+        self.last_good = last_good
 
 
 class Witnesses:
     """Those that a replay has yet to pass, and how far the others have agreed.
 
-    ``agreed`` is the last one whose revision the replay had. ``proven`` is the last
-    one whose keys it had, and ``proof`` says how that is known; '' for the ``start``.
+    ``agreed`` is the last one whose revision the replay had. ``verified`` is the last
+    one whose keys it had, and ``evidence`` says how that is known; '' for the ``start``.
     """
 
     def __init__(self, start: Witness) -> None:
-        self.agreed = self.proven = start
-        self.proof = ""
+        self.agreed = self.verified = start
+        self.evidence = ""
         self.has_hashes = False
-        self._looks: dict[int, list[Witness]] = {}  # by entry
+        self._samples: dict[int, list[Witness]] = {}  # by entry
         self._entries: list[int] = []
         self._hashes: list[Witness] = []
         self._auth: list[AuthWitness] = []
-        self._late = 0
+        self._consecutive_late = 0
 
     def add(self, witnesses: Iterable[Witness | AuthWitness]) -> None:
         for witness in witnesses:
@@ -92,74 +92,79 @@ class Witnesses:
                 self.has_hashes = True
                 insort(self._hashes, witness, key=_point)
             if witness.entry:
-                if witness.entry not in self._looks:
+                if witness.entry not in self._samples:
                     insort(self._entries, witness.entry)
-                self._looks.setdefault(witness.entry, []).append(witness)
+                self._samples.setdefault(witness.entry, []).append(witness)
 
     @property
     def next_entry(self) -> int | None:
         """After which the replay must be checked next."""
-        of_auth = [witness.entry for witness in self._auth[:1]]
-        return min(self._entries[:1] + of_auth, default=None)
+        auth_entries = [witness.entry for witness in self._auth[:1]]
+        return min(self._entries[:1] + auth_entries, default=None)
 
-    def next_hashed(self, after: int) -> int | None:
+    def next_hashed_revision(self, after: int) -> int | None:
         """The next revision whose hash is known."""
         return next(
-            (one.revision for one in self._hashes if one.revision > after), None
+            (witness.revision for witness in self._hashes if witness.revision > after),
+            None,
         )
 
     def exact_at(self, entry: int) -> Witness | None:
-        looks = self._looks.get(entry, [])
-        for look in looks:
-            same = [one for one in looks if one.revision == look.revision]
-            times = [one.time for one in same if one.time]
-            if look.is_exact or (times and max(times) - min(times) >= APART):
-                return look
+        samples = self._samples.get(entry, [])
+        for sample in samples:
+            same = [
+                witness for witness in samples if witness.revision == sample.revision
+            ]
+            times = [witness.time for witness in same if witness.time]
+            if sample.is_exact or (
+                times and max(times) - min(times) >= MIN_SAMPLE_SPACING
+            ):
+                return sample
         return None
 
     def check_revision(self, entry: int, revision: int) -> None:
         """The replay has ``revision`` after ``entry``."""
         exact = self.exact_at(entry)
-        looks = self._looks.get(entry, [])
+        samples = self._samples.get(entry, [])
         while self._entries and self._entries[0] <= entry:
-            del self._looks[self._entries.pop(0)]
-        agreeing = [look for look in looks if look.revision == revision]
+            del self._samples[self._entries.pop(0)]
+        agreeing = [sample for sample in samples if sample.revision == revision]
         if exact and exact.revision != revision:
-            raise self._other_revision(exact, revision)
+            raise self._revision_mismatch(exact, revision)
         if agreeing:
-            self._late = 0
+            self._consecutive_late = 0
             self.agreed = _latest([self.agreed, *agreeing])
-            if revision == self.proven.revision:  # no key has changed since then
-                self.proven = self.agreed
-        elif looks and looks[0].revision < revision:
-            self._late += 1
-            if self._late > MOST_LATE_IN_A_ROW:
-                raise self._other_revision(looks[0], revision)
+            if revision == self.verified.revision:  # no key has changed since then
+                self.verified = self.agreed
+        elif samples and samples[0].revision < revision:
+            self._consecutive_late += 1
+            if self._consecutive_late > MAX_CONSECUTIVE_LATE:
+                raise self._revision_mismatch(samples[0], revision)
 
     def check_hash(
-        self, revision: int, compacted: int, hash_: Callable[[], int | None]
+        self, revision: int, compacted: int, compute_hash: Callable[[], int | None]
     ) -> None:
-        """``hash_`` gives that of the replay, or None if it cannot be compared."""
-        now = revision, compacted
+        """``compute_hash`` gives that of the replay, or None if it cannot be compared."""
+        point = revision, compacted
         due = []
-        while self._hashes and _point(self._hashes[0]) <= now:
+        while self._hashes and _point(self._hashes[0]) <= point:
             due.append(self._hashes.pop(0))
-        due = [witness for witness in due if _point(witness) == now]
-        own = hash_() if due else None
-        if own is None:
+        due = [witness for witness in due if _point(witness) == point]
+        actual = compute_hash() if due else None
+        if actual is None:
             return
         # If members have said different things, one of them is damaged, not the WAL.
-        agreeing = [witness for witness in due if witness.hash == own]
+        agreeing = [witness for witness in due if witness.hash == actual]
         if not agreeing:
-            raise Contradiction(
+            raise ReplayMismatch(
                 f"the WAL leads to other keys than the cluster had at {due[0]}: their"
-                f" HashKV is {own}, not {due[0].hash}",
-                self.proven,
+                f" HashKV is {actual}, not {due[0].hash}",
+                self.verified,
             )
-        self.prove(_latest(agreeing), "the cluster's own HashKV")
+        self.mark_verified(_latest(agreeing), "the cluster's own HashKV")
 
-    def check_auth_revision(self, entry: int, own: int, in_requests: int) -> None:
-        """The replay has the auth revision ``own`` after ``entry``; 0 if not known.
+    def check_auth_revision(self, entry: int, actual: int, in_requests: int) -> None:
+        """The replay has the auth revision ``actual`` after ``entry``; 0 if not known.
 
         ``in_requests``: the highest one in a request so far. A lower one proves
         nothing, because a request may have been on its way while a user was changed.
@@ -169,34 +174,34 @@ class Witnesses:
             witness = self._auth.pop(0)
             if witness.entry == entry:
                 recorded.append(witness.revision)
-        expected = recorded or [max(own, in_requests)]
-        if own and own not in expected:
-            raise Contradiction(
+        expected = recorded or [max(actual, in_requests)]
+        if actual and actual not in expected:
+            raise ReplayMismatch(
                 "the WAL leads to other users or roles than the cluster had: their auth"
-                f" revision is {own}, not {expected[0]}",
+                f" revision is {actual}, not {expected[0]}",
                 self.agreed,
             )
 
-    def prove(self, witness: Witness, proof: str) -> None:
-        self.agreed = self.proven = _latest([self.agreed, witness])
-        self.proof = proof
+    def mark_verified(self, witness: Witness, evidence: str) -> None:
+        self.agreed = self.verified = _latest([self.agreed, witness])
+        self.evidence = evidence
 
     def verdict(self, revision: int, time_of: Callable[[int], datetime | None]) -> str:
         """What has confirmed the cluster at ``revision``, in one line."""
-        last = self.proven
-        proven = Witness(last.time or time_of(last.revision), last.revision)
-        confirmed = f"confirmed by {self.proof or 'the backup'} up to {proven}"
-        if proven.revision >= revision:
+        last = self.verified
+        verified = Witness(last.time or time_of(last.revision), last.revision)
+        confirmed = f"confirmed by {self.evidence or 'the backup'} up to {verified}"
+        if verified.revision >= revision:
             return confirmed
         rest = "nothing is recorded to check the later writes with"
-        if self.agreed.revision > proven.revision:
+        if self.agreed.revision > verified.revision:
             rest = f"after that, only the revisions were checked, up to {self.agreed}"
-        if self.proof:
+        if self.evidence:
             return f"{confirmed}; {rest}"
-        return f"the keys are unconfirmed beyond {proven}; {rest}"
+        return f"the keys are unconfirmed beyond {verified}; {rest}"
 
-    def _other_revision(self, witness: Witness, revision: int) -> Contradiction:
-        return Contradiction(
+    def _revision_mismatch(self, witness: Witness, revision: int) -> ReplayMismatch:
+        return ReplayMismatch(
             f"the WAL leads to revision {revision} at entry {witness.entry}, where the"
             f" cluster had {witness}",
             self.agreed,
@@ -208,7 +213,7 @@ def _point(witness: Witness) -> tuple[int, int]:
 
 
 def _latest(witnesses: list[Witness]) -> Witness:
-    def age(witness: Witness) -> tuple[int, float]:
+    def sort_key(witness: Witness) -> tuple[int, float]:
         return witness.revision, witness.time.timestamp() if witness.time else 0
 
-    return max(witnesses, key=age)
+    return max(witnesses, key=sort_key)

@@ -13,10 +13,10 @@ from etcdops.atomic_file import file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 
-WORKSPACE = ".work-"
+WORKSPACE_PREFIX = ".work-"
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 
-BESIDE_CONFIG = ".etcdops/work"
+PROJECT_WORK_DIR = ".etcdops/work"
 
 _in_use: set[Path] = set()  # the workspaces of this process
 
@@ -28,84 +28,84 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
     If backups are encrypted, others may read that disk, or it is a synced folder. Then
     it is beside config.yaml.
     """
-    folder = config.resolve(config.backup.dir)
+    directory = config.resolve(config.backup.dir)
     if config.backup.age:
         # a plain snapshot of a run that was killed before backup.age was set
         with suppress(OSError):
-            _delete_unused(folder)
-        folder = config.resolve(BESIDE_CONFIG)
-    return workspace(folder)
+            _delete_unused(directory)
+        directory = config.resolve(PROJECT_WORK_DIR)
+    return workspace(directory)
 
 
 @contextmanager
-def roomiest_workspace(config: Config) -> Iterator[Path]:
+def workspace_with_fallback(config: Config) -> Iterator[Path]:
     """``workspace_for``, or one beside config.yaml if the disk of the backups is away,
     read-only or fuller. None of that may stop a restore."""
-    beside_config = config.resolve(BESIDE_CONFIG)
+    project_work_dir = config.resolve(PROJECT_WORK_DIR)
     with ExitStack() as stack:
         try:
             config.resolve(config.backup.dir).stat()  # only a backup may create it
             work = stack.enter_context(workspace_for(config))
         except (OpsError, OSError):
-            work = stack.enter_context(workspace(beside_config))
+            work = stack.enter_context(workspace(project_work_dir))
         with suppress(OpsError, OSError):
-            if _has_more_room(config.resolve("."), work):
-                work = stack.enter_context(workspace(beside_config))
+            if _has_more_space(config.resolve("."), work):
+                work = stack.enter_context(workspace(project_work_dir))
         yield work
 
 
-def _has_more_room(folder: Path, other: Path) -> bool:
-    is_same_disk = folder.stat().st_dev == other.stat().st_dev
+def _has_more_space(directory: Path, other: Path) -> bool:
+    is_same_disk = directory.stat().st_dev == other.stat().st_dev
     return not is_same_disk and (
-        shutil.disk_usage(folder).free > shutil.disk_usage(other).free
+        shutil.disk_usage(directory).free > shutil.disk_usage(other).free
     )
 
 
 @contextmanager
-def workspace(folder: Path) -> Iterator[Path]:
-    """A private folder in ``folder`` for one run, deleted afterwards.
+def workspace(directory: Path) -> Iterator[Path]:
+    """A private folder in ``directory`` for one run, deleted afterwards.
 
     Those of killed runs are deleted now.
     """
-    atomic_file.secret_folder(folder)
-    _delete_unused(folder)
+    atomic_file.create_secret_dir(directory)
+    _delete_unused(directory)
     with ExitStack() as lock:
-        own = _new_folder(folder, lock)
-        _in_use.add(own)
+        path = _create_locked_dir(directory, lock)
+        _in_use.add(path)
         try:
-            yield own
+            yield path
         finally:
-            shutil.rmtree(own, ignore_errors=True)
-            _in_use.discard(own)
+            shutil.rmtree(path, ignore_errors=True)
+            _in_use.discard(path)
 
 
 def delete_own_workspaces() -> None:
     """For a process that ends while another of its threads is making a backup."""
-    for own in list(_in_use):
-        shutil.rmtree(own, ignore_errors=True)
+    for path in list(_in_use):
+        shutil.rmtree(path, ignore_errors=True)
 
 
-def _delete_unused(folder: Path) -> None:
-    for old in folder.glob(f"{WORKSPACE}*"):
+def _delete_unused(directory: Path) -> None:
+    for old in directory.glob(f"{WORKSPACE_PREFIX}*"):
         # a run that is alive holds the lock
         with suppress(OpsError), atomic_file.locked(old, 0):
             shutil.rmtree(old, ignore_errors=True)
 
 
-def _new_folder(folder: Path, lock: ExitStack) -> Path:
-    """A new private folder in ``folder``, locked until ``lock`` is closed.
+def _create_locked_dir(directory: Path, lock: ExitStack) -> Path:
+    """A new private folder in ``directory``, locked until ``lock`` is closed.
 
     Until it is locked, another run may take it for one of a killed run and delete it.
     Then the next one is tried.
     """
     while True:
-        with file_errors(folder):
-            own = Path(tempfile.mkdtemp(prefix=WORKSPACE, dir=folder))
+        with file_errors(directory):
+            path = Path(tempfile.mkdtemp(prefix=WORKSPACE_PREFIX, dir=directory))
         try:
-            lock.enter_context(atomic_file.locked(own, LOCK_TIMEOUT))
+            lock.enter_context(atomic_file.locked(path, LOCK_TIMEOUT))
         except OpsError:
-            if own.exists():
-                own.rmdir()
+            if path.exists():
+                path.rmdir()
                 raise
-        if own.exists():
-            return own
+        if path.exists():
+            return path

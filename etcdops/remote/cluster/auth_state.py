@@ -46,7 +46,7 @@ def is_on(run: Run) -> bool:
     return any(state.on for state in read_states(run).values())
 
 
-def seems_on(run: Run) -> bool:
+def is_known_to_be_on(run: Run) -> bool:
     """``is_on`` for a restore, which goes on if a member does not tell."""
     with suppress(OpsError):
         return is_on(run)

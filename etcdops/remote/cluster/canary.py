@@ -20,14 +20,16 @@ from typing import Any, Self
 from etcdops import host_scripts
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import by_line
+from etcdops.remote.ssh import line_splitter
 
 PREFIX = "/etcdops/canary/"
 # Seconds between two writes. With the time that etcdctl needs to start, there are about
 # ten writes a second.
 PAUSE = 0.05
-FIRST_WRITE = 12.0  # seconds within which the first write must succeed
-LAST_WRITE = 30.0  # seconds that the last write and the deletion of the key may take
+FIRST_WRITE_TIMEOUT = 12.0  # seconds within which the first write must succeed
+LAST_WRITE_TIMEOUT = (
+    30.0  # seconds that the last write and the deletion of the key may take
+)
 LOCK_GAP = 10.0  # seconds after which Patroni gives up its lock: its retry_timeout
 DAY = 86400.0  # seconds
 # Seconds after which a lock is lost that nobody renews. This is Patroni's default, and
@@ -35,7 +37,7 @@ DAY = 86400.0  # seconds
 LOCK_TTL = 30.0
 # The script reads the time from /proc/uptime, because that starts no process. There a
 # second has so many ticks.
-TICKS = 100
+TICKS_PER_SECOND = 100
 
 
 class Canary:
@@ -48,27 +50,27 @@ class Canary:
         self._schemes = schemes
         self._switched = threading.Event()
         self._stop = threading.Event()
-        self._first = threading.Event()
+        self._first_write = threading.Event()
         # One list for each host that it has written from. They only grow, so they can
         # be read while it writes.
         self._writes: list[list[Write]] = []
         self._lost = 0
         self._acknowledged = 0  # writes since its present key was created
-        self._lock_trouble = LockTrouble()  # the worst
+        self._worst_renewal_failure = LeaseRenewalFailure()  # the worst
         self._unwatched = 0.0  # seconds in which no host wrote
         # when the last write was acknowledged, by the clock of the control machine
-        self._heard = 0.0
-        self._trouble = ""
+        self._last_acknowledged_at = 0.0
+        self._last_error = ""
         self._thread = threading.Thread(target=self._write, name="canary", daemon=True)
 
     def start(self) -> None:
         """``Refused`` unless a write succeeds."""
         self._thread.start()
-        if not self._first.wait(FIRST_WRITE):
+        if not self._first_write.wait(FIRST_WRITE_TIMEOUT):
             self.stop()
             raise Refused(
                 "no member was restarted: the canary cannot write"
-                f" ({self._trouble or 'no answer'})",
+                f" ({self._last_error or 'no answer'})",
                 hint=(
                     "`inv status`; or run it without the canary: leave out --canary,"
                     " or add --no-canary"
@@ -80,21 +82,23 @@ class Canary:
         """``Unhealthy`` if writes have waited for longer than ``--max-gap``, or Patroni
         would lose its lock."""
         is_writing = bool(self._writes[-1])  # from the present host
-        report = self.report(time.monotonic() - self._heard if is_writing else 0.0)
+        report = self.report(
+            time.monotonic() - self._last_acknowledged_at if is_writing else 0.0
+        )
         if report.gap > self._run.max_gap:
-            what = (
+            problem = (
                 f"writes waited {report.gap:.1f} s, longer than"
                 f" --max-gap={self._run.max_gap:g} ({report})"
             )
         elif report.lock.seconds > min(self._run.max_gap, LOCK_GAP):
-            what = (
+            problem = (
                 f"{report.lock}, and Patroni would lose that of its PostgreSQL"
                 " primary, too"
             )
         else:
             return
         raise Unhealthy(
-            f"stopped: {what}",
+            f"stopped: {problem}",
             hint=(
                 "find the cause in the members' journals, or with `inv status`; then"
                 f" `{self._run.command}`"
@@ -104,7 +108,7 @@ class Canary:
     def stop(self) -> None:
         """Wait for the last write, and for the deletion of the key."""
         self._stop.set()
-        self._thread.join(LAST_WRITE)
+        self._thread.join(LAST_WRITE_TIMEOUT)
 
     def switch_scheme(self) -> None:
         """Use the second scheme from now on, as an operator's clients do once all
@@ -118,40 +122,44 @@ class Canary:
             CanaryReport.of(self._writes, silence),
             lost=self._lost,
             unwatched=self._unwatched,
-            lock=self._lock_trouble,
+            lock=self._worst_renewal_failure,
         )
 
     def _write(self) -> None:
-        usual = "https" if self._run.config.cluster.tls else "http"
-        now, later = map(self._endpoints, self._schemes or (usual, usual))
+        default_scheme = "https" if self._run.config.cluster.tls else "http"
+        initial_endpoints, final_endpoints = map(
+            self._endpoints, self._schemes or (default_scheme, default_scheme)
+        )
         # written from hosts that were lost; the script deletes them as well
         keys: list[str] = []
         while not self._stop.is_set():
             for name in self._run.names:
-                self.begin_host()
+                self.start_next_host()
                 key = f"{PREFIX}{secrets.token_hex(8)}"
                 try:
                     self._run.fleet[name].run_with_credentials(
                         host_scripts.CANARY,
-                        later if self._switched.is_set() else now,
+                        final_endpoints
+                        if self._switched.is_set()
+                        else initial_endpoints,
                         key,
                         str(PAUSE),
-                        later,
+                        final_endpoints,
                         *keys[-10:],
                         stdin=self._stdin(),
-                        relay=(by_line(self.read), lambda stderr: None),
+                        relay=(line_splitter(self.read), lambda stderr: None),
                         timeout=DAY,
                         check=False,
                     )
                 except OpsError as error:
-                    self._trouble = str(error)
+                    self._last_error = str(error)
                 keys.append(key)
                 if self._stop.wait(PAUSE):
                     return
 
     def _endpoints(self, scheme: str) -> str:
         return ",".join(
-            member.for_clients.url(scheme) for member in self._run.config.members
+            member.client_endpoint.url(scheme) for member in self._run.config.members
         )
 
     def _stdin(self) -> Iterator[bytes]:
@@ -160,7 +168,7 @@ class Canary:
         while not self._stop.wait(0.2):
             yield b"over\n" if self._switched.is_set() else b""
 
-    def begin_host(self) -> None:
+    def start_next_host(self) -> None:
         """The next output comes from another host."""
         self._writes.append([])
         self._acknowledged = 0
@@ -170,13 +178,19 @@ class Canary:
         match line.split("\t"):
             case ["ok" | "failed" as outcome, at, took, tries, why]:
                 acknowledged = outcome == "ok"
-                seconds = int(took) / TICKS
+                seconds = int(took) / TICKS_PER_SECOND
                 self._add(
-                    Write(acknowledged, int(at) / TICKS, seconds, int(tries), why)
+                    Write(
+                        acknowledged,
+                        int(at) / TICKS_PER_SECOND,
+                        seconds,
+                        int(tries),
+                        why,
+                    )
                 )
             case ["lock", ticks, why]:
-                trouble = LockTrouble(int(ticks) / TICKS, why)
-                self._lock_trouble = max(self._lock_trouble, trouble)
+                failure = LeaseRenewalFailure(int(ticks) / TICKS_PER_SECOND, why)
+                self._worst_renewal_failure = max(self._worst_renewal_failure, failure)
             case ["expired"]:
                 self._acknowledged = 0
             case ["version", number]:
@@ -186,15 +200,15 @@ class Canary:
 
     def _add(self, write: Write) -> None:
         now = time.monotonic()
-        if self._heard and not self._writes[-1]:
-            self._unwatched += max(0.0, now - write.took - self._heard)
+        if self._last_acknowledged_at and not self._writes[-1]:
+            self._unwatched += max(0.0, now - write.took - self._last_acknowledged_at)
         self._writes[-1].append(write)
         if write.acknowledged:
             self._acknowledged += 1
-            self._heard = now
-            self._first.set()
+            self._last_acknowledged_at = now
+            self._first_write.set()
         elif write.why:
-            self._trouble = write.why
+            self._last_error = write.why
 
 
 @contextmanager
@@ -212,12 +226,12 @@ def running_canary(
         return
     canary = Canary(run, schemes)
     canary.start()
-    before = run.check_canary
+    previous_check = run.check_canary
     run.check_canary = canary.check
     try:
         yield canary
     finally:
-        run.check_canary = before
+        run.check_canary = previous_check
         canary.stop()
         run.canary_report = canary.report().document
         run.ui.line(f"canary: {canary.report()}")
@@ -244,7 +258,7 @@ class Write:
 
 
 @dataclass(frozen=True, order=True)
-class LockTrouble:
+class LeaseRenewalFailure:
     """The canary could not renew the lease of its key for ``seconds``, as applications
     do with their locks."""
 
@@ -276,7 +290,7 @@ class CanaryReport:
     p99: float
     unwatched: float = 0.0
     why: str = ""
-    lock: LockTrouble = LockTrouble()
+    lock: LeaseRenewalFailure = LeaseRenewalFailure()
 
     @classmethod
     def of(cls, by_host: Sequence[Sequence[Write]], silence: float = 0.0) -> Self:
@@ -286,7 +300,7 @@ class CanaryReport:
         A gap is measured between writes from the same host only: the clocks of two
         hosts cannot be compared.
         """
-        writes = [write for of_host in by_host for write in of_host]
+        writes = [write for host_writes in by_host for write in host_writes]
         acknowledged = [write for write in writes if write.acknowledged]
         times = sorted(write.took for write in acknowledged)
         return cls(

@@ -33,7 +33,7 @@ def for_new_cluster(run: Run, facts: Iterable[HostFacts]) -> list[Step]:
     """Before a cluster is made anew on the hosts ``facts``: no other host gets into it,
     and each of them has certificates."""
     lost = revoke_member.lost_hosts(run, facts)
-    return [revoke_member.revocation_of(run, lost), step(run, without=lost)]
+    return [revoke_member.revocation_step(run, lost), step(run, without=lost)]
 
 
 def step(
@@ -87,12 +87,12 @@ def issue(
     if not run.config.cluster.tls:
         return False
     items = update_all(run, facts.values(), is_new=is_new)
-    revoke_member.note_other_copies(run, facts.values())
-    made = [item for item in items if item.action != "keep"]
-    if made:
+    revoke_member.record_other_copies(run, facts.values())
+    changed = [item for item in items if item.action != "keep"]
+    if changed:
         run.ui.step(f"Issue certificates in {run.config.pki.dir}")
-        show_progress(run, made)
-    return bool(made)
+        show_progress(run, changed)
+    return bool(changed)
 
 
 def update_all(

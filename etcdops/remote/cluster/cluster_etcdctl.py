@@ -12,10 +12,10 @@ from typing import Any
 from etcdops import host_scripts
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed, Host
+from etcdops.remote.ssh import CommandResult, Host
 
 # client.sh knows where an adopted host has its etcdctl. Since 3.6
 # etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
@@ -32,13 +32,13 @@ case "$value $* " in
 esac
 """)
 ONCE = SCRIPT.then('exec etcdctl $SECURE "$@"')
-LASTING = SCRIPT.then('while_connected etcdctl $SECURE "$@"')
+LONG_RUNNING = SCRIPT.then('while_connected etcdctl $SECURE "$@"')
 # Succeeds if the host's member can commit. One that is cut off from the others would
 # never finish a write, and etcdctl would wait for one that does not run.
 CAN_COMMIT = """
 [ "$pid" != 0 ] && client --command-timeout=2s endpoint health >/dev/null 2>&1
 """
-PATIENCE = 0.5  # seconds
+STAGGER_DELAY = 0.5  # seconds
 
 
 def choose_host(run: Run, probe: str = ":") -> str:
@@ -51,38 +51,40 @@ def choose_host(run: Run, probe: str = ":") -> str:
     names = sorted(run.names, key=lambda name: not run.fleet[name].is_connected)
     succeeded = threading.Event()
 
-    def ask(host: Host) -> Completed | None:
-        if succeeded.wait(names.index(host.name) * PATIENCE):
+    def try_host(host: Host) -> CommandResult | None:
+        if succeeded.wait(names.index(host.name) * STAGGER_DELAY):
             return None
-        done = host.run_with_credentials(probe, check=False)
-        if done.rc == 0:
+        result = host.run_with_credentials(probe, check=False)
+        if result.rc == 0:
             succeeded.set()
-        return done
+        return result
 
     answers = run.fleet.try_all(
-        ask, names, enough=lambda done: isinstance(done, Completed) and done.rc == 0
+        try_host,
+        names,
+        stop_when=lambda result: isinstance(result, CommandResult) and result.rc == 0,
     )
-    reached = {name: done.rc for name, done in answers.items() if done}
+    reached = {name: result.rc for name, result in answers.items() if result}
     if not reached:
         answers.raise_errors()
     name = min(reached, key=lambda name: reached[name] != 0)
     if reached[name]:
         health_gate.require_quorum(run)
         if answers.errors:
-            _require_answer(run, name, list(answers.errors))
+            _require_response(run, name, list(answers.errors))
     return name
 
 
-def _require_answer(run: Run, name: str, away: list[str]) -> None:
+def _require_response(run: Run, name: str, unreachable: list[str]) -> None:
     """``OpsError`` if no member answers a read from the host ``name``.
 
-    The members on hosts that are ``away`` for SSH may still be a quorum. If they are
+    The members on hosts that are ``unreachable`` for SSH may still be a quorum. If they are
     not, `etcdctl txn` would wait for ever; `etcdctl get` ends after five seconds.
     """
-    done = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
-    if done.rc and "context deadline exceeded" in done.stderr:
+    result = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
+    if result.rc and "context deadline exceeded" in result.stderr:
         raise OpsError(
-            f"no quorum: no member answers a read from {name}, and {', '.join(away)}"
+            f"no quorum: no member answers a read from {name}, and {', '.join(unreachable)}"
             " cannot be reached",
             hint="`inv status`; docs/night.md says what to do",
         )
@@ -91,24 +93,24 @@ def _require_answer(run: Run, name: str, away: list[str]) -> None:
 def run_etcdctl(
     run: Run,
     name: str,
-    words: list[str],
+    args: list[str],
     stdin: bytes | Iterable[bytes] = b"",
-    script: ShellProgram = ONCE,
-    **how: Any,
-) -> Completed:
+    script: HostScript = ONCE,
+    **options: Any,
+) -> CommandResult:
     """Run etcdctl on host ``name``, with the endpoints of the whole cluster.
 
     If it fails there, no other host is tried, because it may have changed something
     already.
     """
-    flags = {word.partition("=")[0] for word in words}
+    flags = {word.partition("=")[0] for word in args}
     if "--endpoints" not in flags:
-        words = [f"--endpoints={','.join(run.config.client_urls)}", *words]
+        args = [f"--endpoints={','.join(run.config.client_urls)}", *args]
     user = Credentials() if "--user" in flags else run.credentials
 
-    def work(host: Host) -> Completed:
+    def work(host: Host) -> CommandResult:
         return host.run_with_credentials(
-            script, *words, user=user, stdin=stdin, check=False, **how
+            script, *args, user=user, stdin=stdin, check=False, **options
         )
 
     return run.fleet.on(name, work)

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from etcdops.errors import Reason, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import parse_hashkv
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum, statuses_of
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host, seconds_for
+from etcdops.remote.ssh import Host, timeout_for_size
 
 DIFFERS_HINT = "change nothing yet; see docs/night.md#check-data"
 SCRIPT = r"""
@@ -55,18 +55,18 @@ class MemberData:
     compact_revision: int | None = None
 
 
-DataByMember = Answers[MemberData]
+DataByMember = HostResults[MemberData]
 
 
-def ask(host: Host, revision: int, size: int) -> MemberData:
+def query_member_data(host: Host, revision: int, size: int) -> MemberData:
     """Ask the member on ``host`` what it holds at ``revision``. ``size``: of its
     database.
 
     Works without a quorum.
     """
-    extra = seconds_for(size)
-    words = str(revision), str(extra)
-    return parse(run_client(host, SCRIPT, *words, timeout=2 * (60 + extra)))
+    extra = timeout_for_size(size)
+    args = str(revision), str(extra)
+    return parse(run_client(host, SCRIPT, *args, timeout=2 * (60 + extra)))
 
 
 def parse(text: str) -> MemberData:
@@ -126,9 +126,13 @@ def compare(by_member: DataByMember, revision: int) -> Comparison:
         name: data.hash for name, data in by_member.items() if data.hash is not None
     }
     groups = Counter(hashes.values())
-    most = max(groups.values(), default=0)
-    agree = len(groups) == 1 or most >= quorum(len(by_member.names))
-    good = tuple(name for name in hashes if agree and groups[hashes[name]] == most)
+    largest_group = max(groups.values(), default=0)
+    has_agreement = len(groups) == 1 or largest_group >= quorum(len(by_member.names))
+    good = tuple(
+        name
+        for name in hashes
+        if has_agreement and groups[hashes[name]] == largest_group
+    )
     return Comparison(
         revision,
         good,
@@ -155,25 +159,25 @@ def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
     they have answered a moment ago.
     """
     if known:
-        data = _ask_all(run, known)
+        data = _query_all(run, known)
         if len(data.compacted) == 1 and None not in data.compacted:
             return data.revision, data.by_member
 
-    def look() -> DataAtRevision:
-        views = ask_members(run, queries="status members")
-        return _ask_all(run, views)
+    def poll() -> DataAtRevision:
+        views = query_members(run, queries="status members")
+        return _query_all(run, views)
 
-    waits = Reason("the members are compacted to different revisions")
+    wait_reason = Reason("the members are compacted to different revisions")
     data = health_gate.wait_until(
         run,
-        look,
-        lambda data: [waits] if len(data.compacted) > 1 else [],
-        enough=lambda data: len(data.compacted - {None}) <= 1,
+        poll,
+        lambda data: [wait_reason] if len(data.compacted) > 1 else [],
+        accept_on_timeout=lambda data: len(data.compacted - {None}) <= 1,
     )
     return data.revision, data.by_member
 
 
-def _ask_all(run: Run, views: Views) -> DataAtRevision:
+def _query_all(run: Run, views: Views) -> DataAtRevision:
     """What the members hold at the newest revision that is in all ``views``."""
     statuses = statuses_of(views)
     if not statuses:
@@ -182,10 +186,11 @@ def _ask_all(run: Run, views: Views) -> DataAtRevision:
         raise Unhealthy("no member reports its revision", hint="`inv status`")
     revision = min(status.revision for status in statuses.values())
     answers = run.fleet.try_all(
-        lambda host: ask(host, revision, statuses[host.name].db_size), statuses
+        lambda host: query_member_data(host, revision, statuses[host.name].db_size),
+        statuses,
     )
     errors = views.errors | answers.errors
-    by_member = Answers(
+    by_member = HostResults(
         {
             name: errors.get(name) or answers.get(name, MemberData())
             for name in views.names
@@ -195,7 +200,7 @@ def _ask_all(run: Run, views: Views) -> DataAtRevision:
     return DataAtRevision(revision, by_member, compacted)
 
 
-def check_same(run: Run, views: Views) -> None:
+def require_same_data(run: Run, views: Views) -> None:
     """``Unhealthy`` if members hold different data.
 
     Nothing is compared while the members run different releases: before 3.4.33 and

@@ -10,68 +10,70 @@ from collections.abc import Collection
 from typing import Any
 
 from etcdops.errors import Refused, Unreachable
-from etcdops.formats.etcd.quorum_and_leader import may_stop_one, quorum
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.quorum_and_leader import can_stop_one, quorum
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
 
 
-def require_others(run: Run, answers: Answers[Any], *, restarts: bool = False) -> None:
+def require_others(
+    run: Run, answers: HostResults[Any], *, restarts: bool = False
+) -> None:
     """``HostsFailed`` if a host did not answer, with what is possible without it.
 
     Call this before the first change. ``restarts``: the task restarts every member.
     """
-    away = [
+    unreachable = [
         name for name, error in answers.errors.items() if isinstance(error, Unreachable)
     ]
-    if len(away) < len(answers.errors) or not answers:
+    if len(unreachable) < len(answers.errors) or not answers:
         answers.raise_errors()
     voters = len(run.config.names)
-    names = ",".join([*run.left_out, *away])
-    way = f"to leave it out until it is back: `{run.command} --without={names}`"
+    names = ",".join([*run.excluded, *unreachable])
+    hint = f"to leave it out until it is back: `{run.command} --without={names}`"
     if run.without is None:
-        way = (
+        hint = (
             "this needs all hosts: bring it back, or, if it is lost for good:"
             f" `inv replace-member {names}`"
         )
-    elif restarts and not may_stop_one(voters, len(answers)):
-        way = (
+    elif restarts and not can_stop_one(voters, len(answers)):
+        hint = (
             f"{quorum(voters)} of {voters} members must always run, so none can be"
             " restarted until it is back"
         )
     elif len(answers) < quorum(voters):
-        way = "too few hosts answer to go on without them"
+        hint = "too few hosts answer to go on without them"
     answers.raise_errors(
-        f"no host was changed; {way}; if its address is wrong, correct {run.path}"
+        f"no host was changed; {hint}; if its address is wrong, correct {run.path}"
     )
 
 
 def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
     """``Refused`` if a run ``--without`` some hosts would begin a cluster, or stop it
     by a ``restart``."""
-    if not run.left_out:
+    if not run.excluded:
         return
-    away = ", ".join(run.left_out)
+    excluded_names = ", ".join(run.excluded)
     voters = len(run.config.names)
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
-            f"a new cluster needs all of its hosts, also {away}",
-            hint=f"take {away} out of {run.path.name}, and use add-member later",
+            f"a new cluster needs all of its hosts, also {excluded_names}",
+            hint=f"take {excluded_names} out of {run.path.name}, and use add-member later",
             kind="all-hosts-needed",
         )
     running = sum(fact.view.has_quorum for fact in facts.values())
-    if restart and not may_stop_one(voters, running):
+    if restart and not can_stop_one(voters, running):
         raise Refused(
-            f"{', '.join(restart)} must be restarted, but without {away} only"
+            f"{', '.join(restart)} must be restarted, but without {excluded_names} only"
             f" {running} of {voters} members run, and {quorum(voters)} must always run",
-            hint=f"bring {away} back, then the same command without --without",
+            hint=f"bring {excluded_names} back, then the same command without --without",
             kind="would-lose-quorum",
         )
 
 
-def remind(run: Run) -> None:
+def report_excluded(run: Run) -> None:
     """Say at the end what is left to do."""
-    if run.left_out:
+    if run.excluded:
         run.ui.line(
-            f"left out: {', '.join(run.left_out)}; when it is back: `inv deploy`"
+            f"left out: {', '.join(run.excluded)}; when it is back: `inv deploy`"
         )

@@ -30,13 +30,13 @@ HTTP1_REQUEST = b"GET /version HTTP/1.0\r\n\r\n"
 # machine may be wrong, and what a port must show is known from pki.dir.
 IGNORE_DATES = 0x200000
 
-HUNG_UP = "it closed the connection"
+CONNECTION_CLOSED = "it closed the connection"
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Served:
+class HandshakeResult:
     """The certificate (PEM) of a port, or the ``trouble`` if it has none.
 
     ``unseen``: why the port could not be tested. ``refusal``: how etcd has rejected our
@@ -51,7 +51,7 @@ class Served:
 
 def check_access(
     host: Host, at: HostPort, pair: Path, trust: str = "", *, as_peer: bool = False
-) -> Served:
+) -> HandshakeResult:
     """The certificate of a port, and whether etcd accepts ours. ``pair``: as for
     ``client_context``.
 
@@ -69,9 +69,9 @@ def check_access(
 
 
 def request(
-    host: Host, at: HostPort, pair: Path | None, trust: str | None, question: bytes
+    host: Host, at: HostPort, pair: Path | None, trust: str | None, payload: bytes
 ) -> bytes:
-    """The answer to ``question``, an HTTP/1 request; b'' if there is none.
+    """The answer to ``payload``, an HTTP/1 request; b'' if there is none.
 
     In plain http without a ``pair``. ``trust``: as for ``client_context``.
 
@@ -79,12 +79,12 @@ def request(
     """
     context = client_context(pair, trust) if pair else None
     try:
-        with open_stream(host, at) as opened:
+        with open_stream(host, at) as stream:
             if context:
-                return _Tls(opened, context, None).ask(question)
-            opened.sendall(question)
+                return _Tls(stream, context, None).exchange(payload)
+            stream.sendall(payload)
             # one read is enough: the peer port may take 5 s to close
-            return opened.recv(65536)
+            return stream.recv(65536)
     except NoForwarding:
         raise
     except (HostError, EOFError, OSError):
@@ -127,38 +127,38 @@ def client_context(pair: Path, trust: str | None = None) -> ssl.SSLContext:
 
 def try_connection(
     host: Host, at: HostPort, context: ssl.SSLContext, hello: bytes = b""
-) -> Served:
+) -> HandshakeResult:
     """``hello``: what to send after the handshake, to see whether etcd answers; b'' to
     send nothing."""
-    shown = ""
+    certificate_pem = ""
     try:
-        with open_stream(host, at) as opened:
-            tls = _Tls(opened, context, at.host if context.check_hostname else None)
-            shown = ssl.DER_cert_to_PEM_cert(
+        with open_stream(host, at) as stream:
+            tls = _Tls(stream, context, at.host if context.check_hostname else None)
+            certificate_pem = ssl.DER_cert_to_PEM_cert(
                 tls.object.getpeercert(binary_form=True) or b""
             )
             # In TLS 1.3 the server checks our certificate only after our handshake. If
             # the address of a peer is wrong, etcd closes the connection without an
             # alert. So a request must be answered.
-            if hello and not tls.ask(hello):
-                return Served(shown, refusal=HUNG_UP)
-            return Served(shown)
+            if hello and not tls.exchange(hello):
+                return HandshakeResult(certificate_pem, refusal=CONNECTION_CLOSED)
+            return HandshakeResult(certificate_pem)
     except NoForwarding as error:
-        return Served(unseen=error.message)
+        return HandshakeResult(unseen=error.message)
     except ssl.SSLError as error:
         alert = (error.reason or "").partition("_ALERT_")[2]
         if alert:
-            said = alert.lower().replace("_", " ")
-            return Served(
-                shown,
-                "" if shown else f"it refused the connection: {said}",
-                refusal=said,
+            alert_text = alert.lower().replace("_", " ")
+            return HandshakeResult(
+                certificate_pem,
+                "" if certificate_pem else f"it refused the connection: {alert_text}",
+                refusal=alert_text,
             )
-        return Served(shown, describe_error(error))
+        return HandshakeResult(certificate_pem, describe_error(error))
     except (HostError, EOFError, OSError) as error:
-        if shown and not isinstance(error, TimeoutError):
-            return Served(shown, refusal=HUNG_UP)
-        return Served(shown, describe_error(error))
+        if certificate_pem and not isinstance(error, TimeoutError):
+            return HandshakeResult(certificate_pem, refusal=CONNECTION_CLOSED)
+        return HandshakeResult(certificate_pem, describe_error(error))
 
 
 class _Tls:
@@ -173,25 +173,27 @@ class _Tls:
         self.object = context.wrap_bio(
             self._incoming, self._outgoing, server_hostname=name
         )
-        self._step(self.object.do_handshake)
+        self._pump(self.object.do_handshake)
 
-    def ask(self, question: bytes) -> bytes:
-        """Send ``question``, and return the beginning of the answer."""
-        self._step(lambda: self.object.write(question))
-        return self._step(lambda: self.object.read(65536))
+    def exchange(self, payload: bytes) -> bytes:
+        """Send ``payload``, and return the beginning of the answer."""
+        self._pump(lambda: self.object.write(payload))
+        return self._pump(lambda: self.object.read(65536))
 
-    def _step(self, work: Callable[[], T]) -> T:
+    def _pump(self, work: Callable[[], T]) -> T:
         """Do ``work``, and exchange bytes until it is done; ``EOFError`` if the server
         closes the connection."""
         while True:
             try:
-                done = work()
+                result = work()
             except ssl.SSLWantReadError:
                 self._stream.sendall(self._outgoing.read())
                 chunk = self._stream.recv(65536)
                 if not chunk:
-                    raise EOFError(f"{HUNG_UP} in the TLS handshake") from None
+                    raise EOFError(
+                        f"{CONNECTION_CLOSED} in the TLS handshake"
+                    ) from None
                 self._incoming.write(chunk)
             else:
                 self._stream.sendall(self._outgoing.read())
-                return done
+                return result

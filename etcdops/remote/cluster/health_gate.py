@@ -14,22 +14,22 @@ from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.formats.etcd import etcdctl_output
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import Views, is_without_quorum
-from etcdops.formats.etcd.why_unhealthy import no_member
-from etcdops.remote.cluster.query_members import ask_member, ask_members
+from etcdops.formats.etcd.quorum_and_leader import Views, has_lost_quorum
+from etcdops.formats.etcd.why_unhealthy import no_member_error
+from etcdops.remote.cluster.query_members import query_member, query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-POLL = 0.2  # seconds between two looks at the members, if they answer quickly
+POLL_INTERVAL = 0.2  # seconds between two looks at the members, if they answer quickly
 # After a slow look, the pause is as long as the look, up to so many seconds. So busy
 # hosts are asked less often.
-MAX_POLL = 1.0
+MAX_POLL_INTERVAL = 1.0
 ALARM_HINTS = {
     etcdctl_output.NOSPACE: "to free space and clear the alarm: `inv space`",
     etcdctl_output.CORRUPT: "to find the member whose data differs: `inv check-data`",
 }
-FIRST_MESSAGE = 2.0  # seconds of waiting before the operator is told why
-NEXT_MESSAGE = 5.0  # seconds between two such messages
+MESSAGE_DELAY = 2.0  # seconds of waiting before the operator is told why
+MESSAGE_INTERVAL = 5.0  # seconds between two such messages
 # Seconds for which the cluster must stay healthy, because a member may fail right after
 # it has come up.
 SETTLE = 1.0
@@ -42,18 +42,18 @@ T = TypeVar("T")
 
 def alarm_hint(kinds: Collection[str]) -> str:
     """What ends alarms of these kinds."""
-    return "; ".join(way for kind, way in ALARM_HINTS.items() if kind in kinds)
+    return "; ".join(hint for kind, hint in ALARM_HINTS.items() if kind in kinds)
 
 
-def ask_ignoring_nospace(host: Host) -> View:
-    """``ask_member``, for a change that is allowed while the quota is full."""
-    return ask_member(host).without_nospace()
+def query_ignoring_nospace(host: Host) -> View:
+    """``query_member``, for a change that is allowed while the quota is full."""
+    return query_member(host).without_nospace()
 
 
-def ask_ignoring_alarms(host: Host) -> View:
-    """``ask_member``, for a change of the membership: it is allowed under any alarm,
+def query_ignoring_alarms(host: Host) -> View:
+    """``query_member``, for a change of the membership: it is allowed under any alarm,
     because it is the cure for some."""
-    return ask_member(host).without_alarms()
+    return query_member(host).without_alarms()
 
 
 def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
@@ -61,47 +61,47 @@ def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
 
     It says why, which etcdctl does not.
     """
-    views = ask_members(run)
-    nothing_here = bool(views) and all(view.is_new for view in views.values())
-    if nothing_here or is_without_quorum(views):
-        raise no_member("can commit", views, error)
+    views = query_members(run)
+    is_undeployed = bool(views) and all(view.is_new for view in views.values())
+    if is_undeployed or has_lost_quorum(views):
+        raise no_member_error("can commit", views, error)
 
 
 def wait_until(
     run: Run,
-    look: Callable[[], T],
-    missing: Callable[[T], Sequence[Reason]],
+    poll: Callable[[], T],
+    blockers: Callable[[T], Sequence[Reason]],
     *,
     seconds: float | None = None,
-    enough: Callable[[T], bool] = lambda seen: False,
-    pause: Callable[[], float] = lambda: POLL,
+    accept_on_timeout: Callable[[T], bool] = lambda result: False,
+    interval: Callable[[], float] = lambda: POLL_INTERVAL,
 ) -> T:
-    """Call ``look`` until nothing is ``missing`` from its result, and return that
+    """Call ``poll`` until nothing is ``blockers`` from its result, and return that
     result.
 
-    ``missing`` returns the reasons to wait; they are shown to the operator. After
-    ``seconds`` (else ``run.timeout``) a result that is ``enough`` is returned; any
-    other ends the run with ``Unhealthy``. ``pause``: seconds until the next look; after
-    a slow one it is longer, see ``MAX_POLL``.
+    ``blockers`` returns the reasons to wait; they are shown to the operator. After
+    ``seconds`` (else ``run.timeout``) a result that is ``accept_on_timeout`` is returned; any
+    other ends the run with ``Unhealthy``. ``interval``: seconds until the next look; after
+    a slow one it is longer, see ``MAX_POLL_INTERVAL``.
     """
     limit = run.timeout if seconds is None else seconds
-    began = time.monotonic()
-    said: tuple[Reason, ...] = ()
-    due = began + FIRST_MESSAGE
+    started_at = time.monotonic()
+    reported: tuple[Reason, ...] = ()
+    next_message_at = started_at + MESSAGE_DELAY
     while True:
-        asked = time.monotonic()
-        seen = look()
-        reasons = tuple(missing(seen))
+        polled_at = time.monotonic()
+        result = poll()
+        reasons = tuple(blockers(result))
         now = time.monotonic()
-        if not reasons or (now - began >= limit and enough(seen)):
-            return seen
-        if now - began >= limit:
+        if not reasons or (now - started_at >= limit and accept_on_timeout(result)):
+            return result
+        if now - started_at >= limit:
             raise Unhealthy(join_reasons(reasons), hint=resume_hint(run))
-        if now >= due and reasons != said:
+        if now >= next_message_at and reasons != reported:
             run.ui.line(f"waiting: {join_reasons(reasons)}")
-            said = reasons
-            due = now + NEXT_MESSAGE
-        time.sleep(max(pause(), min(now - asked, MAX_POLL)))
+            reported = reasons
+            next_message_at = now + MESSAGE_INTERVAL
+        time.sleep(max(interval(), min(now - polled_at, MAX_POLL_INTERVAL)))
 
 
 def resume_hint(run: Run) -> str:
@@ -111,7 +111,7 @@ def resume_hint(run: Run) -> str:
 def wait_healthy(
     run: Run,
     *,
-    look: Callable[[Host], View] = ask_member,
+    poll: Callable[[Host], View] = query_member,
     seconds: float | None = None,
     settle: float = 0.0,
     is_ready: bool = False,
@@ -129,7 +129,7 @@ def wait_healthy(
         healthy_since = time.monotonic()
         time.sleep(settle)  # one look is enough then: see `pause`
 
-    def missing(views: Views) -> Sequence[Reason]:
+    def blockers(views: Views) -> Sequence[Reason]:
         nonlocal healthy_since
         verdict = check_health(run.config.names, views)
         if not verdict:
@@ -143,13 +143,17 @@ def wait_healthy(
             return ()
         return [Reason(f"healthy now; it must stay so for {settle:g} s")]
 
-    def pause() -> float:
+    def interval() -> float:
         if healthy_since is None:
-            return POLL
+            return POLL_INTERVAL
         # One look at the end of that time is enough: etcd.service starts a failed
         # member again after five seconds.
         return max(healthy_since + settle - time.monotonic(), 0.0)
 
     return wait_until(
-        run, lambda: run.fleet.try_all(look), missing, seconds=seconds, pause=pause
+        run,
+        lambda: run.fleet.try_all(poll),
+        blockers,
+        seconds=seconds,
+        interval=interval,
     )

@@ -27,7 +27,7 @@ from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.preflight.settings import files_to_read
 from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.resources import Change, File, Release, diff
-from etcdops.remote.hosts.unmanaged_files import HandMade
+from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
@@ -51,10 +51,12 @@ def desired_states(
     wanted = {}
     for member in run.config.members:
         if fact := facts.get(member.name):
-            uses_tls = tls_stage.to_keep(fact, tls)
+            uses_tls = tls_stage.stage_to_keep(fact, tls)
             pki = run.keystore.member_files(member, now) if uses_tls else None
             if pki:
-                newer = newer_certificates.on_host(fact, pki, run.keystore.folder, now)
+                newer = newer_certificates.on_host(
+                    fact, pki, run.keystore.directory, now
+                )
                 pki = replace(pki, newer_on_host=newer)
             wanted[member.name] = desired.DesiredHost(
                 run.config, member, fact, token, pki
@@ -67,12 +69,12 @@ def changes_for(
 ) -> Changes:
     """What these ``groups`` of a deploy change on each host."""
     return {
-        name: diff(desired.resources(want, *groups), want.facts)
-        for name, want in wanted.items()
+        name: diff(desired.resources(target, *groups), target.facts)
+        for name, target in wanted.items()
     }
 
 
-def of_release(changes: Sequence[Change]) -> list[Change]:
+def release_changes(changes: Sequence[Change]) -> list[Change]:
     """Those of ``changes`` that install a release."""
     return [change for change in changes if isinstance(change.resource, Release)]
 
@@ -119,8 +121,8 @@ def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archiv
     version = run.config.cluster.version
     needed = {
         name: str(architecture(facts[name].machine))
-        for name, of_host in changes.items()
-        if of_release(of_host)
+        for name, changes_on_host in changes.items()
+        if release_changes(changes_on_host)
     }
     if not needed:
         return {}
@@ -131,7 +133,7 @@ def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archiv
         architectures = sorted(set(needed.values()))
         if run.dry_run:
             for arch in architectures:
-                releases.look(version, arch)
+                releases.check_available(version, arch)
             return {}
         by_arch = {arch: releases.obtain(version, arch) for arch in architectures}
     return {name: by_arch[arch] for name, arch in needed.items()}
@@ -149,7 +151,7 @@ def push(
     ``facts``: of the hosts that may need the release. ``conf_is_tested``: etcd runs
     with these settings already.
     """
-    names = [name for name, of_host in changes.items() if of_host]
+    names = [name for name, changes_on_host in changes.items() if changes_on_host]
     if not names:
         return
     run.sync.checkpoint()  # no host may depend on a key that only this machine has
@@ -181,7 +183,9 @@ def on_hosts(
 
     def do() -> None:
         run.ui.changes(title, lines)
-        run.fleet.all(work, [name for name, of_host in lines.items() if of_host])
+        run.fleet.all(
+            work, [name for name, changes_on_host in lines.items() if changes_on_host]
+        )
 
     return Step(host_lines(lines), do)
 
@@ -194,8 +198,8 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
     """
     confs = {
         name: change.resource.content or b""
-        for name, of_host in changes.items()
-        for change in of_host
+        for name, changes_on_host in changes.items()
+        for change in changes_on_host
         if isinstance(change.resource, File) and change.resource.path == paths.CONF
     }
     version = run.config.cluster.version
@@ -203,9 +207,12 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
     files = files_to_read(run.config.cluster)
 
     def test(host: Host) -> str:
-        words = [etcd.get(host.name, program), *map(host.member.fill_in, files)]
-        done = host.run(host_scripts.TEST_CONFIG, *words, stdin=confs[host.name])
-        return done.stdout.strip()
+        args = [
+            etcd.get(host.name, program),
+            *map(host.member.expand_placeholders, files),
+        ]
+        result = host.run(host_scripts.TEST_CONFIG, *args, stdin=confs[host.name])
+        return result.stdout.strip()
 
     errors = run.fleet.all(test, confs)
     reasons = [
@@ -223,8 +230,8 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
         raise Refused("no member was changed", reasons=reasons, kind="summary")
 
 
-def warn_of_hand_edits(
-    run: Run, facts: Facts, files: Sequence[HandMade] | None = None
+def warn_of_drift(
+    run: Run, facts: Facts, files: Sequence[UnmanagedFile] | None = None
 ) -> None:
     """Show what only the hosts have, before a run writes their configuration.
 
@@ -234,27 +241,27 @@ def warn_of_hand_edits(
         edit for fact in facts.values() for edit in config_drift.find(run.config, fact)
     ]
     edits += unmanaged_files.reasons(
-        made_by_hand(run, facts) if files is None else files
+        find_unmanaged_files(run, facts) if files is None else files
     )
     for line in reason_lines(dict.fromkeys(edits)):
         run.ui.warn(line)
 
 
-def made_by_hand(run: Run, facts: Facts) -> list[HandMade]:
+def find_unmanaged_files(run: Run, facts: Facts) -> list[UnmanagedFile]:
     try:
         wanted = desired_states(run, facts)
     except UsageError:  # a restart needs no pki.dir, and other tasks report this
         return []
     return [
-        made
-        for want in wanted.values()
-        for made in unmanaged_files.find(want, run.now())
+        file
+        for target in wanted.values()
+        for file in unmanaged_files.find(target, run.now())
     ]
 
 
-def confirm_lock_out(run: Run, files: Sequence[HandMade]) -> None:
+def confirm_lockout(run: Run, files: Sequence[UnmanagedFile]) -> None:
     """Ask before a file is replaced that clients need. It has been shown why."""
-    if needed := sorted({made.path for made in files if made.locks_out}):
+    if needed := sorted({file.path for file in files if file.locks_out}):
         run.confirm(
             f"This replaces {' and '.join(needed)}, and locks out those who need what"
             " was put there by hand",
@@ -277,11 +284,11 @@ def record_joined(
     From then on the unit does not start etcd if the data directory is empty.
     ``keep_settings`` is for ``desired.after_joining``.
     """
-    now = {}
+    current_facts = {}
     for name, view in views.items():
         unit = replace(facts[name].unit, active="active")
-        now[name] = replace(facts[name], view=view, unit=unit)
-    wanted = desired_states(run, now, token)
+        current_facts[name] = replace(facts[name], view=view, unit=unit)
+    wanted = desired_states(run, current_facts, token)
     changes = {}
     for name in names:
         resources = desired.after_joining(wanted[name], keep_settings=keep_settings)

@@ -37,19 +37,19 @@ def install(
     preflight.refuse(
         reason
         for name, timer in timers.items()
-        for reason in preflight.host.read_only_folders(
+        for reason in preflight.host.read_only_dirs(
             timer.facts, (*timer.writes_to, *written_paths(changes[name]))
         )
     )
     restart = f"systemctl restart {unit}.timer"
     lines = {}
     for name, timer in timers.items():
-        of_host = [f"remove {path}" for path in timer.unwanted]
-        of_host += map(str, changes[name])
-        if of_host or not timer.runs:
+        timer_lines = [f"remove {path}" for path in timer.unwanted]
+        timer_lines += map(str, changes[name])
+        if timer_lines or not timer.runs:
             why = "changed" if timer.runs else "does not run"
-            of_host.append(f"{restart}  ({why})")
-        lines[name] = of_host
+            timer_lines.append(f"{restart}  ({why})")
+        lines[name] = timer_lines
 
     def change(host: Host) -> None:
         if unwanted := timers[host.name].unwanted:

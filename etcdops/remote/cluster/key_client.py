@@ -29,7 +29,7 @@ BATCH = 100  # requests in one transaction; etcd allows 128
 FIRST_PAGE = 100  # keys with their values in the first answer of etcd
 MAX_PAGE = 10_000  # and in a later one
 PAGE_SIZE = 8 << 20  # bytes that the values in one answer should have
-LARGER = (
+TOO_LARGE_HINT = (
     "for larger values, raise max-request-bytes under cluster.settings; above 2 MiB"
     " this needs etcd 3.6"
 )
@@ -39,8 +39,8 @@ HINTS = {
     messages.IS_COMPACTED: (
         "to copy it from a backup: `inv restore-keys KEY --revision=N --to=/old/`"
     ),
-    messages.REQUEST_IS_TOO_LARGE: LARGER,
-    messages.MESSAGE_IS_TOO_LARGE: LARGER,
+    messages.REQUEST_IS_TOO_LARGE: TOO_LARGE_HINT,
+    messages.MESSAGE_IS_TOO_LARGE: TOO_LARGE_HINT,
 }
 
 
@@ -56,11 +56,11 @@ class KeyClient:
 
     def cluster_id(self) -> str:
         """The hexadecimal id of the cluster, '' if etcd does not tell it."""
-        done = run_etcdctl(
+        result = run_etcdctl(
             self._run, self._host, ["get", "etcdops", "--keys-only", "--write-out=json"]
         )
         with suppress(ValueError, LookupError, TypeError):
-            return f"{int(json.loads(done.stdout)['header']['cluster_id']):x}"
+            return f"{int(json.loads(result.stdout)['header']['cluster_id']):x}"
         return ""
 
     def revision(self) -> int:
@@ -69,8 +69,8 @@ class KeyClient:
 
     def send(self, command: str, *operands: bytes) -> dict[str, Any]:
         """etcd's answer to one get, put or del."""
-        (answer,) = self.send_all([request(command, *operands)])
-        return answer
+        (reply,) = self.send_all([request(command, *operands)])
+        return reply
 
     def send_all(
         self, requests: Sequence[str], conditions: Sequence[str] = ()
@@ -87,7 +87,7 @@ class KeyClient:
         if not all(request.startswith("get ") for request in requests):
             timeout = min(WRITE_TIMEOUT, self._run.config.ssh.command_timeout)
         try:
-            done = run_etcdctl(
+            result = run_etcdctl(
                 self._run,
                 self._host,
                 ["txn", "--write-out=json"],
@@ -100,19 +100,19 @@ class KeyClient:
             failed.message = failed.message.partition(': {"')[0]
             raise
         with suppress(ValueError, LookupError, TypeError, AttributeError):
-            said = json.loads(done.stdout)
-            answers = [
-                answer
-                for response in said.get("responses", ())
-                for answer in response["Response"].values()
+            output = json.loads(result.stdout)
+            replies = [
+                reply
+                for response in output.get("responses", ())
+                for reply in response["Response"].values()
             ]
-            refused = conditions and not said.get("succeeded")
+            refused = conditions and not output.get("succeeded")
             expected = 0 if refused else len(requests)
-            if done.rc == 0 and len(answers) == expected:
-                return answers
-        message = reason(done.stderr, done.rc)
+            if result.rc == 0 and len(replies) == expected:
+                return replies
+        message = reason(result.stderr, result.rc)
         known = (hint for text, hint in HINTS.items() if text in message)
-        hint = "" if done.rc == 127 else next(known, "`inv status`")
+        hint = "" if result.rc == 127 else next(known, "`inv status`")
         raise self._run.credentials.denial(message) or OpsError(message, hint=hint)
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> Iterator[KeyValue]:
@@ -124,10 +124,10 @@ class KeyClient:
         """
         limit = FIRST_PAGE
         while True:
-            answer = self.send(f"get --limit={limit} --rev={revision}", first, end)
-            page = [parse_key_value(entry) for entry in answer.get("kvs", ())]
+            reply = self.send(f"get --limit={limit} --rev={revision}", first, end)
+            page = [parse_key_value(entry) for entry in reply.get("kvs", ())]
             yield from page
-            if not answer.get("more"):
+            if not reply.get("more"):
                 return
             first = page[-1].key + b"\0"
             size = sum(len(entry.value) for entry in page) or 1
@@ -149,8 +149,8 @@ class KeyClient:
     ) -> Iterator[dict[str, Any]]:
         for start in range(0, len(keys), BATCH):
             requests = [request(command, key) for key in keys[start : start + BATCH]]
-            for answer in self.send_all(requests):
-                yield from answer.get("kvs", ())
+            for reply in self.send_all(requests):
+                yield from reply.get("kvs", ())
 
 
 def parse_key_value(entry: Mapping[str, Any]) -> KeyValue:

@@ -9,7 +9,7 @@ from etcdops.formats.etcd import cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
 
@@ -22,17 +22,17 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
     id_ = quorum_and_leader.voters(views)[target].member_id
-    _request(run, views, leader, target, f"{id_:x}")
+    _request_transfer(run, views, leader, target, f"{id_:x}")
 
-    def missing(now: Views) -> Sequence[Reason]:
-        statuses = quorum_and_leader.statuses_of(now).values()
-        waits = Reason(f"{target} is to lead, and not every member follows it")
-        return [] if {status.leader for status in statuses} == {id_} else [waits]
+    def blockers(current: Views) -> Sequence[Reason]:
+        statuses = quorum_and_leader.statuses_of(current).values()
+        wait_reason = Reason(f"{target} is to lead, and not every member follows it")
+        return [] if {status.leader for status in statuses} == {id_} else [wait_reason]
 
-    health_gate.wait_until(run, lambda: ask_members(run, views), missing)
+    health_gate.wait_until(run, lambda: query_members(run, views), blockers)
 
 
-def _request(
+def _request_transfer(
     run: Run, names: Collection[str], leader: str, target: str, target_id: str
 ) -> None:
     """Ask the leader to hand over, or whoever leads by then, a few times.
@@ -41,33 +41,33 @@ def _request(
     etcdctl goes on waiting.
     """
     failed = f"did not hand over to {target}: "
-    for further in reversed(range(MAX_REQUESTS)):
-        answer = run.fleet.try_all(
+    for attempts_left in reversed(range(MAX_REQUESTS)):
+        responses = run.fleet.try_all(
             lambda host: etcdctl(
                 host, "move-leader", target_id, seconds=5, failed=failed
             ),
             [leader],
         )
-        if not answer.errors:
+        if not responses.errors:
             return
-        now = health_gate.wait_until(
-            run, lambda: ask_members(run, names), _missing_leader
+        current = health_gate.wait_until(
+            run, lambda: query_members(run, names), _leader_blockers
         )
-        leader = quorum_and_leader.find_leader(now)
+        leader = quorum_and_leader.find_leader(current)
         if leader == target:
             return
         # without one here, a host that cannot be reached may lead
-        if not (further and leader):
-            answer.raise_errors()
-        run.ui.line(f"{next(iter(answer.errors.values()))}; trying again")
+        if not (attempts_left and leader):
+            responses.raise_errors()
+        run.ui.line(f"{next(iter(responses.errors.values()))}; trying again")
 
 
-def _missing_leader(views: Views) -> Sequence[Reason]:
+def _leader_blockers(views: Views) -> Sequence[Reason]:
     """Why nobody can be asked to hand over yet.
 
     The others may still name a leader that has just ended.
     """
-    if reasons := list(cluster_health.without_one_leader(views)):
+    if reasons := list(cluster_health.leader_problems(views)):
         return reasons
     if views.errors or quorum_and_leader.find_leader(views):
         return []

@@ -10,9 +10,9 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.hosts.facts import (
     QUERIES,
-    parse_answers,
+    parse_member_view,
     parse_time,
-    with_questions,
+    with_queries,
 )
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.script_report import Report
@@ -20,26 +20,26 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, retry_if_lost
 
 
-def ask_members(
+def query_members(
     run: Run,
     names: Collection[str] | None = None,
     queries: str = QUERIES,
     also: Probes = (),
 ) -> Views:
     """Ask these members, or all, at the same time."""
-    return run.fleet.try_all(lambda host: ask_member(host, queries, also), names)
+    return run.fleet.try_all(lambda host: query_member(host, queries, also), names)
 
 
-def ask_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
+def query_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
     """What the member on ``host`` answers to ``queries``, and the host to ``also``.
 
     ``Denied`` if etcd does not accept our user.
     """
-    program = with_questions(host_scripts.STATUS, queries, also)
+    program = with_queries(host_scripts.STATUS, queries, also)
     report = Report(retry_if_lost(lambda: host.run_with_credentials(program)).stdout)
     if ended := report.get("ended"):
-        host.record_time(parse_time(ended) - time.time())
-    view = parse_answers(report, also)
+        host.record_clock_offset(parse_time(ended) - time.time())
+    view = parse_member_view(report, also)
     if denied := host.credentials.denial(view.error):
         raise denied
     return view

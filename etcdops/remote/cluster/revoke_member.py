@@ -26,7 +26,7 @@ from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 
-NEW_CAS = (
+ROTATE_CA_HINT = (
     "only new CAs end that, and every client then needs new files: `inv rotate-ca`"
 )
 
@@ -36,18 +36,18 @@ def has_keys(run: Run, name: str, own: HostFacts | None = None) -> bool:
     host, whose facts are ``own``, from another copy of pki.dir."""
     if not run.config.cluster.tls:
         return False
-    in_folder = revocation.serials_in(run.keystore.folder / MEMBERS / name)
-    return any(in_folder) or bool(own and of_other_copy(run, own))
+    local_serials = revocation.serials_in(run.keystore.directory / MEMBERS / name)
+    return any(local_serials) or bool(own and serials_from_other_copy(run, own))
 
 
-def refuse_older_list(run: Run, others: Facts) -> None:
+def refuse_stale_crl(run: Run, others: Facts) -> None:
     """``Refused`` if the list in pki.dir is older than that of a host: sending it would
     let somebody in again."""
     keystore = run.keystore
-    if run.config.cluster.tls and keystore.folder.exists():
-        here = keystore.read(REVOKED)
+    if run.config.cluster.tls and keystore.directory.exists():
+        local_crl = keystore.read(REVOKED)
         preflight.refuse_hosts(
-            others, lambda fact: preflight.tls.revocation_list_lost(fact, here)
+            others, lambda fact: preflight.tls.revocation_list_lost(fact, local_crl)
         )
 
 
@@ -59,24 +59,26 @@ def steps(
     that another copy of pki.dir has issued."""
     if not run.config.cluster.tls:
         return []
-    revoking = revocation_of(run, [name], own)
-    sent = _list_changes(run, others, is_known=not revoking.lines)
+    revoke_step = revocation_step(run, [name], own)
+    sent = _crl_changes(run, others, is_known=not revoke_step.lines)
     return [
-        revoking,
+        revoke_step,
         Step(
             [f"{host}  {paths.REVOKED}" for host in sent],
-            lambda: host_changes.push(run, _list_changes(run, others)),
+            lambda: host_changes.push(run, _crl_changes(run, others)),
         ),
     ]
 
 
-def revocation_of(run: Run, names: Sequence[str], own: HostFacts | None = None) -> Step:
+def revocation_step(
+    run: Run, names: Sequence[str], own: HostFacts | None = None
+) -> Step:
     """Revoke the certificates of these members. ``own``: as for ``steps``."""
     pki = run.config.pki.dir
 
     def revoke_all() -> None:
         if own:
-            note_other_copies(run, [own])
+            record_other_copies(run, [own])
         for name in names:
             revoke(run, name)
 
@@ -89,27 +91,31 @@ def revocation_of(run: Run, names: Sequence[str], own: HostFacts | None = None) 
     return Step(lines, revoke_all)
 
 
-def _list_changes(run: Run, others: Facts, *, is_known: bool = True) -> Changes:
+def _crl_changes(run: Run, others: Facts, *, is_known: bool = True) -> Changes:
     """The hosts that have another revocation list than pki.dir, and the change.
 
     ``is_known``: False if somebody is yet to be put on the list.
     """
-    listed = run.keystore.read(REVOKED)
-    if is_known and listed is None:
+    crl = run.keystore.read(REVOKED)
+    if is_known and crl is None:
         return {}  # nobody was ever on it
-    new = File(paths.REVOKED, listed if is_known else None)
+    new = File(paths.REVOKED, crl if is_known else None)
     changes = {
         host: diff([new], fact)
         for host, fact in others.items()
         if paths.SSL_DIR in fact.paths
     }
-    return {host: of_host for host, of_host in changes.items() if of_host}
+    return {
+        host: changes_on_host
+        for host, changes_on_host in changes.items()
+        if changes_on_host
+    }
 
 
-def of_other_copy(run: Run, fact: HostFacts) -> frozenset[int]:
+def serials_from_other_copy(run: Run, fact: HostFacts) -> frozenset[int]:
     """The certificates on a host that another copy of pki.dir has issued: this one does
     not know them."""
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     return on_host(fact) - revocation.in_use(pki) - revocation.read(pki)
 
 
@@ -122,16 +128,16 @@ def on_host(fact: HostFacts) -> frozenset[int]:
     )
 
 
-def note_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
+def record_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
     """Record the certificates that another copy of pki.dir has issued for members, so
     that they are revoked with the member."""
     if not run.config.cluster.tls:
         return
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     for fact in facts:
-        if serials := of_other_copy(run, fact):
+        if serials := serials_from_other_copy(run, fact):
             with atomic_file.locked(pki):
-                revocation.note_other_serials(pki / MEMBERS / fact.name, serials)
+                revocation.record_other_serials(pki / MEMBERS / fact.name, serials)
 
 
 def warn_of_other_copy(
@@ -144,45 +150,47 @@ def warn_of_other_copy(
     """
     if not run.config.cluster.tls or (own and own.certificates):
         return
-    renewed = [other for other, fact in others.items() if of_other_copy(run, fact)]
+    renewed = [
+        other for other, fact in others.items() if serials_from_other_copy(run, fact)
+    ]
     if renewed:
         run.ui.warn(
             f"another copy of {run.config.pki.dir} has renewed the certificates of"
             f" {', '.join(renewed)}, and perhaps those of {name}, which would still"
-            f" give access: use that copy; if it is lost, go on, and then {NEW_CAS}"
+            f" give access: use that copy; if it is lost, go on, and then {ROTATE_CA_HINT}"
         )
 
 
 def revoke(run: Run, name: str) -> None:
     """Put the certificates of ``name`` on the list in pki.dir, and move its folder
     away."""
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     now = run.now()
-    folder = pki / MEMBERS / name
-    own = revocation.serials_in(folder)
-    if not own:
+    directory = pki / MEMBERS / name
+    serials = revocation.serials_in(directory)
+    if not serials:
         if not _is_set_aside(pki, name):
             run.ui.warn(
                 f"{run.config.pki.dir}/{MEMBERS}/{name} is not here, so the"
-                f" certificates of {name} still give access; {NEW_CAS}"
+                f" certificates of {name} still give access; {ROTATE_CA_HINT}"
             )
         return
-    shared = own & revocation.in_use(pki, without=name)
-    revocation.add(pki, own - shared, now, for_members=True)
-    set_aside(pki, folder, now)
+    shared = serials & revocation.in_use(pki, without=name)
+    revocation.add(pki, serials - shared, now, for_members=True)
+    set_aside(pki, directory, now)
     if shared:
         run.ui.warn(
             f"{name} had a certificate that others use, too, so it still gives access;"
-            f" {NEW_CAS}"
+            f" {ROTATE_CA_HINT}"
         )
 
 
-def set_aside(pki: Path, folder: Path, now: datetime) -> None:
+def set_aside(pki: Path, directory: Path, now: datetime) -> None:
     """Move the certificates of somebody who is shut out to pki.dir/revoked."""
     with atomic_file.locked(pki):
-        moved = pki / "revoked" / f"{folder.name}-{now:%Y%m%dT%H%M%SZ}"
-        atomic_file.private_folder(moved.parent)
-        atomic_file.move(folder, moved)
+        moved = pki / "revoked" / f"{directory.name}-{now:%Y%m%dT%H%M%SZ}"
+        atomic_file.create_private_dir(moved.parent)
+        atomic_file.move(directory, moved)
 
 
 def _is_set_aside(pki: Path, name: str) -> bool:
@@ -196,8 +204,8 @@ def lost_hosts(run: Run, facts: Iterable[HostFacts]) -> list[str]:
     """
     members = {fact.name: fact for fact in facts}
     lost = []
-    for folder in sorted((run.keystore.folder / MEMBERS).glob("*/")):
-        name = folder.name
+    for directory in sorted((run.keystore.directory / MEMBERS).glob("*/")):
+        name = directory.name
         fact = members.get(name)
         is_lost = fact is None or (paths.CLIENT not in fact.paths and can_issue(run))
         if is_lost and has_keys(run, name):
@@ -210,7 +218,7 @@ def can_issue(run: Run) -> bool:
     return all(ca and ca.key_pem for _, ca in run.keystore.cas())
 
 
-def setting_of_own_list(run: Run) -> str:
+def custom_crl_setting(run: Run) -> str:
     """The setting with which the operator names a revocation list, '' if there is none.
 
     etcd reads that list then, and not ours.
@@ -228,7 +236,7 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     If nothing of ``name`` could be revoked, ``revoke`` or its caller has said so, and a
     restart would not help.
     """
-    if not run.config.cluster.tls or not _is_set_aside(run.keystore.folder, name):
+    if not run.config.cluster.tls or not _is_set_aside(run.keystore.directory, name):
         return
     version = run.config.cluster.version
     for bug in known_bugs(version, run.config.cluster.settings):
@@ -238,7 +246,7 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
                 " end that, upgrade at least this far:"
                 f" `inv upgrade --to={bug.fixed_in}`"
             )
-    if setting := setting_of_own_list(run):
+    if setting := custom_crl_setting(run):
         run.ui.warn(
             f"cluster.settings has a {setting} of your own: add the certificates of"
             f" {name} to it, from {run.config.pki.dir}/revoked"

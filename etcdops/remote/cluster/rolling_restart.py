@@ -18,9 +18,9 @@ from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts import apply
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, do_all, lines_of
+from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 
 
 @dataclass(frozen=True)
@@ -28,18 +28,18 @@ class Rollback:
     """How to bring a member that does not start with something ``new`` back to the
     ``old`` (texts for messages).
 
-    ``serves_new``: whether the member commits, with what is new. It then stays as it
+    ``is_serving_new``: whether the member commits, with what is new. It then stays as it
     is: another member is in trouble. ``verify`` raises if the member is back, but not
-    as it should be. ``keep_new``: why the member must not go back, '' if it may.
+    as it should be. ``rollback_blocker``: why the member must not go back, '' if it may.
     ``cancel_hint``: how to cancel the whole change.
     """
 
     new: str
     old: str
-    serves_new: Callable[[], bool]
+    is_serving_new: Callable[[], bool]
     undo: Callable[[], None]
     verify: Callable[[], None] = lambda: None
-    keep_new: Callable[[], str] = lambda: ""
+    rollback_blocker: Callable[[], str] = lambda: ""
     cancel_hint: str = ""
 
 
@@ -54,31 +54,31 @@ def one_by_one(
     """
     if not names:
         return
-    views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-    compare_data.check_same(run, views)
-    run.announce(OnClients.RESTARTS)
+    views = health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
+    compare_data.require_same_data(run, views)
+    run.announce(ClientImpact.RESTARTS)
     order = quorum_and_leader.leader_last(names, views)
-    for at, name in enumerate(run.interrupts.one_by_one(order, done)):
-        yield name, order[at + 1 :]
+    for index, name in enumerate(run.interrupts.one_by_one(order, done)):
+        yield name, order[index + 1 :]
 
 
-def in_turn(
+def rolling_step(
     run: Run,
     names: Sequence[str],
-    steps_of: Callable[[str, Sequence[str]], Sequence[Step]],
+    steps_for: Callable[[str, Sequence[str]], Sequence[Step]],
     done: str,
 ) -> Step:
     """The steps of one member after the other, as ``one_by_one`` yields them.
 
-    ``steps_of`` gets a member, and those that come after it. If another member leads by
+    ``steps_for`` gets a member, and those that come after it. If another member leads by
     the time of this step, that one comes last.
     """
 
     def do() -> None:
-        for name, rest in one_by_one(run, names, done):
-            do_all(steps_of(name, rest))
+        for name, remaining in one_by_one(run, names, done):
+            run_steps(steps_for(name, remaining))
 
-    return Step(lines_of(step for name in names for step in steps_of(name, ())), do)
+    return Step(plan_lines(step for name in names for step in steps_for(name, ())), do)
 
 
 def restart_all(
@@ -89,32 +89,32 @@ def restart_all(
 ) -> None:
     """Restart these members one by one, each for its reason, and send it its changes
     right before. ``rollbacks``: what undoes them if that fails, by member."""
-    for name, rest in one_by_one(run, [*reasons]):
+    for name, remaining in one_by_one(run, [*reasons]):
         why = f" ({reasons[name]})" if reasons[name] else ""
         run.ui.step(f"Restart {name}{why}")
-        own = {name: changes.get(name, ())}
-        send = partial(host_changes.push, run, own)
-        restart_member(run, name, rest, send, rollbacks.get(name))
+        member_changes = {name: changes.get(name, ())}
+        send = partial(host_changes.push, run, member_changes)
+        restart_member(run, name, remaining, send, rollbacks.get(name))
 
 
 def restart_member(
     run: Run,
     name: str,
-    rest: Sequence[str],
+    remaining: Sequence[str],
     prepare: Callable[[], None],
     rollback: Rollback | None = None,
 ) -> None:
     """Restart one member while the cluster is healthy, and roll back if that fails.
 
     ``prepare`` is called just before the restart, and puts in place what the member
-    reads when it starts. ``rest``: the members that come after it; an error says that
+    reads when it starts. ``remaining``: the members that come after it; an error says that
     they were not touched.
     """
     wait_until_safe(run, name)
-    how = "could not be given"
+    failure_phrase = "could not be given"
     try:
         prepare()
-        how = "did not come back with"
+        failure_phrase = "did not come back with"
         restart_and_wait(run, name)
         if rollback:
             rollback.verify()
@@ -125,14 +125,14 @@ def restart_member(
         # A member that serves stays as it is: another one is in trouble, and two must
         # not be down.
         elif rollback is None or (
-            isinstance(error, Unhealthy) and rollback.serves_new()
+            isinstance(error, Unhealthy) and rollback.is_serving_new()
         ):
             failed = restart_error(run, name, error)
         else:
-            what = f"{how} {rollback.new}: {cause(error).message}"
-            failed = roll_back(run, name, what, _hint(error), rollback)
-        if rest:
-            failed.message += f"; {', '.join(rest)} not changed"
+            message = f"{failure_phrase} {rollback.new}: {cause(error).message}"
+            failed = roll_back(run, name, message, _hint(error), rollback)
+        if remaining:
+            failed.message += f"; {', '.join(remaining)} not changed"
         raise failed from None
 
 
@@ -153,7 +153,7 @@ def roll_back(
 
     Returns the error, which begins with ``message``.
     """
-    if why := rollback.keep_new():
+    if why := rollback.rollback_blocker():
         return HostError(
             f"{message}; {why}: {rollback.old} is not put back",
             host=name,
@@ -184,7 +184,7 @@ def wait_until_safe(run: Run, name: str) -> None:
     ``Refused`` if the others have no quorum without ``name``. A full quota does not
     prevent a restart, because the restart may bring a larger one.
     """
-    views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
+    views = health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
     _require_quorum_without(run, views, name)
     run.check_canary()
     # an election stops writes for a second, a handover does not
@@ -202,17 +202,17 @@ def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:
 
 
 def _require_quorum_without(run: Run, views: Views, name: str) -> None:
-    unsafe = quorum_and_leader.quorum_lost_without(run.config.names, views, name)
+    unsafe = quorum_and_leader.quorum_loss_reason(run.config.names, views, name)
     if not unsafe:
         return
     # with all members healthy, this is a cluster of two
     task = run.command.split()
-    then = "the same command again"
+    next_step = "the same command again"
     if "restart" in task:
-        then = "`inv start`"
+        next_step = "`inv start`"
     elif "reboot" in task:
-        then = "reboot both hosts, which starts it again"
-    hint = f"a cluster of two members must be stopped for this: `inv stop`; then {then}"
+        next_step = "reboot both hosts, which starts it again"
+    hint = f"a cluster of two members must be stopped for this: `inv stop`; then {next_step}"
     raise Refused(unsafe, host=name, hint=hint, kind="would-lose-quorum")
 
 
@@ -222,7 +222,7 @@ def restart_and_wait(run: Run, name: str) -> None:
     )
     health_gate.wait_healthy(
         run,
-        look=health_gate.ask_ignoring_nospace,
+        poll=health_gate.query_ignoring_nospace,
         settle=health_gate.SETTLE,
         is_ready=is_ready,
     )

@@ -12,12 +12,12 @@ from etcdops.formats.etcd.messages import is_damage
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import seconds_for
+from etcdops.remote.ssh import timeout_for_size
 
 # Seconds that a member gets to answer its peers. It takes nearly as long if one of them
 # is away.
-FIRST_ANSWER = 8
-MESSAGE_AFTER = 5  # seconds of waiting before the operator is told so
+PEER_RESPONSE_TIMEOUT = 8
+MESSAGE_DELAY = 5  # seconds of waiting before the operator is told so
 
 
 def start_members(
@@ -35,12 +35,15 @@ def start_members(
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
     for name in start_first(run.config, verbs, with_data):
         run.fleet.on(
-            name, lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER)
+            name,
+            lambda host: apply.control_etcd(
+                host, "begin", seconds=PEER_RESPONSE_TIMEOUT
+            ),
         )
-    seconds = run.timeout + seconds_for(size)
-    waits = f"waiting: etcd is not ready yet; it gets up to {seconds} s"
+    seconds = run.timeout + timeout_for_size(size)
+    wait_message = f"waiting: etcd is not ready yet; it gets up to {seconds} s"
     try:
-        with run.ui.line_after(MESSAGE_AFTER, waits):
+        with run.ui.line_after(MESSAGE_DELAY, wait_message):
             run.fleet.all(
                 lambda host: apply.control_etcd(
                     host, verbs[host.name], seconds=seconds
@@ -56,7 +59,7 @@ def start_members(
         raise
 
 
-def restart_hanging(run: Run, names: Collection[str]) -> None:
+def restart_unresponsive(run: Run, names: Collection[str]) -> None:
     """Restart members that run and do not answer clients.
 
     One after the other, because they may still vote, and be needed for the quorum.
@@ -86,5 +89,5 @@ def start_first(
         return []
     old = [name for name in stopped if name in with_data]
     new = [name for name in stopped if name not in with_data]
-    new.sort(key=lambda name: config.member(name).for_peers.url("https"))
+    new.sort(key=lambda name: config.member(name).peer_endpoint.url("https"))
     return [*old, *new[:1]]

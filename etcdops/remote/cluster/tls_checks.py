@@ -20,7 +20,7 @@ from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.layout import MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.remote.cluster import handshake, health_gate
-from etcdops.remote.cluster.handshake import HTTP1_REQUEST, Served
+from etcdops.remote.cluster.handshake import HTTP1_REQUEST, HandshakeResult
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
@@ -44,11 +44,11 @@ class MemberPort:
 def _ports(run: Run, host: Host) -> tuple[MemberPort, MemberPort]:
     """The client port and the peer port."""
     member = host.member
-    folder = run.keystore.folder
-    own_folder = folder / MEMBERS / member.name
+    directory = run.keystore.directory
+    member_dir = directory / MEMBERS / member.name
     return (
-        MemberPort(member.name, member.for_clients, folder / "client"),
-        MemberPort(member.name, member.for_peers, own_folder / "peer"),
+        MemberPort(member.name, member.client_endpoint, directory / "client"),
+        MemberPort(member.name, member.peer_endpoint, member_dir / "peer"),
     )
 
 
@@ -61,11 +61,11 @@ def wait_until_correct(
     """Test these members, or all, until ``find_errors`` finds none; ``Unhealthy`` with
     the errors after so many ``seconds``."""
 
-    def look() -> list[Reason]:
+    def poll() -> list[Reason]:
         errors = run.fleet.all(lambda host: list(find_errors(host)), names or None)
         return [Reason(line) for lines in errors.values() for line in lines]
 
-    health_gate.wait_until(run, look, lambda reasons: reasons, seconds=seconds)
+    health_gate.wait_until(run, poll, lambda reasons: reasons, seconds=seconds)
 
 
 def wait_for_certificates(run: Run, *names: str) -> None:
@@ -79,7 +79,7 @@ def hosts_without_forwarding(run: Run) -> list[Refused]:
     connections."""
 
     def connect(host: Host) -> None:
-        with handshake.open_stream(host, host.member.for_clients):
+        with handshake.open_stream(host, host.member.client_endpoint):
             pass
 
     return [
@@ -98,23 +98,23 @@ def certificate_errors(run: Run, host: Host) -> Iterator[str]:
     """Each port that does not show the certificate in pki.dir, or does not let in a
     client that has one from there."""
     pki = run.keystore.member_files(host.member, run.now())
-    for_clients, for_peers = _ports(run, host)
+    client_endpoint, peer_endpoint = _ports(run, host)
     for port, ca, expected in (
-        (for_clients, pki.client_ca, pki.server),
-        (for_peers, pki.peer_ca, pki.peer),
+        (client_endpoint, pki.client_ca, pki.server),
+        (peer_endpoint, pki.peer_ca, pki.peer),
     ):
         trust = (ca or b"").decode()
-        served = handshake.check_access(
-            host, port.at, port.pair, trust, as_peer=port is for_peers
+        result = handshake.check_access(
+            host, port.at, port.pair, trust, as_peer=port is peer_endpoint
         )
-        if served.unseen:
-            yield f"{port} cannot be tested: {served.unseen}; {NoForwarding.HINT}"
-        elif served.trouble:
-            yield f"{port} shows no valid certificate: {served.trouble}"
-        elif served.refusal:
-            yield f"{port} rejects our certificate: {served.refusal}"
+        if result.unseen:
+            yield f"{port} cannot be tested: {result.unseen}; {NoForwarding.HINT}"
+        elif result.trouble:
+            yield f"{port} shows no valid certificate: {result.trouble}"
+        elif result.refusal:
+            yield f"{port} rejects our certificate: {result.refusal}"
         elif not expected or (
-            inspect(served.certificate.encode()).serial
+            inspect(result.certificate.encode()).serial
             != inspect(expected.certificate_pem).serial
         ):
             yield f"{port} does not show the certificate that pki.dir has for it"
@@ -123,46 +123,46 @@ def certificate_errors(run: Run, host: Host) -> Iterator[str]:
 def new_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
     """Each port that does not let in a client with a certificate of these new
     ``cas``."""
-    for port, served in _connect_with(run, host, cas):
-        if why := served.trouble or served.unseen or served.refusal:
-            yield f"{port} does not accept a certificate of the new CA: {why}"
+    for port, result in _connect_with(run, host, cas):
+        if reason := result.trouble or result.unseen or result.refusal:
+            yield f"{port} does not accept a certificate of the new CA: {reason}"
 
 
 def old_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
     """Each port that still lets in a client with a certificate of these old ``cas``."""
-    for port, served in _connect_with(run, host, cas):
-        if unknown := served.trouble or served.unseen:
+    for port, result in _connect_with(run, host, cas):
+        if unknown := result.trouble or result.unseen:
             yield f"{port} cannot be tested with a certificate of the old CA: {unknown}"
-        elif not served.refusal:
+        elif not result.refusal:
             yield f"{port} still accepts a certificate of the old CA"
 
 
 def _connect_with(
     run: Run, host: Host, cas: Mapping[str, CA]
-) -> Iterator[tuple[MemberPort, Served]]:
+) -> Iterator[tuple[MemberPort, HandshakeResult]]:
     """What each port says to a client with a certificate of these ``cas``, which is
     made for this. One that has expired cannot issue any, and needs no test."""
     member = host.member
-    for_clients, for_peers = _ports(run, host)
+    client_endpoint, peer_endpoint = _ports(run, host)
     for stem, ca in cas.items():
         as_peer = stem == PEER_CA
         if as_peer:
-            port = for_peers
+            port = peer_endpoint
             request = LeafRequest("peer", member.name, member.own_addresses)
         else:
-            port = for_clients
+            port = client_endpoint
             request = LeafRequest("client", "nobody")
         try:
             leaf = ca.issue(request, "ecdsa-p256", timedelta(hours=1), run.now())
         except PemError:
             continue
         # No other user may open this folder.
-        with tempfile.TemporaryDirectory(prefix="etcdops-") as folder:
-            Path(folder, "test.pem").write_bytes(leaf.certificate_pem)
-            Path(folder, "test-key.pem").write_bytes(leaf.key_pem)
-            pair = Path(folder, "test")
-            served = handshake.check_access(host, port.at, pair, as_peer=as_peer)
-        yield port, served
+        with tempfile.TemporaryDirectory(prefix="etcdops-") as directory:
+            Path(directory, "test.pem").write_bytes(leaf.certificate_pem)
+            Path(directory, "test-key.pem").write_bytes(leaf.key_pem)
+            pair = Path(directory, "test")
+            result = handshake.check_access(host, port.at, pair, as_peer=as_peer)
+        yield port, result
 
 
 def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
@@ -173,26 +173,26 @@ def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
     does not forward connections.
     """
     cas = run.keystore.cas()
-    no_certificate = run.keystore.folder / "none"
-    for_clients, for_peers = _ports(run, host)
+    no_certificate = run.keystore.directory / "none"
+    client_endpoint, peer_endpoint = _ports(run, host)
     for port, schemes, ca in (
-        (for_clients, stage.clients, cas[0].ca),
-        (for_peers, (stage.peers,), cas[-1].ca),
+        (client_endpoint, stage.clients, cas[0].ca),
+        (peer_endpoint, (stage.peers,), cas[-1].ca),
     ):
-        tried: list[tuple[str, Path | None, bool]] = [
+        attempts: list[tuple[str, Path | None, bool]] = [
             ("plain http", None, HTTP in schemes)
         ]
         trust = None
         if ca:  # else the cluster has never used https
             trust = ca.certificate_pem.decode()
-            tried += [
+            attempts += [
                 ("a certificate", port.pair, HTTPS in schemes),
                 ("TLS and no certificate", no_certificate, False),
             ]
-        for kind, pair, should_be in tried:
-            answer = handshake.request(host, port.at, pair, trust, HTTP1_REQUEST)
-            is_let_in = re.match(rb"HTTP/1\.\d 200 ", answer)
-            if is_let_in and not should_be:
+        for kind, pair, should_accept in attempts:
+            response = handshake.request(host, port.at, pair, trust, HTTP1_REQUEST)
+            is_accepted = re.match(rb"HTTP/1\.\d 200 ", response)
+            if is_accepted and not should_accept:
                 yield f"{port} accepts clients with {kind}, but must not"
-            if should_be and not is_let_in:
+            if should_accept and not is_accepted:
                 yield f"{port} does not accept clients with {kind}"

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 
 from etcdops.remote.firewall.rules import (
     ALL_PORTS,
-    EVERYBODY,
+    ANY_SOURCE,
+    Allowance,
     Firewall,
     Network,
-    Opening,
     Rule,
     RuleCommands,
     is_within,
@@ -29,8 +29,8 @@ from etcdops.remote.hosts.script_report import Report
 
 # Rich rules have no comments, so this priority marks ours. Because it is above 0, they
 # come after the operator's rules that deny.
-OURS = 'rule priority="2379" '
-OPENINGS = ("services", "ports", "protocols")  # settings of a zone
+MANAGED_RULE_PREFIX = 'rule priority="2379" '
+ALLOWING_SETTINGS = ("services", "ports", "protocols")  # settings of a zone
 TCP_PORT = r'(?<!-)port (?=[^>\n]*protocol="tcp")(?:protocol="tcp" )?port="([^"]+)"'
 
 
@@ -54,9 +54,15 @@ class FirewallZone:
         A new zone is like that, too. If it has all of ``source``, and its target was
         never set, it is there for our rules.
         """
-        theirs = [rule for rule in self.rich_rules if not rule.startswith(OURS)]
-        accepts = any("accept" in rule.split() for rule in theirs)
-        if accepts or "ACCEPT" in self["target"] or any(self[one] for one in OPENINGS):
+        unmanaged_rules = [
+            rule for rule in self.rich_rules if not rule.startswith(MANAGED_RULE_PREFIX)
+        ]
+        accepts = any("accept" in rule.split() for rule in unmanaged_rules)
+        if (
+            accepts
+            or "ACCEPT" in self["target"]
+            or any(self[setting] for setting in ALLOWING_SETTINGS)
+        ):
             return False
         is_new = "default" in self["target"]
         return not (is_new and is_within(source, self.sources))
@@ -76,45 +82,49 @@ class Firewalld(Firewall):
     services: Mapping[str, str]  # the ports and includes in the XML file of each
     has_policies: bool  # or direct rules: either may let anybody in
 
-    def openings(self, *, after_boot: bool) -> Iterator[Opening]:
+    def allowances(self, *, after_boot: bool) -> Iterator[Allowance]:
         is_on = self.starts_at_boot if after_boot else bool(self.running)
         if self.has_policies or not is_on:
-            yield Opening()
+            yield Allowance()
         zones = self.permanent if after_boot else self.running
         for name, zone in zones.items():
-            if sources := EVERYBODY if name in self.own_zones else zone.sources:
-                yield from (Opening(sources, ports) for ports in self._of_zone(zone))
+            if sources := ANY_SOURCE if name in self.own_zones else zone.sources:
+                yield from (
+                    Allowance(sources, ports) for ports in self._zone_ports(zone)
+                )
                 for rule in zone.rich_rules:
-                    yield from self._of_rich_rule(rule, sources)
+                    yield from self._rich_rule_allowances(rule, sources)
 
-    def _of_zone(self, zone: FirewallZone) -> Iterator[range]:
+    def _zone_ports(self, zone: FirewallZone) -> Iterator[range]:
         if "ACCEPT" in zone["target"] or "tcp" in zone["protocols"]:
             yield ALL_PORTS
         for port in zone["ports"]:
             if port.endswith("/tcp"):
                 yield parse_ports(port.removesuffix("/tcp"))
         for service in zone["services"]:
-            yield from self._of_service(service)
+            yield from self._service_ports(service)
 
-    def _of_service(self, name: str, seen: Collection[str] = ()) -> Iterator[range]:
+    def _service_ports(self, name: str, seen: Collection[str] = ()) -> Iterator[range]:
         text = self.services.get(name, "")
         yield from map(parse_ports, re.findall(TCP_PORT, text))
         for included in re.findall(r'include service="([^"]+)"', text):
             if included not in seen:
-                yield from self._of_service(included, {*seen, included})
+                yield from self._service_ports(included, {*seen, included})
 
-    def _of_rich_rule(self, rule: str, sources: Sequence[Network]) -> Iterator[Opening]:
+    def _rich_rule_allowances(
+        self, rule: str, sources: Sequence[Network]
+    ) -> Iterator[Allowance]:
         if "accept" not in rule.split():
             return
         if source := re.search(r'source address="([^"]+)"', rule):
             sources = parse_source(source[1])
         if service := re.search(r'service name="([^"]+)"', rule):
-            ranges = [*self._of_service(service[1])]
+            ranges = [*self._service_ports(service[1])]
         elif re.search(r' port port=| icmp-type | protocol value="(?!tcp)', rule):
             ranges = [*map(parse_ports, re.findall(TCP_PORT, rule))]
         else:
             ranges = [ALL_PORTS]
-        yield from (Opening(sources, ports) for ports in ranges)
+        yield from (Allowance(sources, ports) for ports in ranges)
 
     @property
     def _configurations(self) -> dict[str, Zones]:
@@ -131,21 +141,25 @@ class Firewalld(Firewall):
         remove: list[str] = []
         for program, zones in self._configurations.items():
             for name, zone in zones.items():
-                present = [rule for rule in zone.rich_rules if rule.startswith(OURS)]
+                current = [
+                    rule
+                    for rule in zone.rich_rules
+                    if rule.startswith(MANAGED_RULE_PREFIX)
+                ]
                 needed = [
                     _rich_rule(rule)
                     for rule in wanted
-                    if self._may_arrive_in(name, zone, rule.source)
+                    if self._may_match_zone(name, zone, rule.source)
                     # even in a blocklist: to remove it would split a running cluster
-                    or (rule.is_for_peers and _rich_rule(rule) in present)
+                    or (rule.is_for_peers and _rich_rule(rule) in current)
                 ]
-                missing = [rule for rule in needed if rule not in present]
-                old = [rule for rule in present if rule not in needed]
+                missing = [rule for rule in needed if rule not in current]
+                old = [rule for rule in current if rule not in needed]
                 add += _command(program, name, "--add-rich-rule", missing)
                 remove += _command(program, name, "--remove-rich-rule", old)
         return RuleCommands(add, remove)
 
-    def _may_arrive_in(self, name: str, zone: FirewallZone, source: Network) -> bool:
+    def _may_match_zone(self, name: str, zone: FirewallZone, source: Network) -> bool:
         """A packet belongs to the zone of its source, or else of its interface."""
         has_source = overlap([source], zone.sources) and not zone.bans(source)
         return has_source or name in self.own_zones
@@ -162,7 +176,7 @@ class Firewalld(Firewall):
 def _rich_rule(rule: Rule) -> str:
     """Word for word as firewalld lists it."""
     return (
-        f'{OURS}family="ipv{rule.source.version}" source address="{rule.source}"'
+        f'{MANAGED_RULE_PREFIX}family="ipv{rule.source.version}" source address="{rule.source}"'
         f' port port="{rule.port}" protocol="tcp" accept'
     )
 
@@ -180,7 +194,7 @@ def parse(report: Report) -> Firewalld | None:
     permanent = _zones(report, "permanent")
     if not permanent:
         return None
-    zone_of = {
+    zone_by_interface = {
         interface: name
         for name, zone in (running or permanent).items()
         for interface in zone["interfaces"]
@@ -188,7 +202,10 @@ def parse(report: Report) -> Firewalld | None:
     default = report["default_zone"]
     interfaces = [interface for interface, _ in report.of_kind("interface")]
     # On a host without the program ip, any interface may be the member's.
-    own_zones = {zone_of.get(name, default) for name in interfaces or [*zone_of, ""]}
+    own_zones = {
+        zone_by_interface.get(name, default)
+        for name in interfaces or [*zone_by_interface, ""]
+    }
     return Firewalld(
         running,
         permanent,
@@ -200,14 +217,14 @@ def parse(report: Report) -> Firewalld | None:
 
 
 def _zones(report: Report, configuration: str) -> Zones:
-    if answers := report.of_kind(f"{configuration}_zone"):
-        return {name: _parse_dbus_zone(answer) for name, answer in answers}
+    if responses := report.of_kind(f"{configuration}_zone"):
+        return {name: _parse_dbus_zone(response) for name, response in responses}
     return _parse_listing(report.texts("firewalld").get(configuration, ""))
 
 
-def _parse_dbus_zone(answer: str) -> FirewallZone:
+def _parse_dbus_zone(response: str) -> FirewallZone:
     """The output of busctl: {"data": [{"ports": {"data": [["2379", "tcp"]]}, ...}]}"""
-    [variants] = json.loads(answer)["data"]
+    [variants] = json.loads(response)["data"]
     settings = {name: variant["data"] for name, variant in variants.items()}
     settings["target"] = [settings.get("target", "default")]
     settings["ports"] = ["/".join(port) for port in settings.get("ports", [])]

@@ -9,12 +9,12 @@ from ipaddress import ip_network
 from etcdops import host_scripts
 from etcdops.config.settings import Member
 from etcdops.errors import HostError
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.remote.firewall import firewalld, ufw
 from etcdops.remote.firewall.rules import Firewall, Resolved
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, retry_if_lost
-from etcdops.remote.ssh.command_result import saying
+from etcdops.remote.ssh.command_result import output_suffix
 
 # seconds; a firewall drops packets to a port that does not answer in this time
 CONNECT_TIMEOUT = 2
@@ -61,7 +61,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
     A firewall that cannot be read is a ``HostError`` only without ``targets``, because
     it must not hide a closed port.
     """
-    program = with_targets(host_scripts.PORTS, host.member, targets).given(
+    program = with_targets(host_scripts.PORTS, host.member, targets).with_variables(
         NAMES=" ".join(host.dns_names),
         WITH_FIREWALL="yes" if with_firewall else "",
     )
@@ -69,7 +69,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
     report = Report(output.stdout)
     if "firewall_unread" in report and not targets:
         raise HostError(
-            f"firewalld does not list its rules{saying(output.stderr, lines=1)}",
+            f"firewalld does not list its rules{output_suffix(output.stderr, lines=1)}",
             host=host.name,
             hint="on that host: `systemctl status firewalld`",
         )
@@ -85,17 +85,19 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
 
 
 def with_targets(
-    program: ShellProgram, member: Member, targets: Iterable[Member]
-) -> ShellProgram:
+    program: HostScript, member: Member, targets: Iterable[Member]
+) -> HostScript:
     """``program`` for the host of ``member``, with the variables of reach.sh and
     firewall.sh."""
     lines = "\n".join(
         f"{target.name} {at.host} {at.port}"
         for target in targets
-        for at in (target.for_clients, target.for_peers)
+        for at in (target.client_endpoint, target.peer_endpoint)
     )
     own = " ".join(member.own_addresses)
-    return program.given(PATIENCE=CONNECT_TIMEOUT, TARGETS=lines, ADDRESSES=own)
+    return program.with_variables(
+        PATIENCE=CONNECT_TIMEOUT, TARGETS=lines, ADDRESSES=own
+    )
 
 
 def parse_firewall(report: Report) -> Firewall | None:

@@ -9,20 +9,20 @@ from dataclasses import dataclass, replace
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.firewall import closed_ports, host_ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.firewall.host_ports import HostPorts
-from etcdops.remote.firewall.rules import RuleCommands, due_commands
+from etcdops.remote.firewall.rules import RuleCommands, pending_commands
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
 
-NOTHING = Step([], lambda: None)
-ONLY_RULES = "so far, only firewall rules were added"
-RULES_ARE_DUE = Reason(
+EMPTY_STEP = Step([], lambda: None)
+ONLY_RULES_ADDED = "so far, only firewall rules were added"
+RULES_PENDING = Reason(
     "the firewalls are not as config.yaml says", "correct the error, then `inv deploy`"
 )
 
@@ -32,10 +32,10 @@ class RuleChanges:
     """``add`` comes before all other changes of a task, and ``remove`` when no member
     needs the old rules any more."""
 
-    add: Step = NOTHING
-    remove: Step = NOTHING
+    add: Step = EMPTY_STEP
+    remove: Step = EMPTY_STEP
 
-    def sparing(
+    def without_unsafe_removals(
         self,
         config: Config,
         members: Iterable[ClusterMember],
@@ -46,9 +46,9 @@ class RuleChanges:
 
         ``changed``: the member that leaves its address in this run.
         """
-        known = {str(member.for_peers) for member in config.members}
-        staying = (member for member in members if member != changed)
-        if any(known.isdisjoint(member.peer_addresses) for member in staying):
+        known = {str(member.peer_endpoint) for member in config.members}
+        remaining = (member for member in members if member != changed)
+        if any(known.isdisjoint(member.peer_addresses) for member in remaining):
             return RuleChanges(add=self.add)
         return self
 
@@ -82,7 +82,7 @@ def find_closed(run: Run, names: Collection[str]) -> list[ClosedPort]:
     return [port for port in ask(with_firewall=True) if port.target in suspects]
 
 
-def read_firewalls(run: Run, names: Collection[str]) -> Answers[HostPorts]:
+def read_firewalls(run: Run, names: Collection[str]) -> HostResults[HostPorts]:
     return run.fleet.try_all(
         lambda host: host_ports.ask(host, (), with_firewall=True), names
     )
@@ -93,7 +93,7 @@ def harmful(closed: Iterable[ClosedPort], member: str = "") -> list[Reason]:
     return [
         port.reason
         for port in closed
-        if port.does_harm and (not member or port.concerns(member))
+        if port.is_harmful and (not member or port.concerns(member))
     ]
 
 
@@ -109,7 +109,7 @@ def check(
 ) -> None:
     """``Refused`` if a port is closed that ``plan_rules`` does not open; ``member`` as
     for ``harmful``. The other closed ports get a warning."""
-    closed = [port for port in find_closed(run, names) if not port.deploy_opens]
+    closed = [port for port in find_closed(run, names) if not port.opened_by_deploy]
     if not only_warn:
         refuse(_with_address(run, reason, member) for reason in harmful(closed, member))
     for line in reason_lines(port.reason for port in closed):
@@ -147,67 +147,67 @@ def for_restore(run: Run, facts: Facts) -> RuleChanges:
     if is_new:
         check(run, facts)
     rules = NO_CHANGES
-    with _only_warning(run):
-        rules = _due_rules(run, facts)
+    with _warn_on_failure(run):
+        rules = _pending_rules(run, facts)
 
     def add() -> None:
-        with _only_warning(run):
+        with _warn_on_failure(run):
             rules.add.do()
-        if is_new and (rules.add.lines or RULES_ARE_DUE in run.left_to_do):
-            require_open(run, facts, "", ONLY_RULES)
+        if is_new and (rules.add.lines or RULES_PENDING in run.left_to_do):
+            require_open(run, facts, "", ONLY_RULES_ADDED)
 
     def remove() -> None:
         # the old rules may stand in for those that could not be added
-        if RULES_ARE_DUE not in run.left_to_do:
-            with _only_warning(run):
+        if RULES_PENDING not in run.left_to_do:
+            with _warn_on_failure(run):
                 rules.remove.do()
 
     return RuleChanges(replace(rules.add, do=add), replace(rules.remove, do=remove))
 
 
 @contextmanager
-def _only_warning(run: Run) -> Iterator[None]:
+def _warn_on_failure(run: Run) -> Iterator[None]:
     try:
         yield
     except HostsFailed as error:
-        why = "; ".join(reason_lines(error.reasons))
-        run.go_on_despite(f"the firewall has failed: {why}", RULES_ARE_DUE)
+        details = "; ".join(reason_lines(error.reasons))
+        run.warn_and_continue(f"the firewall has failed: {details}", RULES_PENDING)
 
 
 def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
     """What makes the firewalls of these hosts as config.yaml says. When rules were
     added, the ports are tested; ``member`` as for ``harmful``."""
-    rules = _due_rules(run, names)
+    rules = _pending_rules(run, names)
 
     def add_and_test() -> None:
         rules.add.do()
-        require_open(run, names, member, ONLY_RULES)
+        require_open(run, names, member, ONLY_RULES_ADDED)
 
-    add = replace(rules.add, do=add_and_test) if rules.add.lines else NOTHING
+    add = replace(rules.add, do=add_and_test) if rules.add.lines else EMPTY_STEP
     return replace(rules, add=add)
 
 
-def _due_rules(run: Run, names: Collection[str]) -> RuleChanges:
+def _pending_rules(run: Run, names: Collection[str]) -> RuleChanges:
     if not run.config.firewall:
         return NO_CHANGES
     hosts = read_firewalls(run, names)
     hosts.raise_errors()
-    due = {
-        name: due_commands(run.config, name, host.firewall, host.resolved)
+    pending = {
+        name: pending_commands(run.config, name, host.firewall, host.resolved)
         for name, host in hosts.items()
     }
-    adding = _step(run, "Open ports on", {name: due[name].add for name in due})
-    return RuleChanges(adding, _removal(run, due))
+    adding = _step(run, "Open ports on", {name: pending[name].add for name in pending})
+    return RuleChanges(adding, _removal(run, pending))
 
 
 def remove_all_rules(run: Run, name: str) -> Step:
     """Remove our rules from the host of a member that leaves. That host may be broken,
     so an error there stops nothing."""
     if not run.config.firewall:
-        return NOTHING
+        return EMPTY_STEP
     host = read_firewalls(run, [name]).get(name)
     if host is None or host.firewall is None:
-        return NOTHING
+        return EMPTY_STEP
     removal = _removal(run, {name: host.firewall.commands([])})
 
     def remove_or_warn() -> None:
@@ -219,8 +219,8 @@ def remove_all_rules(run: Run, name: str) -> Step:
     return replace(removal, do=remove_or_warn)
 
 
-def _removal(run: Run, due: Mapping[str, RuleCommands]) -> Step:
-    commands = {name: due[name].remove for name in due}
+def _removal(run: Run, pending: Mapping[str, RuleCommands]) -> Step:
+    commands = {name: pending[name].remove for name in pending}
     return _step(run, "Remove old firewall rules from", commands)
 
 
@@ -234,4 +234,4 @@ def _step(run: Run, title: str, commands: Mapping[str, Sequence[str]]) -> Step:
         run.ui.step(f"{title} {', '.join(names)}")
         run.fleet.all(change, names)
 
-    return Step(host_lines(commands), change_all) if names else NOTHING
+    return Step(host_lines(commands), change_all) if names else EMPTY_STEP

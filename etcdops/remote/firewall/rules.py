@@ -15,7 +15,7 @@ from etcdops.config.types import HostPort, is_ip_address
 Network = IPv4Network | IPv6Network
 Resolved = Mapping[str, frozenset[str]]  # the addresses that a host finds for DNS names
 
-EVERYBODY = (ip_network("0.0.0.0/0"), ip_network("::/0"))
+ANY_SOURCE = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 ALL_PORTS = range(65536)
 
 
@@ -29,10 +29,10 @@ class Rule:
 
 
 @dataclass(frozen=True)
-class Opening:
+class Allowance:
     """What a rule of anybody lets in."""
 
-    sources: Sequence[Network] = EVERYBODY
+    sources: Sequence[Network] = ANY_SOURCE
     ports: range = ALL_PORTS
 
 
@@ -55,7 +55,7 @@ class Firewall(ABC):
     name: ClassVar[str]
 
     @abstractmethod
-    def openings(self, *, after_boot: bool) -> Iterable[Opening]:
+    def allowances(self, *, after_boot: bool) -> Iterable[Allowance]:
         """What it lets in now, or after the next boot."""
 
     @abstractmethod
@@ -71,18 +71,18 @@ class Firewall(ABC):
         """Whether it takes rules for IPv6."""
         return True
 
-    def admitted(self, port: int, *, after_boot: bool = False) -> list[Network]:
+    def allowed_sources(self, port: int, *, after_boot: bool = False) -> list[Network]:
         """Who may connect to ``port``."""
         return [
             source
-            for opening in self.openings(after_boot=after_boot)
-            if port in opening.ports
-            for source in opening.sources
+            for allowance in self.allowances(after_boot=after_boot)
+            if port in allowance.ports
+            for source in allowance.sources
         ]
 
 
-def overlap(some: Iterable[Network], others: Sequence[Network]) -> bool:
-    return any(one.overlaps(other) for one in some for other in others)
+def overlap(networks: Iterable[Network], others: Sequence[Network]) -> bool:
+    return any(network.overlaps(other) for network in networks for other in others)
 
 
 def is_within(network: Network, others: Iterable[Network]) -> bool:
@@ -94,7 +94,7 @@ def parse_source(text: str) -> Sequence[Network]:
     try:
         return (ip_network(text, strict=False),)
     except ValueError:
-        return EVERYBODY
+        return ANY_SOURCE
 
 
 def parse_ports(text: str) -> range:
@@ -126,13 +126,13 @@ def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
     networks = [*map(ip_network, config.firewall.clients)]
     clients = networks + [peer for peer in peers if not overlap([peer], networks)]
     gateway = HostPort.of(config.gateway_urls[config.names.index(name)])
-    rules = [Rule(peer, member.for_peers.port, is_for_peers=True) for peer in peers]
-    for port in (member.for_clients.port, gateway.port):
+    rules = [Rule(peer, member.peer_endpoint.port, is_for_peers=True) for peer in peers]
+    for port in (member.client_endpoint.port, gateway.port):
         rules += [Rule(client, port) for client in clients]
     return [*dict.fromkeys(rules)]
 
 
-def due_commands(
+def pending_commands(
     config: Config, name: str, firewall: Firewall | None, resolved: Resolved
 ) -> RuleCommands:
     """What makes the firewall of the member ``name`` as config.yaml says."""

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from etcdops.remote.firewall.rules import (
-    EVERYBODY,
+    ANY_SOURCE,
+    Allowance,
     Firewall,
-    Opening,
     Rule,
     RuleCommands,
     parse_ports,
@@ -20,14 +20,14 @@ from etcdops.remote.hosts.script_report import Report
 COMMENT = "etcdops"  # marks our rules
 # In /etc/ufw/user.rules:
 # ### tuple ### allow tcp 2380 0.0.0.0/0 any 10.0.0.12 in comment=657463646f7073
-ACCEPTING = re.compile(
+ALLOW_RULE = re.compile(
     r"(?m)^### tuple ### (?:allow|limit)\S* (?:tcp|any) (\S+) \S+ \S+ (\S+) (?:.* )?in"
 )
-LIKE_OURS = re.compile(
+SIMPLE_TCP_RULE = re.compile(
     r"(?m)^### tuple ### [\w-]+ tcp (\d+) \S+/0 any (\S+) in(?: comment=(\w+))?$"
 )
 # In before.rules and after.rules, which have the words of iptables
-BY_HAND = re.compile(r"(?m)^-A (?=.*-j ACCEPT)(?!.*-p (?:udp|icmp))(.*)")
+RAW_IPTABLES_RULE = re.compile(r"(?m)^-A (?=.*-j ACCEPT)(?!.*-p (?:udp|icmp))(.*)")
 
 
 @dataclass(frozen=True)
@@ -40,38 +40,40 @@ class Ufw(Firewall):
     def has_ipv6(self) -> bool:
         return not re.search(r"(?mi)^IPV6=\W?no", self.text)
 
-    def openings(self, *, after_boot: bool) -> Iterator[Opening]:
+    def allowances(self, *, after_boot: bool) -> Iterator[Allowance]:
         if re.search(r"(?m)^DEFAULT_INPUT_POLICY=\W?ACCEPT", self.text):
-            yield Opening()
-        for ports, source in ACCEPTING.findall(self.text):
+            yield Allowance()
+        for ports, source in ALLOW_RULE.findall(self.text):
             for part in ports.split(","):
-                yield Opening(parse_source(source), parse_ports(part))
-        for rule in BY_HAND.findall(self.text):
+                yield Allowance(parse_source(source), parse_ports(part))
+        for rule in RAW_IPTABLES_RULE.findall(self.text):
             if named := re.search(r"--dports? (\S+)", rule):
                 for part in named[1].split(","):
-                    yield Opening(EVERYBODY, parse_ports(part))
+                    yield Allowance(ANY_SOURCE, parse_ports(part))
             elif re.search(r" -s | -i (?!lo )", rule):
-                yield Opening()
+                yield Allowance()
 
     def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
         comments = {
             Rule(parse_source(source)[0], int(port)): comment
-            for port, source, comment in LIKE_OURS.findall(self.text)
+            for port, source, comment in SIMPLE_TCP_RULE.findall(self.text)
         }
-        ours = [rule for rule in comments if comments[rule] == COMMENT.encode().hex()]
+        managed = [
+            rule for rule in comments if comments[rule] == COMMENT.encode().hex()
+        ]
         # ufw would overwrite the operator's rule for the same source and port
         missing = [rule for rule in wanted if rule not in comments]
-        old = [rule for rule in ours if rule not in wanted]
+        old = [rule for rule in managed if rule not in wanted]
         return RuleCommands(
-            add=[f"ufw {_words(rule)} comment {COMMENT}" for rule in missing],
-            remove=[f"ufw delete {_words(rule)}" for rule in old],
+            add=[f"ufw {_rule_spec(rule)} comment {COMMENT}" for rule in missing],
+            remove=[f"ufw delete {_rule_spec(rule)}" for rule in old],
         )
 
     def command_to_open(self, port: int) -> str:
         return f"ufw allow {port}/tcp"
 
 
-def _words(rule: Rule) -> str:
+def _rule_spec(rule: Rule) -> str:
     return f"allow proto tcp from {rule.source} to any port {rule.port}"
 
 

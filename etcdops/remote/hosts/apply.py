@@ -17,13 +17,13 @@ from etcdops.atomic_file import read_chunks
 from etcdops.errors import HostError, Reason
 from etcdops.formats.etcd import why_down
 from etcdops.formats.etcd.releases import Archive
-from etcdops.remote.hosts.resources import Change, DataFolder, File, Release, TakenOver
+from etcdops.remote.hosts.resources import Change, DataDirMount, File, Release, Takeover
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, Limit, retry_if_lost
+from etcdops.remote.ssh import Host, TimeoutPolicy, retry_if_lost
 
-BLOCK = 512
+TAR_BLOCK_SIZE = 512
 CHUNK = 1 << 18
-UNPACKED = 4  # times the size of its archive, at most, has a release
+MAX_EXPANSION_FACTOR = 4  # times the size of its archive, at most, has a release
 TAKEOVER_SECONDS = 3600  # for the end of an etcd that is taken over
 
 
@@ -40,11 +40,11 @@ def push(
     that tests a new etcd.conf; '' for no test. ``progress`` is called with the bytes
     sent and their total.
     """
-    limit = Limit()
-    if any(isinstance(change.resource, TakenOver) for change in changes):
-        limit = Limit(TAKEOVER_SECONDS, is_transfer=True)
+    limit = TimeoutPolicy()
+    if any(isinstance(change.resource, Takeover) for change in changes):
+        limit = TimeoutPolicy(TAKEOVER_SECONDS, is_transfer=True)
     elif archive:
-        limit = Limit.for_transfer(UNPACKED * archive.size)
+        limit = TimeoutPolicy.for_transfer(MAX_EXPANSION_FACTOR * archive.size)
     retry_if_lost(
         lambda: host.run(
             host_scripts.APPLY,
@@ -80,8 +80,8 @@ def _tar_stream(
             sent += len(chunk)
             if progress:
                 progress(sent, archive.size)
-        yield bytes(-archive.size % BLOCK)
-    yield bytes(2 * BLOCK)
+        yield bytes(-archive.size % TAR_BLOCK_SIZE)
+    yield bytes(2 * TAR_BLOCK_SIZE)
 
 
 def _files(
@@ -96,7 +96,7 @@ def _files(
         if isinstance(resource, Release):
             assert archive
             command += [archive.sha256, " ".join(archive.members)]
-        if isinstance(resource, File | DataFolder):
+        if isinstance(resource, File | DataDirMount):
             assert resource.content is not None  # only in a dry run
             name = f"f{len(contents)}"
             command.append(name)
@@ -117,7 +117,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     Returns whether etcd has said that it is ready. With a unit of another type than
     notify, it never does. If it fails, the ``HostError`` says why, and what helps.
     """
-    done = retry_if_lost(
+    result = retry_if_lost(
         lambda: host.run(
             host_scripts.SERVICE,
             action,
@@ -126,26 +126,28 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
             check=False,
         )
     )
-    if done.rc != 0:
+    if result.rc != 0:
         verb = {"restart": "come back", "begin": "start"}.get(action, action)
-        reason = _why_failed(host, done.stdout.strip() or done.stderr.strip())
+        reason = _diagnose_failure(host, result.stdout.strip() or result.stderr.strip())
         raise HostError(
             f"etcd did not {verb}: {reason.message}", host=host.name, hint=reason.hint
         )
-    return done.stdout.strip() == "notify"
+    return result.stdout.strip() == "notify"
 
 
-def _why_failed(host: Host, said: str) -> Reason:
-    """Why etcd has not started or stopped; ``said``: what the script itself says."""
-    report = host.run(host_scripts.SERVICE_STATUS.given(QUERIES="", WAIT=1)).stdout
+def _diagnose_failure(host: Host, script_output: str) -> Reason:
+    """Why etcd has not started or stopped; ``script_output``: what the script itself says."""
+    report = host.run(
+        host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
+    ).stdout
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
-    if said:
+    if script_output:
         last = f"; its last message: {service.failure}" if service.failure else ""
         hint = "on the host: `journalctl -u etcd -e`"
-        if said.startswith("not ready after"):
+        if script_output.startswith("not ready after"):
             hint += "; if it still loads a large database, raise cluster.start_timeout"
-        return Reason(f"{said}{last}", hint)
+        return Reason(f"{script_output}{last}", hint)
     # systemd may have begun another try since, which says nothing yet
     return why_down.find_cause(
-        replace(service, runs=False), host.name, before_failure=""
+        replace(service, runs=False), host.name, failure_prefix=""
     )

@@ -12,7 +12,7 @@ import shlex
 from datetime import UTC, datetime, timedelta
 
 from etcdops import __version__, host_scripts, paths
-from etcdops.config.notify_url import with_real_url
+from etcdops.config.notify_url import resolve_notify_url
 from etcdops.config.settings import Config
 from etcdops.formats.etcd.quota_and_defrag import quota_in_config
 from etcdops.output import format_duration
@@ -27,10 +27,10 @@ from etcdops.remote.hosts.resources import (
     Resource,
     Symlink,
 )
-from etcdops.remote.ssh.timeouts import WEEK, seconds_for
+from etcdops.remote.ssh.timeouts import WEEK, timeout_for_size
 
 NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
-PASSES = 3  # how often a backup reads or writes the whole database
+DATABASE_PASSES = 3  # how often a backup reads or writes the whole database
 
 MINUTE = timedelta(minutes=1)
 DAY = 24 * 60  # minutes
@@ -79,7 +79,7 @@ def notifications(config: Config, facts: HostFacts) -> list[File]:
     """What tells others how the backups go, if config.yaml says whom."""
     if not config.notify:
         return []
-    notify = with_real_url(config)
+    notify = resolve_notify_url(config)
     values = {**notify.urls("backup"), "command": notify.command}
     lines = [f"{name}={shlex.quote(value)}" for name, value in values.items()]
     script = host_scripts.NOTIFY.after("\n".join(lines)).text
@@ -107,18 +107,18 @@ def _service(config: Config, facts: HostFacts) -> File:
         schedule=settings,
         every=int(settings.every.total_seconds()),
         offset=int(backup_offset(config).total_seconds()),
-        limit=longest_run(config),
+        limit=backup_timeout(config),
         tool_version=__version__,
         notifies=bool(config.notify),
     )
     return File(paths.BACKUP_SERVICE, content)
 
 
-def longest_run(config: Config) -> int:
+def backup_timeout(config: Config) -> int:
     """The seconds for one backup: at least an hour, and more for a large quota. It must
     end before the next one is due."""
     size = quota_in_config(config.cluster.all_settings)
-    needed = max(3600, seconds_for(PASSES * size)) if size else WEEK
+    needed = max(3600, timeout_for_size(DATABASE_PASSES * size)) if size else WEEK
     return int(min(config.backup.schedule.every.total_seconds(), needed))
 
 
@@ -154,12 +154,12 @@ def calendar(every: timedelta, offset: timedelta) -> list[str]:
         day, time = divmod(first, DAY)
         hour, minute = divmod(time, 60)
         return [f"{DAYS[day]} *-*-* {hour:02}:{minute:02}:00 UTC"]
-    hours_of: dict[int, list[str]] = {}  # by minute
+    hours_by_minute: dict[int, list[str]] = {}  # by minute
     for due in range(first % period, DAY, period):
         hour, minute = divmod(due, 60)
-        hours_of.setdefault(minute, []).append(f"{hour:02}")
+        hours_by_minute.setdefault(minute, []).append(f"{hour:02}")
     lines = []
-    for minute, hours in sorted(hours_of.items()):
+    for minute, hours in sorted(hours_by_minute.items()):
         shown = "*" if len(hours) == 24 else ",".join(hours)
         lines.append(f"*-*-* {shown}:{minute:02}:00 UTC")
     return lines

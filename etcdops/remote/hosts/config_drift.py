@@ -20,11 +20,11 @@ from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.unit_file import unit_lines
 
-LAST_OF_OURS = "ETCDOPS_STARTED_WITH"  # in etcd.conf
-OUR_VARIABLES = {LAST_OF_OURS, "ETCD_UNSUPPORTED_ARCH"}
+LAST_MANAGED_VARIABLE = "ETCDOPS_STARTED_WITH"  # in etcd.conf
+MANAGED_VARIABLES = {LAST_MANAGED_VARIABLE, "ETCD_UNSUPPORTED_ARCH"}
 # These keys of the unit follow the release of etcd or of etcdops.
-FOLLOWING = re.compile("Description|Documentation|Assert.*")
-LOST = "which config.yaml lacks, so it will be removed"
+RELEASE_DEPENDENT_KEYS = re.compile("Description|Documentation|Assert.*")
+REMOVAL_NOTICE = "which config.yaml lacks, so it will be removed"
 
 
 def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
@@ -41,36 +41,36 @@ def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
 
 
 def in_file(config: Config, facts: HostFacts, path: str) -> Iterator[Reason]:
-    edits = {paths.CONF: _in_conf, paths.UNIT: _in_unit}.get(path)
+    find_drift = {paths.CONF: _conf_drift, paths.UNIT: _unit_drift}.get(path)
     # In the middle of an upgrade, it has the settings of another release.
-    if edits and minor(facts.installed_version) == config.cluster.minor:
-        for message, hint in edits(config, facts):
+    if find_drift and minor(facts.installed_version) == config.cluster.minor:
+        for message, hint in find_drift(config, facts):
             yield Reason(message, hint, facts.name)
 
 
-def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
+def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
     names = list(facts.conf)
-    if LAST_OF_OURS not in names:  # another tool has written the whole file
+    if LAST_MANAGED_VARIABLE not in names:  # another tool has written the whole file
         return
-    edited = names[names.index(LAST_OF_OURS) :]
-    if facts.is_changed_by_hand(paths.CONF):
+    edited = names[names.index(LAST_MANAGED_VARIABLE) :]
+    if facts.is_manually_edited(paths.CONF):
         edited = names
     wanted = config.cluster.settings_of(config.member(facts.name))
     wanted = default_settings(facts.installed_version) | wanted
     for name, value in facts.conf.items():
-        flag = flags.flag_of(name)
-        if name in OUR_VARIABLES or value in {"", wanted.get(flag), paths.REVOKED}:
+        flag = flags.flag_for_variable(name)
+        if name in MANAGED_VARIABLES or value in {"", wanted.get(flag), paths.REVOKED}:
             continue
         if not name.startswith("ETCD_"):
             # those of Go are no secrets; others may be
             shown = f"{name}={value}" if name.startswith("GO") else name
             yield (
-                f"etcd.conf has {shown}, {LOST}",
+                f"etcd.conf has {shown}, {REMOVAL_NOTICE}",
                 "to keep it, add it to cluster.unit.Service.Environment",
             )
         elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
             yield (
-                f"etcd.conf has {flag}={value}, {LOST}, and the clients of other CAs in"
+                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, and the clients of other CAs in"
                 " that file are locked out",
                 (
                     "to keep them, copy it to the control machine, then"
@@ -81,35 +81,42 @@ def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             continue
         # otherwise it is the value that config.yaml had before
         elif flag not in config.cluster.settings or name in edited:
-            yield f"etcd.conf has {flag}={value}, {LOST}", _keep(config, flag, value)
+            yield (
+                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}",
+                _keep_setting_hint(config, flag, value),
+            )
 
 
-def _keep(config: Config, flag: str, value: str) -> str:
+def _keep_setting_hint(config: Config, flag: str, value: str) -> str:
     known = flags.known(config.cluster.version)
     if known and flag not in known:
         return f"etcd {config.cluster.version} has no such setting"
-    if flag_values.wrong_value(flag, value):
+    if flag_values.invalid_value_hint(flag, value):
         return "etcd does not accept that value"
     return f"to keep it: `inv config cluster.settings.{flag} {shlex.quote(value)}`"
 
 
-def _in_unit(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
+def _unit_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
     if paths.UNIT in facts.replaced_by_former_owner:
         return
     wanted = set(unit_lines(desired.unit(config, facts).decode()))
     for section, key, value in unit_lines(facts.unit_text):
         # then it is the value that config.yaml had before
         is_configured = key in config.cluster.unit.get(section, {})
-        is_configured &= not facts.is_changed_by_hand(paths.UNIT)
-        if (section, key, value) in wanted or FOLLOWING.fullmatch(key) or is_configured:
+        is_configured &= not facts.is_manually_edited(paths.UNIT)
+        if (
+            (section, key, value) in wanted
+            or RELEASE_DEPENDENT_KEYS.fullmatch(key)
+            or is_configured
+        ):
             continue
-        way = _keep_in_unit(config, section, key, value)
+        hint = _keep_unit_key_hint(config, section, key, value)
         if re.search(r"\bETCD_|/etcd +-", value):
-            way = "to keep it, write its settings under cluster.settings"
-        yield f"etcd.service has {key}={value}, {LOST}", way
+            hint = "to keep it, write its settings under cluster.settings"
+        yield f"etcd.service has {key}={value}, {REMOVAL_NOTICE}", hint
 
 
-def _keep_in_unit(config: Config, section: str, key: str, value: str) -> str:
+def _keep_unit_key_hint(config: Config, section: str, key: str, value: str) -> str:
     setting = f"cluster.unit.{section}.{key}"
     # A key may stand several times, and the command would replace the others.
     if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):

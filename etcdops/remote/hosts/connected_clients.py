@@ -13,26 +13,28 @@ from etcdops.remote.ssh import Fleet, Host
 
 def read(fleet: Fleet) -> set[str]:
     """Their addresses, on all hosts together. The members are among them."""
-    return set().union(*fleet.all(ask).values())
+    return set().union(*fleet.all(query_host).values())
 
 
 def describe(fleet: Fleet) -> str:
     """Who is connected, for a warning. A program that uses the member on its own host
     looks like etcd's own gateway, and is left out."""
-    answers = fleet.try_all(ask)
+    answers = fleet.try_all(query_host)
     addresses = sorted(set().union(*answers.values()))
-    unseen = f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
-    return f"connected now from other hosts: {', '.join(addresses) or 'none'}{unseen}"
+    unreachable_note = (
+        f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
+    )
+    return f"connected now from other hosts: {', '.join(addresses) or 'none'}{unreachable_note}"
 
 
-def ask(host: Host) -> set[str]:
+def query_host(host: Host) -> set[str]:
     return parse(Report(host.run(host_scripts.CONNECTIONS).stdout))
 
 
 def parse(report: Report) -> set[str]:
     """The addresses that connections.sh reports, without the host's own."""
     connections = report.of_kind("connection")
-    return {_address(there) for here, there in connections if here != there}
+    return {_address(remote) for local, remote in connections if local != remote}
 
 
 CONNECTED = Probe(parse, host_scripts.CONNECTIONS)

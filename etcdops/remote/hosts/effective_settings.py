@@ -20,12 +20,12 @@ from etcdops.config.settings import MANAGED_SETTINGS
 from etcdops.config.yaml_reader import new_reader
 from etcdops.formats.etcd import flags
 from etcdops.formats.etcd.flag_values import duration_from_file
-from etcdops.formats.etcd.flags import shown
+from etcdops.formats.etcd.flags import format_flag_value
 
 NOT_SETTINGS = {"ETCD_UNSUPPORTED_ARCH"}  # a variable that etcd reads, without a flag
 # What a configuration file calls otherwise than the flags do: the beginning of a key,
 # with its section before it, and that of its flag
-FLAGS = {
+FLAG_PREFIXES = {
     "client-transport-security.allowed-": "client-cert-allowed-",
     "client-transport-security.": "",
     "peer-transport-security.allowed-": "peer-cert-allowed-",
@@ -68,12 +68,12 @@ def read(
     With a ``version``, variables that this release does not know are ignored.
     """
     variables = {
-        flags.flag_of(name): value
+        flags.flag_for_variable(name): value
         for name, value in environ.items()
         if name.startswith("ETCD_") and value and name not in NOT_SETTINGS
     }
     given = {
-        name: _with_small_scheme(value)
+        name: _lowercase_scheme(value)
         for name, value in {**variables, **_parse_flags(argv)}.items()
     }
     if text is None:
@@ -107,7 +107,7 @@ def read(
         elif value is not None and as_flag(value) != "":
             if isinstance(value, float) and value.is_integer():
                 value = int(value)  # Helm writes large numbers as 8.589934592e+09
-            values[name] = _with_small_scheme(as_flag(duration_from_file(name, value)))
+            values[name] = _lowercase_scheme(as_flag(duration_from_file(name, value)))
     return EffectiveSettings(values, ignored)
 
 
@@ -123,11 +123,11 @@ def _parse_flags(argv: Sequence[str]) -> dict[str, str]:
     """Go's flags: -name value, -name=value, or -name alone for true. Two dashes mean
     the same as one."""
     flags: dict[str, str] = {}
-    for word, following in pairwise([*argv[1:], "--end"]):
-        flag = re.fullmatch(r"--?([A-Za-z][A-Za-z0-9-]*)(?:=(.*))?", word, re.DOTALL)
+    for arg, next_arg in pairwise([*argv[1:], "--end"]):
+        flag = re.fullmatch(r"--?([A-Za-z][A-Za-z0-9-]*)(?:=(.*))?", arg, re.DOTALL)
         if flag:
-            is_alone = re.match(r"--?[A-Za-z]", following)
-            value = "true" if is_alone else following
+            has_no_value = re.match(r"--?[A-Za-z]", next_arg)
+            value = "true" if has_no_value else next_arg
             flags[flag[1]] = value if flag[2] is None else flag[2]
     return flags
 
@@ -139,16 +139,16 @@ def _flatten(data: Mapping[Any, Any]) -> Iterator[tuple[str, Any]]:
     """
     for key, value in data.items():
         name = str(key).lower()
-        if f"{name}." not in FLAGS or not isinstance(value, dict):
-            yield FLAGS.get(name, name), value
+        if f"{name}." not in FLAG_PREFIXES or not isinstance(value, dict):
+            yield FLAG_PREFIXES.get(name, name), value
             continue
         for inner, inner_value in value.items():
             path = f"{name}.{inner}".lower()
-            start = next(start for start in FLAGS if path.startswith(start))
-            yield FLAGS[start] + path.removeprefix(start), inner_value
+            start = next(start for start in FLAG_PREFIXES if path.startswith(start))
+            yield FLAG_PREFIXES[start] + path.removeprefix(start), inner_value
 
 
-def _with_small_scheme(value: str) -> str:
+def _lowercase_scheme(value: str) -> str:
     """The same with https:// for HTTPS://, which are one to etcd."""
     return re.sub(
         "https?://", lambda scheme: scheme[0].lower(), value, flags=re.IGNORECASE
@@ -159,4 +159,4 @@ def as_flag(value: Any) -> str:
     """A value of a YAML file as the text of a flag."""
     if isinstance(value, list):
         return ",".join(map(as_flag, value))
-    return shown(value)
+    return format_flag_value(value)

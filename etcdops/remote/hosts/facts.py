@@ -23,12 +23,12 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd import restore_state, runtime, why_down
 from etcdops.formats.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.formats.etcd.runtime import Runtime
-from etcdops.host_results import Answers
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_results import HostResults
+from etcdops.host_scripts import HostScript
 from etcdops.paths import STATE_DIR
 from etcdops.remote.hosts import restart_state, runtime_support
 from etcdops.remote.hosts.probe import Probes
-from etcdops.remote.hosts.restart_state import NextStart
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.script_report import Report, parse_conf
 from etcdops.remote.ssh import Host, retry_if_lost
 
@@ -39,8 +39,8 @@ REPLACED = ".etcdops-old"
 CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PEER_CA"}
 
 QUERIES = "health status members"  # of etcd-status.sh
-ANSWER_SECONDS = 4  # a member without quorum does not answer at all
-ASK_FOR_UPDATES = {"reboot", "doctor"}  # the tasks that use ``wants_reboot``
+RESPONSE_TIMEOUT = 4  # a member without quorum does not answer at all
+TASKS_CHECKING_UPDATES = {"reboot", "doctor"}  # the tasks that use ``wants_reboot``
 
 MANAGED_PATHS = (
     paths.CONF_DIR,
@@ -69,7 +69,7 @@ MANAGED_PATHS = (
     *paths.TIMES_FILES,
     *paths.BACKUP_FILES,
     *paths.METRICS_FILES,
-    *(f"{paths.BIN_DIR}/{program}" for program in paths.PROGRAMS),
+    *(f"{paths.BIN_DIR}/{program}" for program in paths.BINARIES),
 )
 
 
@@ -147,13 +147,13 @@ class HostFacts:
     # the data directory is a mount point, so it cannot be renamed
     mounted: bool
     # the folder that /var/lib/etcd is; another one if that is mounted there
-    data_folder: str
+    data_path: str
     # the folder with its write-ahead log, if that is not beside the data
-    log_folder: str
+    wal_path: str
     revocation_list: bytes  # the file, whatever is in it
     # the folder that has data, if it is not the one of config.yaml
     misplaced_data: str
-    in_the_way: str  # of a folder that is to be mounted at /var/lib/etcd
+    mount_obstacle: str  # of a folder that is to be mounted at /var/lib/etcd
     free_space: Mapping[str, int]  # bytes, by path
     # the read-only folder where each of these paths belongs
     read_only: Mapping[str, str]
@@ -165,7 +165,7 @@ class HostFacts:
     resolved: Mapping[str, frozenset[str]]
     listeners: tuple[Listener, ...]
     view: View  # what the member answers
-    next_start: NextStart
+    next_start: RestartState
     # the ``ca_files`` that somebody had changed, and that were replaced while etcd ran
     replaced_ca_files: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
@@ -262,7 +262,7 @@ class HostFacts:
         """A reason on this host to refuse a run."""
         return Refused(message, host=self.name, hint=hint, kind=kind)
 
-    def is_changed_by_hand(self, path: str) -> bool:
+    def is_manually_edited(self, path: str) -> bool:
         return path in self.paths and self.paths[path].is_ours is False
 
     def trusted_pem(self, path: str) -> str:
@@ -288,11 +288,11 @@ class HostFacts:
 
         It leaves out what changes all the time, such as free space.
         """
-        moving = {"resolved", "clock", "free_space", "view", "listeners", "addresses"}
-        moving.add("next_start")
-        still = [value for name, value in vars(self).items() if name not in moving]
-        still += [sorted(self.addresses), self.view.members]
-        return hashlib.sha256(repr(still).encode()).hexdigest()[:16]
+        volatile = {"resolved", "clock", "free_space", "view", "listeners", "addresses"}
+        volatile.add("next_start")
+        stable = [value for name, value in vars(self).items() if name not in volatile]
+        stable += [sorted(self.addresses), self.view.members]
+        return hashlib.sha256(repr(stable).encode()).hexdigest()[:16]
 
     @property
     def is_running(self) -> bool:
@@ -322,7 +322,7 @@ class HostFacts:
 Facts = Mapping[str, HostFacts]
 
 
-def different_names(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
+def differing_keys(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
     """The variables whose values differ, also because one side has none."""
     return sorted({name for name, _ in old.items() ^ new.items()})
 
@@ -338,25 +338,27 @@ def fingerprints(bundle: str) -> frozenset[str]:
     )
 
 
-def changes_since(before: Answers[HostFacts], now: Answers[HostFacts]) -> Iterator[str]:
+def changes_since(
+    before: HostResults[HostFacts], current: HostResults[HostFacts]
+) -> Iterator[str]:
     """What has changed on the hosts while the operator was asked, in words: the answer
     may have taken hours.
 
     Processes and leaders may come and go, and clients may write. What counts is who has
     which data, and who serves.
     """
-    for name in now.names:
-        if error := now.errors.get(name):
+    for name in current.names:
+        if error := current.errors.get(name):
             if type(error) is not type(before.errors.get(name)):
                 yield str(error)
             continue
-        fact = now[name]
+        fact = current[name]
         old = before.get(name)
         if old is None:
             yield f"{name} can be reached again"
         elif fact.view.has_quorum and not old.view.has_quorum:
             yield f"{name} serves now"
-        elif _data(fact) != _data(old):
+        elif _data_identity(fact) != _data_identity(old):
             yield f"{name} has other data"
         elif (
             fact.view.members
@@ -366,23 +368,23 @@ def changes_since(before: Answers[HostFacts], now: Answers[HostFacts]) -> Iterat
             yield f"{name} knows other members"
 
 
-def _data(facts: HostFacts) -> tuple[object, ...]:
+def _data_identity(facts: HostFacts) -> tuple[object, ...]:
     return facts.data, facts.identity, facts.token, facts.view.restore.unfinished
 
 
-def views_of(facts: Facts) -> Answers[View]:
+def views_of(facts: Facts) -> HostResults[View]:
     """What the members on these hosts say of themselves."""
-    return Answers({name: fact.view for name, fact in facts.items()})
+    return HostResults({name: fact.view for name, fact in facts.items()})
 
 
-def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
-    """The facts of one host, also about the paths ``more``; its view has the answers
+def read_facts(host: Host, *extra_paths: str, also: Probes = ()) -> HostFacts:
+    """The facts of one host, also about the paths ``extra_paths``; its view has the answers
     to ``also``.
 
     ``WrongRuntime`` if the task of this run does not work with the member there.
     ``Denied`` if etcd rejects our user.
     """
-    _, facts = read_output_and_facts(host, *more, also=also)
+    _, facts = read_output_and_facts(host, *extra_paths, also=also)
     host.record_facts(facts.digest)
     if denied := host.credentials.denial(facts.view.error):
         raise denied
@@ -391,9 +393,9 @@ def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
 
 def read_output_and_facts(
     host: Host,
-    *more: str,
+    *extra_paths: str,
     also: Probes = (),
-    program: ShellProgram = host_scripts.FACTS,
+    program: HostScript = host_scripts.FACTS,
 ) -> tuple[Report, HostFacts]:
     """Like ``read_facts``, but return the output of ``program`` before the facts, and
     ignore whether etcd rejects our user."""
@@ -401,28 +403,28 @@ def read_output_and_facts(
     listeners = (
         *member.client_listeners(["http"]),
         member.peer_listener("http"),
-        *map(str, member.further_listeners),
+        *map(str, member.extra_listeners),
     )
-    program = program.given(
+    program = program.with_variables(
         LISTEN=" ".join(listeners).replace("http://", ""),
         NAMES=" ".join(host.dns_names),
-        FOLDER=member.data_folder,
-        LOG=member.log_folder,
-        ASK_PACKAGES="yes" if host.task in ASK_FOR_UPDATES else "",
+        FOLDER=member.data_path,
+        LOG=member.wal_path,
+        ASK_PACKAGES="yes" if host.task in TASKS_CHECKING_UPDATES else "",
     )
     script = partial(
         host.run_with_credentials,
-        with_questions(program, QUERIES, also),
+        with_queries(program, QUERIES, also),
         paths.DATA_DIR,
         *MANAGED_PATHS,
-        *more,
+        *extra_paths,
     )
     # connect first, so that this time does not count as a difference of the clocks
     host.open()
     before = time.time()
     report = Report(retry_if_lost(script).stdout)
     facts = parse(host.name, report, asked=before, answered=time.time(), also=also)
-    host.record_time(sum(facts.clock) / 2)
+    host.record_clock_offset(sum(facts.clock) / 2)
     runtime_support.require(host.task, facts.runtime, host.name)
     return report, facts
 
@@ -433,14 +435,14 @@ def read_runtime(host: Host) -> Runtime:
     return runtime.parse(parse_conf(record))
 
 
-def with_questions(program: ShellProgram, queries: str, also: Probes) -> ShellProgram:
+def with_queries(program: HostScript, queries: str, also: Probes) -> HostScript:
     """``program``, which asks etcd these queries and the host ``also``, and reports the
     time at which it has ended."""
     for probe in also:
         program = program.including(*probe.program.scripts)
         queries += f" {probe.query}"
-    asking = program.given(QUERIES=queries.strip(), WAIT=ANSWER_SECONDS)
-    return asking.then('report ended "$(date +%s.%N)"')
+    querying = program.with_variables(QUERIES=queries.strip(), WAIT=RESPONSE_TIMEOUT)
+    return querying.then('report ended "$(date +%s.%N)"')
 
 
 def parse(
@@ -450,8 +452,8 @@ def parse(
     before and after."""
     texts = report.texts("text")
     unit = dict(report.of_kind("unit"))
-    began = parse_time(report["time"])
-    ended = parse_time(report["ended"]) if "ended" in report else began
+    started = parse_time(report["time"])
+    ended = parse_time(report["ended"]) if "ended" in report else started
     adopted = parse_conf(texts.get(paths.ADOPTED, ""))
     return HostFacts(
         name=name,
@@ -459,7 +461,7 @@ def parse(
         boot_id=report["boot_id"],
         systemd=int(report["systemd"] or 0),
         has_user=bool(report["user"]),
-        clock=(ended - answered, began - asked),
+        clock=(ended - answered, started - asked),
         paths=_paths(report, texts.get(paths.WRITTEN, "")),
         conf=parse_conf(texts.get(paths.CONF, "")),
         identity=parse_object(texts.get(paths.IDENTITY, ""))
@@ -499,11 +501,11 @@ def parse(
         database_size=int(report.get("database_size") or 0),
         unit_text=texts.get(paths.UNIT, ""),
         mounted="mounted" in report,
-        data_folder=report.get("data_folder", STATE_DIR),
-        log_folder=report.get("log_folder", ""),
+        data_path=report.get("data_folder", STATE_DIR),
+        wal_path=report.get("log_folder", ""),
         revocation_list=base64.b64decode(report.get("revoked", "")),
         misplaced_data=report.get("misplaced", ""),
-        in_the_way=report.get("in_the_way", ""),
+        mount_obstacle=report.get("in_the_way", ""),
         # The script reports the number of free blocks, and the size of one.
         free_space={
             path: math.prod(map(int, blocks.split()))
@@ -525,14 +527,14 @@ def parse(
             # a name may contain tabs
             for socket, pid, *program in report.of_kind("listen")
         ),
-        view=parse_answers(report, also),
+        view=parse_member_view(report, also),
         next_start=restart_state.parse(report),
         replaced_ca_files=report.texts("replaced"),
         package_manager=report.get("package_manager", ""),
     )
 
 
-def parse_answers(report: Report, also: Probes = ()) -> View:
+def parse_member_view(report: Report, also: Probes = ()) -> View:
     """What the member says, in the output of etcd-status.sh."""
     view = parse_view(
         report.texts("answer"),
@@ -564,10 +566,10 @@ def parse_time(text: str) -> float:
 
 def _paths(report: Report, written: str) -> dict[str, PathFact]:
     """``written``: the output of sha256sum for what etcdops has written."""
-    ours: dict[str, set[str]] = {}
+    written_digests: dict[str, set[str]] = {}
     for digest, path in re.findall(r"([0-9a-f]{64})  (\S+)", written):
-        ours.setdefault(path, set()).add(digest)
-    sums = {path: digest for digest, path in report.of_kind("sha256")}
+        written_digests.setdefault(path, set()).add(digest)
+    digests = {path: digest for digest, path in report.of_kind("sha256")}
     kinds = {
         "regular file": "file",
         "regular empty file": "file",
@@ -577,8 +579,8 @@ def _paths(report: Report, written: str) -> dict[str, PathFact]:
     for name, kind, mode, owner in report.of_kind("stat"):
         # '/opt/etcd/current' -> '3.6.16'; the stat of busybox quotes only links
         path, _, target = name.replace("'", "").partition(" -> ")
-        digest = "" if target else sums.get(path, "")
-        is_ours = digest in ours[path] if path in ours else None
+        digest = "" if target else digests.get(path, "")
+        is_ours = digest in written_digests[path] if path in written_digests else None
         facts[path] = PathFact(
             kinds.get(kind, kind), int(mode, 8), owner, digest, target, is_ours
         )

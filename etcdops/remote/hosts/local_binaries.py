@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from etcdops.atomic_file import file_errors, private_folder
-from etcdops.formats.etcd.releases import Archive, architecture, top_folder
+from etcdops.atomic_file import create_private_dir, file_errors
+from etcdops.formats.etcd.releases import Archive, architecture, archive_root_dir
 
 # The environment of these binaries. etcd would take the operator's ETCD_* for its
 # settings.
@@ -33,46 +33,49 @@ def local_binaries(
 
     ``obtain(version, architecture)`` is called only if the cache lacks them.
     """
-    arch = _own_architecture()
+    arch = _local_architecture()
     if not arch:
         return None
-    folder = cache.absolute() / "programs" / top_folder(version, arch)
-    if _runs(folder, version):
-        return folder
+    directory = cache.absolute() / "programs" / archive_root_dir(version, arch)
+    if _is_runnable(directory, version):
+        return directory
     if archive := obtain(version, arch):
-        _unpack(archive, folder)
-    return folder if _runs(folder, version) else None
+        _unpack(archive, directory)
+    return directory if _is_runnable(directory, version) else None
 
 
-def _own_architecture() -> str | None:
+def _local_architecture() -> str | None:
     """That of the releases which run on this machine; None if none does."""
     # the scripts need the options of GNU's tools, which Alpine lacks
     is_linux = sys.platform == "linux" and platform.libc_ver()[0] == "glibc"
     return architecture(platform.machine()) if is_linux else None
 
 
-def _runs(folder: Path, version: str) -> bool:
+def _is_runnable(directory: Path, version: str) -> bool:
     with suppress(OSError, subprocess.SubprocessError):
-        said = subprocess.run(
-            [folder / "etcd", "--version"],
+        process = subprocess.run(
+            [directory / "etcd", "--version"],
             capture_output=True,
             env=ENVIRONMENT,
             timeout=60,
             check=True,
         )
-        return version.encode() in said.stdout.split()
+        return version.encode() in process.stdout.split()
     return False
 
 
-def _unpack(archive: Archive, folder: Path) -> None:
+def _unpack(archive: Archive, directory: Path) -> None:
     """etcd itself comes last, so the folder is complete if that runs."""
-    private_folder(folder)
-    with file_errors(folder), tempfile.TemporaryDirectory(dir=folder) as new:
+    create_private_dir(directory)
+    with (
+        file_errors(directory),
+        tempfile.TemporaryDirectory(dir=directory) as staging_dir,
+    ):
         with tarfile.open(archive.path, "r|gz") as tar:
             for member in tar:
                 if member.name in archive.members and (data := tar.extractfile(member)):
-                    with Path(new, Path(member.name).name).open("wb") as file:
+                    with Path(staging_dir, Path(member.name).name).open("wb") as file:
                         shutil.copyfileobj(data, file)
-        for program in sorted(Path(new).iterdir(), reverse=True):
-            program.chmod(0o755)
-            program.replace(folder / program.name)
+        for binary in sorted(Path(staging_dir).iterdir(), reverse=True):
+            binary.chmod(0o755)
+            binary.replace(directory / binary.name)

@@ -14,42 +14,45 @@ from etcdops.pki import revocation
 from etcdops.pki.extra_cas import certificates_in
 from etcdops.pki.keystore import MemberPki
 from etcdops.pki.layout import MEMBERS
-from etcdops.pki.read_certificate import CertInfo, inspect, signed_by, wrong_dates
+from etcdops.pki.read_certificate import CertInfo, inspect, signed_by, validity_error
 from etcdops.pki.serial_numbers import generation_of
 from etcdops.remote.hosts.facts import HostFacts
 
 
 def on_host(
-    facts: HostFacts, pki: MemberPki, folder: Path, now: datetime
+    facts: HostFacts, pki: MemberPki, directory: Path, now: datetime
 ) -> frozenset[str]:
-    """Their paths. Each is as good as the one in pki.dir, which is ``folder``."""
+    """Their paths. Each is as good as the one in pki.dir, which is ``directory``."""
     newer = set()
-    for path, own, issuer in (
+    for path, local_pair, issuer in (
         (paths.SERVER, pki.server, pki.client_issuer),
         (paths.CLIENT, pki.client, pki.client_issuer),
         (paths.PEER, pki.peer, pki.peer_issuer),
     ):
         pem = facts.certificates.get(path, "").encode()
         chain = certificates_in(pem)
-        if not (own and chain and path in facts.paths and facts.paths[path].is_ours):
+        if not (
+            local_pair and chain and path in facts.paths and facts.paths[path].is_ours
+        ):
             continue
-        theirs = inspect(pem)
-        ours = inspect(own.certificate_pem)
+        on_host_info = inspect(pem)
+        local_info = inspect(local_pair.certificate_pem)
         if (
             facts.has_data
-            and _is_newer(theirs, ours)
-            and theirs.serial not in revocation.issued_in(folder / MEMBERS / facts.name)
-            and theirs.serial not in revocation.read(folder)
-            and {*theirs.sans} >= {*ours.sans}
+            and _is_newer(on_host_info, local_info)
+            and on_host_info.serial
+            not in revocation.issued_in(directory / MEMBERS / facts.name)
+            and on_host_info.serial not in revocation.read(directory)
+            and {*on_host_info.sans} >= {*local_info.sans}
             and any(signed_by(chain[0], ca) for ca in certificates_in(issuer))
-            and not wrong_dates(chain[0], now)
+            and not validity_error(chain[0], now)
         ):
             newer.add(path)
     return frozenset(newer)
 
 
-def _is_newer(theirs: CertInfo, ours: CertInfo) -> bool:
-    """The dates decide only if ``theirs`` is of generation 0."""
-    if generation_of(theirs.serial):
-        return generation_of(theirs.serial) > generation_of(ours.serial)
-    return theirs.not_before > ours.not_before
+def _is_newer(on_host_info: CertInfo, local_info: CertInfo) -> bool:
+    """The dates decide only if ``on_host_info`` is of generation 0."""
+    if generation_of(on_host_info.serial):
+        return generation_of(on_host_info.serial) > generation_of(local_info.serial)
+    return on_host_info.not_before > local_info.not_before

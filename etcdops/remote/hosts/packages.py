@@ -15,21 +15,21 @@ PACKAGES = {
     "tar": "tar",
     "useradd": "passwd",
 }
-OF_FEDORA = PACKAGES | {"getent": "glibc-common", "useradd": "shadow-utils"}
-OF_SUSE_AND_ARCH = PACKAGES | {"getent": "glibc", "useradd": "shadow"}
+FEDORA_PACKAGES = PACKAGES | {"getent": "glibc-common", "useradd": "shadow-utils"}
+SUSE_AND_ARCH_PACKAGES = PACKAGES | {"getent": "glibc", "useradd": "shadow"}
 MANAGERS = {
     "apt-get": ("apt-get -y install", PACKAGES),
-    "dnf": ("dnf -y install", OF_FEDORA),
-    "yum": ("yum -y install", OF_FEDORA),
-    "zypper": ("zypper -n install", OF_SUSE_AND_ARCH),
-    "pacman": ("pacman --noconfirm -S", OF_SUSE_AND_ARCH),
+    "dnf": ("dnf -y install", FEDORA_PACKAGES),
+    "yum": ("yum -y install", FEDORA_PACKAGES),
+    "zypper": ("zypper -n install", SUSE_AND_ARCH_PACKAGES),
+    "pacman": ("pacman --noconfirm -S", SUSE_AND_ARCH_PACKAGES),
 }
 
 
-def way_to_install(programs: Iterable[str], manager: str) -> str:
+def install_hint(programs: Iterable[str], manager: str) -> str:
     """``manager``: the package manager of the host, '' if it is unknown."""
-    install, package_of = MANAGERS.get(manager, ("", PACKAGES))
-    packages = dict.fromkeys(package_of.get(name, "coreutils") for name in programs)
+    install, package_names = MANAGERS.get(manager, ("", PACKAGES))
+    packages = dict.fromkeys(package_names.get(name, "coreutils") for name in programs)
     if not install:
         return f"install {', '.join(packages)}"
     command = " ".join([install, *packages])

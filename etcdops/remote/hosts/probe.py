@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from etcdops import host_scripts
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.remote.hosts.script_report import Report
 
 T = TypeVar("T")
@@ -20,14 +20,14 @@ class Probe(Generic[T]):
     parses its lines in the report."""
 
     parse: Callable[[Report], T]
-    program: ShellProgram = host_scripts.COMMON
+    program: HostScript = host_scripts.COMMON
     query: str = ""
 
     def of(self, view: View) -> T:
         """What the host has answered. ``KeyError`` if it was not asked: that must not
         look like a host that has nothing to report."""
-        answer: T = view.probed[self]
-        return answer
+        result: T = view.probed[self]
+        return result
 
 
 Probes = Sequence[Probe[Any]]

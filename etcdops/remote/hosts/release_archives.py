@@ -29,28 +29,30 @@ from typing import Any
 from etcdops import file_encoding
 from etcdops.atomic_file import (
     NewFile,
+    create_private_dir,
     file_errors,
     file_lock,
-    private_folder,
     write,
 )
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd.releases import Archive, top_folder
+from etcdops.formats.etcd.releases import Archive, archive_root_dir
 from etcdops.output import Progress
 
 # seconds; another run may be downloading the same archive over a slow line
 LOCK_TIMEOUT = 1800.0
 OFFICIAL_SUMS = Path(__file__).with_name("SHA256SUMS")
-_REPLACE = "put the official archive for this version and architecture in its place"
-_GIVE_SUM = "write the archive's SHA-256 under release.sha256 in config.yaml"
+_REPLACE_HINT = (
+    "put the official archive for this version and architecture in its place"
+)
+_SET_CHECKSUM_HINT = "write the archive's SHA-256 under release.sha256 in config.yaml"
 
 TIMEOUT = 30.0  # seconds without a byte
 TRIES = 3
 CHUNK = 256 * 1024
 
-_OTHER_SOURCE = "set release.url to a mirror or release.archive to a local copy"
-_NO_TRUST = (
+_OTHER_SOURCE_HINT = "set release.url to a mirror or release.archive to a local copy"
+_TLS_TRUST_HINT = (
     "check the clock of the control machine; if it has no list of trusted CAs, install"
     " the package ca-certificates; on a Mac with Python from python.org, run 'Install"
     " Certificates.command'; if a proxy or mirror has its own CA, set SSL_CERT_FILE"
@@ -84,7 +86,7 @@ class ReleaseArchives:
                 return self._local(version, arch)
             return self._download(version, arch)
 
-    def look(self, version: str, arch: str) -> None:
+    def check_available(self, version: str, arch: str) -> None:
         """Raise the errors of ``obtain`` that show without a download, such as a
         release that does not exist."""
         url, sha256 = self._source(version, arch)
@@ -93,50 +95,56 @@ class ReleaseArchives:
         elif sha256:
             open_url(url).close()
         else:
-            _published_sum(url)
+            _published_checksum(url)
 
     def _source(self, version: str, arch: str) -> tuple[str, str]:
         """The URL of an archive, and its SHA-256 if that is known from another place
         than the server, else ''."""
-        official = official_sums().get(f"{top_folder(version, arch)}.tar.gz", "")
+        official = official_checksums().get(
+            f"{archive_root_dir(version, arch)}.tar.gz", ""
+        )
         sha256 = self._settings.sha256_for(arch) or official
-        return _fill(self._settings.url, version, arch), sha256
+        return _expand_placeholders(self._settings.url, version, arch), sha256
 
-    def _remembered(self, url: str) -> Path:
+    def _cached_checksum_path(self, url: str) -> Path:
         return self._cache / "sums" / hashlib.sha256(url.encode()).hexdigest()
 
     def _in_cache(self, url: str, sha256: str) -> Path | None:
         """The archive in the cache; None if it is missing or damaged, or if only the
         server knows its SHA-256."""
-        remembered = self._remembered(url)
-        if not sha256 and remembered.exists():
-            sha256 = remembered.read_text().strip()
+        checksum_file = self._cached_checksum_path(url)
+        if not sha256 and checksum_file.exists():
+            sha256 = checksum_file.read_text().strip()
         path = self._cache / sha256 / _file_name(url)
         return path if path.is_file() and sha256_of(path) == sha256 else None
 
     def _local(self, version: str, arch: str) -> Archive:
-        path = self._resolve(_fill(self._settings.archive, version, arch))
+        path = self._resolve(
+            _expand_placeholders(self._settings.archive, version, arch)
+        )
         try:
             digest = sha256_of(path)
-            expected = self._settings.sha256_for(arch) or _sum_beside(path) or digest
+            expected = (
+                self._settings.sha256_for(arch) or _adjacent_checksum(path) or digest
+            )
         except OSError as error:
             raise UsageError(
                 f"{path}: {error.strerror or error}",
                 hint="release.archive in config.yaml names this file",
             ) from None
         if digest != expected:
-            raise wrong_sum(str(path), digest, expected)
+            raise checksum_mismatch(str(path), digest, expected)
         archive = Archive(version, arch, path, digest, path.stat().st_size)
-        _check_names(archive)
+        _check_contents(archive)
         return archive
 
     def _download(self, version: str, arch: str) -> Archive:
         url, known = self._source(version, arch)
         path = self._in_cache(url, known)
         if path is None:
-            sha256 = known or _published_sum(url)
+            sha256 = known or _published_checksum(url)
             path = self._cache / sha256 / _file_name(url)
-            private_folder(path.parent)
+            create_private_dir(path.parent)
             with file_lock(
                 path.with_name("lock"),
                 LOCK_TIMEOUT,
@@ -150,12 +158,14 @@ class ReleaseArchives:
         data = download(url, partial(self._progress, path.name))
         digest = hashlib.sha256(data).hexdigest()
         if digest != sha256:
-            raise wrong_sum(url, digest, sha256)
-        remembered = NewFile(self._remembered(url), f"{sha256}\n".encode(), 0o600)
-        write([NewFile(path, data, 0o600), remembered])
+            raise checksum_mismatch(url, digest, sha256)
+        checksum_file = NewFile(
+            self._cached_checksum_path(url), f"{sha256}\n".encode(), 0o600
+        )
+        write([NewFile(path, data, 0o600), checksum_file])
 
 
-def _check_names(archive: Archive) -> None:
+def _check_contents(archive: Archive) -> None:
     """``OpsError`` if a local archive is damaged or not one of this release.
 
     Hosts try its binaries.
@@ -165,15 +175,16 @@ def _check_names(archive: Archive) -> None:
             names = tar.getnames()
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise OpsError(
-            f"{archive.path}: is not a whole tar.gz archive: {error}", hint=_REPLACE
+            f"{archive.path}: is not a whole tar.gz archive: {error}",
+            hint=_REPLACE_HINT,
         ) from None
     missing = [name for name in archive.members if name not in names]
     if not missing:
         return
-    hint = _REPLACE
-    folders = {name.partition("/")[0] for name in names}
+    hint = _REPLACE_HINT
+    directories = {name.partition("/")[0] for name in names}
     other = "arm64" if archive.arch == "amd64" else "amd64"
-    if top_folder(archive.version, other) in folders:
+    if archive_root_dir(archive.version, other) in directories:
         hint = (
             f"it is for {other}, and a host needs {archive.arch}: put that archive"
             " beside it, and write {arch} for the architecture in release.archive"
@@ -181,7 +192,7 @@ def _check_names(archive: Archive) -> None:
     raise OpsError(f"{archive.path}: has no {missing[0]}", hint=hint)
 
 
-def official_sums() -> dict[str, str]:
+def official_checksums() -> dict[str, str]:
     lines = OFFICIAL_SUMS.read_text(encoding="ascii").splitlines()
     return {
         name: digest
@@ -189,7 +200,7 @@ def official_sums() -> dict[str, str]:
     }
 
 
-def _published_sum(url: str) -> str:
+def _published_checksum(url: str) -> str:
     address = urllib.parse.urlsplit(url)
     if address.scheme == "http" and address.hostname not in {
         "localhost",
@@ -200,27 +211,29 @@ def _published_sum(url: str) -> str:
             f"{url}: anybody on the way can change what comes over plain http, and its"
             " SHA-256 as well"
         )
-        raise UsageError(message, hint=f"use https; or {_GIVE_SUM}")
+        raise UsageError(message, hint=f"use https; or {_SET_CHECKSUM_HINT}")
     sums = urllib.parse.urljoin(url, "SHA256SUMS")
     try:
         text = fetch_text(sums)
     except NotFound:
         open_url(url).close()  # raises a better error if the release does not exist
-        raise NotFound(f"{sums}: there is no such file", hint=_GIVE_SUM) from None
-    return _line_for(_file_name(url), text, sums)
+        raise NotFound(
+            f"{sums}: there is no such file", hint=_SET_CHECKSUM_HINT
+        ) from None
+    return _find_checksum(_file_name(url), text, sums)
 
 
-def _sum_beside(path: Path) -> str:
+def _adjacent_checksum(path: Path) -> str:
     """The SHA-256 from a SHA256SUMS beside ``path``, '' if there is none."""
     sums = path.with_name("SHA256SUMS")
     return (
-        _line_for(path.name, file_encoding.decode(sums.read_bytes()), str(sums))
+        _find_checksum(path.name, file_encoding.decode(sums.read_bytes()), str(sums))
         if sums.exists()
         else ""
     )
 
 
-def _line_for(name: str, text: str, sums: str) -> str:
+def _find_checksum(name: str, text: str, sums: str) -> str:
     """The sum of ``name``: from its line as sha256sum writes it there, else from any
     line with this name and a sum."""
     exact = rf"^([0-9a-f]{{64}}) [ *](?:\./)?{re.escape(name)}\s*$"
@@ -229,14 +242,14 @@ def _line_for(name: str, text: str, sums: str) -> str:
     for pattern in (exact, other):
         if match := re.search(pattern, text, re.MULTILINE | re.IGNORECASE):
             return match[1].lower()
-    raise OpsError(f"{sums}: has no line for {name}", hint=_GIVE_SUM)
+    raise OpsError(f"{sums}: has no line for {name}", hint=_SET_CHECKSUM_HINT)
 
 
 def _file_name(url: str) -> str:
     return urllib.parse.urlsplit(url).path.rpartition("/")[2] or "archive.tar.gz"
 
 
-def _fill(text: str, version: str, arch: str) -> str:
+def _expand_placeholders(text: str, version: str, arch: str) -> str:
     return text.replace("{version}", version).replace("{arch}", arch)
 
 
@@ -244,7 +257,7 @@ class NotFound(OpsError):
     """The server, or the file system behind a file URL, has no such file."""
 
 
-class DownloadCut(OpsError):
+class DownloadInterrupted(OpsError):
     """The connection broke before the whole file had come."""
 
 
@@ -253,7 +266,7 @@ def download(
 ) -> bytes:
     """The content of ``url``. If the download is interrupted, it begins again."""
     for _ in range(TRIES - 1):
-        with suppress(DownloadCut):
+        with suppress(DownloadInterrupted):
             return _read(url, progress)
     return _read(url, progress)
 
@@ -269,7 +282,7 @@ def _read(url: str, progress: Callable[[int, int], None]) -> bytes:
             if total and len(data) != total:
                 raise EOFError(f"only {len(data)} of {total} bytes came")
         except (EOFError, OSError, http.client.HTTPException) as error:
-            raise DownloadCut(
+            raise DownloadInterrupted(
                 f"{url}: the download was interrupted: {_reason(error)}",
                 hint="run the same command again",
             ) from None
@@ -289,23 +302,25 @@ def open_url(url: str, seconds: float = 0) -> Any:
         return urllib.request.urlopen(url, timeout=seconds or TIMEOUT)  # noqa: S310 - config/types.py allows http, https and file
     except urllib.error.HTTPError as error:
         error.close()
-        answer = f"{url}: {error.code} {error.reason}"
+        message = f"{url}: {error.code} {error.reason}"
         if error.code == 404:
             raise NotFound(
-                answer,
+                message,
                 hint=(
                     "check cluster.version and release.url: no such release, or not for"
                     " this architecture"
                 ),
             ) from None
-        raise OpsError(answer, hint=f"try again later, or {_OTHER_SOURCE}") from None
+        raise OpsError(
+            message, hint=f"try again later, or {_OTHER_SOURCE_HINT}"
+        ) from None
     except (OSError, http.client.HTTPException) as error:
         reason = getattr(error, "reason", None)
         if isinstance(reason, FileNotFoundError):
             raise NotFound(f"{url}: no such file", hint="check release.url") from None
-        hint = f"{_OTHER_SOURCE}; behind a proxy, set https_proxy"
+        hint = f"{_OTHER_SOURCE_HINT}; behind a proxy, set https_proxy"
         if isinstance(reason, ssl.SSLCertVerificationError):
-            hint = _NO_TRUST
+            hint = _TLS_TRUST_HINT
         raise OpsError(
             f"{url}: cannot be reached: {_reason(error)}", hint=hint
         ) from None
@@ -316,7 +331,7 @@ def _reason(error: Exception) -> str:
     return str(getattr(reason, "strerror", None) or reason) or type(reason).__name__
 
 
-def wrong_sum(where: str, digest: str, expected: str) -> OpsError:
+def checksum_mismatch(where: str, digest: str, expected: str) -> OpsError:
     return OpsError(
         f"{where}: its SHA-256 is {digest}, but it should be {expected}",
         hint=(

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from etcdops import paths
-from etcdops.formats.etcd.flags import flag_of
-from etcdops.remote.hosts.facts import HostFacts, PathFact, different_names
+from etcdops.formats.etcd.flags import flag_for_variable
+from etcdops.remote.hosts.facts import HostFacts, PathFact, differing_keys
 from etcdops.remote.hosts.script_report import parse_conf
 
 ROOT_OWNER = "root:root"
@@ -27,7 +27,7 @@ Command = tuple[str, ...]
 class User:
     """The system account that etcd runs as."""
 
-    path = paths.ACCOUNTS
+    path = paths.ACCOUNTS_FILE
     command = ("user",)
 
     def why(self, facts: HostFacts) -> str:
@@ -56,29 +56,29 @@ class Directory:
 
 
 @dataclass(frozen=True)
-class DataFolder:
+class DataDirMount:
     """The folder that has the data.
 
     If it is not /var/lib/etcd, a unit mounts it there, which has this ``content``.
     """
 
-    folder: str
+    directory: str
     content: bytes
     path = paths.MOUNT
 
     @property
     def command(self) -> Command:
-        return ("data-folder", self.folder)
+        return ("data-folder", self.directory)
 
     def why(self, facts: HostFacts) -> str:
-        return "" if facts.data_folder == self.folder else f"was {facts.data_folder}"
+        return "" if facts.data_path == self.directory else f"was {facts.data_path}"
 
     def __str__(self) -> str:
-        return f"the data is in {self.folder}"
+        return f"the data is in {self.directory}"
 
 
 @dataclass(frozen=True)
-class WalFolder:
+class WalDir:
     """The folder in which a new member gets a folder for its write-ahead log."""
 
     path: str
@@ -88,7 +88,7 @@ class WalFolder:
         return ("wal-folder", self.path)
 
     def why(self, facts: HostFacts) -> str:
-        return "" if facts.log_folder == self.path else "new"
+        return "" if facts.wal_path == self.path else "new"
 
     def __str__(self) -> str:
         return f"the write-ahead log is in {self.path}"
@@ -123,14 +123,14 @@ class File:
         ):
             return self._difference(facts)
         # written again only to note its digest, or it would be reported for ever
-        is_of_timer = any(self.path in files for files in paths.TIMER_FILES.values())
-        if is_of_timer and facts.is_changed_by_hand(self.path):
+        is_timer_file = any(self.path in files for files in paths.TIMER_FILES.values())
+        if is_timer_file and facts.is_manually_edited(self.path):
             return "changed by hand"
         return _metadata_difference(fact, "file", self)
 
     def _difference(self, facts: HostFacts) -> str:
         changed = "changed"
-        if facts.is_changed_by_hand(self.path):
+        if facts.is_manually_edited(self.path):
             changed = "changed by hand, a copy is kept"
         if self.path != paths.CONF or not facts.conf or self.content is None:
             return changed
@@ -138,7 +138,7 @@ class File:
         new = parse_conf(self.content.decode())
         settings = [
             _setting_difference(name, old.get(name), new.get(name))
-            for name in different_names(old, new)
+            for name in differing_keys(old, new)
             if name.startswith("ETCD_")
         ]
         return ", ".join(settings) or changed
@@ -197,7 +197,7 @@ class Release:
 
 
 @dataclass(frozen=True)
-class TakenOver:
+class Takeover:
     """Our etcd has replaced the one that `inv adopt` found, with the same data."""
 
     path = paths.DATA_DIR
@@ -220,7 +220,7 @@ class TakenOver:
 
 
 @dataclass(frozen=True)
-class Reloaded:
+class DaemonReload:
     """systemd has loaded the units as they are on disk."""
 
     path = ""
@@ -248,13 +248,13 @@ class Enabled:
 Resource = (
     User
     | Directory
-    | DataFolder
-    | WalFolder
+    | DataDirMount
+    | WalDir
     | File
     | Symlink
     | Release
-    | TakenOver
-    | Reloaded
+    | Takeover
+    | DaemonReload
     | Enabled
 )
 
@@ -275,9 +275,11 @@ def diff(desired: Iterable[Resource], facts: HostFacts) -> tuple[Change, ...]:
         Change(resource, why) for resource in desired if (why := resource.why(facts))
     ]
     units = [change for change in changes if _is_unit(change.resource)]
-    if units and not any(isinstance(change.resource, Reloaded) for change in changes):
-        at = changes.index(units[-1]) + 1
-        changes.insert(at, Change(Reloaded(), "units changed"))
+    if units and not any(
+        isinstance(change.resource, DaemonReload) for change in changes
+    ):
+        position = changes.index(units[-1]) + 1
+        changes.insert(position, Change(DaemonReload(), "units changed"))
     return tuple(changes)
 
 
@@ -305,7 +307,7 @@ def written_paths(changes: Sequence[Change]) -> list[str]:
     Each change needs /opt, where apply.sh unpacks what it is sent.
     """
     written = filter(None, (change.resource.path for change in changes))
-    return [*written, paths.UNPACKING] if changes else []
+    return [*written, paths.UNPACK_DIR] if changes else []
 
 
 def _is_unit(resource: Resource) -> bool:
@@ -323,7 +325,7 @@ def _metadata_difference(fact: PathFact, kind: str, wanted: Directory | File) ->
 
 
 def _setting_difference(name: str, old: str | None, new: str | None) -> str:
-    flag = flag_of(name)
+    flag = flag_for_variable(name)
     if new is None:
         return f"removes {flag} {old}"
     if old is None:

@@ -23,7 +23,7 @@ LOADED_UNIT = "the unit that systemd has loaded"
 CONTAINER = "its container"
 
 # The settings that endanger data, and what a member would do with each
-HARM = {
+DANGEROUS_EFFECTS = {
     "force-new-cluster": "throw out the other members, and lose their newest writes",
     "unsafe-no-fsync": "acknowledge writes that are not on its disk",
 }
@@ -47,7 +47,7 @@ class DangerousSetting:
 
 
 @dataclass(frozen=True)
-class NextStart:
+class RestartState:
     """Of a member that does not run, only the settings are known."""
 
     kind: str = "own"  # who runs it, as in member.sh
@@ -69,12 +69,12 @@ class NextStart:
     free_bytes: Mapping[str, int] = field(default_factory=dict)  # by folder
 
 
-def parse(report: Report) -> NextStart:
+def parse(report: Report) -> RestartState:
     rows = report.of_kind("start")
     known = dict(rows)
     texts = report.texts("next")
 
-    def all_of(kind: str) -> tuple[str, ...]:
+    def values_of(kind: str) -> tuple[str, ...]:
         return tuple(dict.fromkeys(value for name, value in rows if name == kind))
 
     config = texts.get("config")
@@ -87,25 +87,29 @@ def parse(report: Report) -> NextStart:
         command = _command(unit, variables)
     settings = _effective(command, variables, config)
     used = settings.values.values()
-    absent = all_of("absent")
-    folders = known.get("data_dir", ""), known.get("wal_dir", "")
-    rooms = [_free_bytes(value) for name, value in rows if name == "room"]
-    return NextStart(
+    absent = values_of("absent")
+    directories = known.get("data_dir", ""), known.get("wal_dir", "")
+    free_space = [_free_bytes(value) for name, value in rows if name == "room"]
+    return RestartState(
         known.get("kind", "own"),
-        *folders,
+        *directories,
         running=running,
         settings=settings,
         dangerous=tuple(_dangerous(texts, settings)),
-        twice=tuple(_twice(command, variables) if unit and config is None else ()),
+        twice=tuple(
+            _set_as_flag_and_variable(command, variables)
+            if unit and config is None
+            else ()
+        ),
         has_second_wal="second_log" in known,
         has_seen_files="seen" in known,
-        lost=all_of("lost"),
-        missing=(*all_of("missing"), *(path for path in absent if path in used)),
-        denied=tuple(path for path in all_of("denied") if path not in absent),
-        foreign_addresses=all_of("foreign"),
+        lost=values_of("lost"),
+        missing=(*values_of("missing"), *(path for path in absent if path in used)),
+        denied=tuple(path for path in values_of("denied") if path not in absent),
+        foreign_addresses=values_of("foreign"),
         is_masked=unit.get("LoadState") == "masked",
         read_only=known.get("read_only", ""),
-        free_bytes=dict(zip(folders, rooms, strict=False)),
+        free_bytes=dict(zip(directories, free_space, strict=False)),
     )
 
 
@@ -114,10 +118,10 @@ NEXT_START = Probe(parse, host_scripts.NEXT_START)
 
 def _variables(unit: Mapping[str, str], texts: Mapping[str, str]) -> dict[str, str]:
     """The environment that systemd would give to etcd. A later source wins."""
-    of_unit: list[str] = []
+    unit_assignments: list[str] = []
     with suppress(ValueError):  # systemd has other rules for quotes than a shell
-        of_unit = shlex.split(unit.get("Environment", ""))
-    lines = [texts.get("manager", ""), *of_unit, texts.get("variables", "")]
+        unit_assignments = shlex.split(unit.get("Environment", ""))
+    lines = [texts.get("manager", ""), *unit_assignments, texts.get("variables", "")]
     variables = parse_conf("\n".join(lines))
     return {name: value.strip().strip("'") for name, value in variables.items()}
 
@@ -145,7 +149,9 @@ def _effective(
     return effective_settings.read(command, variables, config or "")
 
 
-def _twice(command: list[str], variables: Mapping[str, str]) -> list[str]:
+def _set_as_flag_and_variable(
+    command: list[str], variables: Mapping[str, str]
+) -> list[str]:
     as_flags = _effective(command, {}, None).values
     as_variables = _effective(command[:1], variables, None).values
     return [name for name in as_flags if name in as_variables]
@@ -162,15 +168,15 @@ def _dangerous(
         for source, line in lines
         if (match := DANGEROUS.match(line))
     ]
-    rest = {*HARM} - {setting.name for setting in written}
+    rest = {*DANGEROUS_EFFECTS} - {setting.name for setting in written}
     source = LOADED_UNIT if "unit" in texts else CONTAINER
     return written + [
         DangerousSetting(name, source) for name in rest if settings.is_true(name)
     ]
 
 
-def _free_bytes(room: str) -> int:
-    """``room``: free blocks, their size, free inodes, and all inodes. Without a free
+def _free_bytes(stat_output: str) -> int:
+    """``stat_output``: free blocks, their size, free inodes, and all inodes. Without a free
     inode no file can be made; some file systems do not count them."""
-    blocks, size, free_inodes, inodes = map(int, room.split())
+    blocks, size, free_inodes, inodes = map(int, stat_output.split())
     return blocks * size if free_inodes or not inodes else 0

@@ -15,7 +15,7 @@ from etcdops.remote.hosts.render import render
 from etcdops.remote.hosts.resources import Directory, File, Resource, Symlink
 
 PERIOD = timedelta(minutes=1)  # between two records; it must divide an hour
-KEPT_FOR = timedelta(days=3)
+RETENTION_PERIOD = timedelta(days=3)
 
 
 def resources(config: Config, *, in_container: bool = False) -> list[Resource]:
@@ -25,9 +25,9 @@ def resources(config: Config, *, in_container: bool = False) -> list[Resource]:
     """
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)
-    script = host_scripts.RECORD_TIMES.given(
-        records=KEPT_FOR // PERIOD,
-        minutes=KEPT_FOR // minute,
+    script = host_scripts.RECORD_TIMES.with_variables(
+        records=RETENTION_PERIOD // PERIOD,
+        minutes=RETENTION_PERIOD // minute,
         percent=config.backup.old_wal_percent,
     ).text
     return [

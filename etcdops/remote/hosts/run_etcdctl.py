@@ -21,23 +21,23 @@ class EtcdctlFailed(HostError):
 
 
 def etcdctl(
-    host: Host, *words: str, seconds: int = 10, stdin: bytes = b"", failed: str = ""
+    host: Host, *args: str, seconds: int = 10, stdin: bytes = b"", failed: str = ""
 ) -> str:
     """The output of one command, which may take so many ``seconds``."""
     return run_client(
         host,
         f'client --command-timeout={seconds}s "$@"',
-        *words,
+        *args,
         stdin=stdin,
         timeout=seconds + GRACE,
-        failed=failed or f"etcdctl {' '.join(words[:2])}: ",
+        failed=failed or f"etcdctl {' '.join(args[:2])}: ",
     )
 
 
 def run_client(
     host: Host,
     script: str,
-    *words: str,
+    *args: str,
     stdin: bytes = b"",
     timeout: float | None = None,
     failed: str = "",
@@ -47,10 +47,10 @@ def run_client(
     ``Denied`` if etcd refuses the login. ``EtcdctlFailed`` for any other error; its
     message begins with ``failed``.
     """
-    done = host.run_with_credentials(
-        script, *words, stdin=stdin, timeout=timeout, check=False
+    result = host.run_with_credentials(
+        script, *args, stdin=stdin, timeout=timeout, check=False
     )
-    if done.rc == 0:
-        return done.stdout
-    why = reason(done.stderr, done.rc)
+    if result.rc == 0:
+        return result.stdout
+    why = reason(result.stderr, result.rc)
     raise host.credentials.denial(why) or EtcdctlFailed(failed, why)

@@ -13,14 +13,14 @@ from etcdops.formats.etcd.runtime import (
     AdoptedUnit,
     Container,
     KubeadmPods,
-    OwnUnit,
+    ManagedUnit,
     Runtime,
 )
 from etcdops.output.markup import clauses
 
 TABLE = {
     # They only talk to etcd, read its files, or need no host.
-    (OwnUnit, AdoptedUnit, KubeadmPods, Container): (
+    (ManagedUnit, AdoptedUnit, KubeadmPods, Container): (
         "adopt, alarms, backup, certs, check, check-data, client.add, client.list,"
         " client.renew, compact, config, defrag, del, doctor, etcdctl,"
         " export-metrics --remove, gen-ca, gen-server-cert, get, health, history, init,"
@@ -31,16 +31,20 @@ TABLE = {
         " upkeep, upkeep.schedule, upkeep.unschedule, watch, who"
     ),
     # They install timers, which would not fit after the first deploy.
-    (OwnUnit, KubeadmPods, Container): "export-metrics, snapshot.schedule",
+    (ManagedUnit, KubeadmPods, Container): "export-metrics, snapshot.schedule",
     # They stop and start etcd, to replace its data or its pod; or they read its log.
-    (OwnUnit, AdoptedUnit, KubeadmPods): "deploy --from-kubeadm, logs, restore-undo",
-    (OwnUnit, KubeadmPods): "restore",
+    (
+        ManagedUnit,
+        AdoptedUnit,
+        KubeadmPods,
+    ): "deploy --from-kubeadm, logs, restore-undo",
+    (ManagedUnit, KubeadmPods): "restore",
     # They need a unit of systemd, or a cluster that no other tool manages.
-    (OwnUnit, AdoptedUnit): (
+    (ManagedUnit, AdoptedUnit): (
         "auth-disable, auth-enable, deploy, reboot, restart, start, stop, verify"
     ),
     # They change the files, members or release that `inv deploy` has set up.
-    (OwnUnit,): (
+    (ManagedUnit,): (
         "add-member, client.revoke, configure, destroy, disable-tls, distribute,"
         " downgrade, enable-tls, install, move-member, recover, remove-member,"
         " replace-member, rotate-ca, rotate-certs, trust-ca, upgrade"
@@ -49,12 +53,12 @@ TABLE = {
 ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(", ")}
 
 
-def works(task: str, runtime: Runtime) -> bool:
+def is_supported(task: str, runtime: Runtime) -> bool:
     """A task without a row works only with our own unit."""
-    return isinstance(runtime, ROWS.get(task, OwnUnit))
+    return isinstance(runtime, ROWS.get(task, ManagedUnit))
 
 
-def fitting_advice(hint: str, runtime: Runtime) -> str:
+def adapt_hint(hint: str, runtime: Runtime) -> str:
     """Hints are written for members that etcdops runs. For one in a container, the way
     of its own tool takes the place of the parts that name a refused task."""
     if not runtime.in_container:
@@ -62,22 +66,22 @@ def fitting_advice(hint: str, runtime: Runtime) -> str:
 
     def is_refused(part: str) -> bool:
         tasks = re.findall(r"\binv ([a-z][\w.-]*\w(?: --from-kubeadm)?)", part)
-        return any(task in ROWS and not works(task, runtime) for task in tasks)
+        return any(task in ROWS and not is_supported(task, runtime) for task in tasks)
 
     parts = [str(clause) for clause in clauses(hint)]
-    left = [part for part in parts if not is_refused(part)]
-    return hint if left == parts else "; ".join([*left, runtime.advice])
+    kept = [part for part in parts if not is_refused(part)]
+    return hint if kept == parts else "; ".join([*kept, runtime.advice])
 
 
 def require(task: str, runtime: Runtime, member: str) -> None:
-    if works(task, runtime):
+    if is_supported(task, runtime):
         return
     if runtime.in_container:
         raise container_refusal(task, runtime)
     # A deploy that was interrupted leaves some members so, and not others.
     raise WrongRuntime(
         f"the etcd of {member} was adopted, and still runs with its old setup",
-        hint=runtime.way_to_change,
+        hint=runtime.change_hint,
         kind="not-taken-over",
     )
 
@@ -98,6 +102,6 @@ def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
         )
     return WrongRuntime(
         f"{manager} runs this etcd, and only {manager} changes it",
-        hint=runtime.way_to_change,
+        hint=runtime.change_hint,
         kind="managed-elsewhere",
     )

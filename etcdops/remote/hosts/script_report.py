@@ -36,8 +36,8 @@ class Report(dict[str, str]):
         Files end with a line break, and empty files are missing.
         """
         contents = {name: decode(text) for name, text in self.of_kind(kind)}
-        for of_file, name, *fields in self.of_kind("line"):
-            if of_file == kind:
+        for line_kind, name, *fields in self.of_kind("line"):
+            if line_kind == kind:
                 contents[name] = contents.get(name, "") + "\t".join(fields) + "\n"
         return contents
 

@@ -97,11 +97,11 @@ def serves_both(version: str) -> bool:
 
     Older ones do so only after some starts.
     """
-    line, _, patch = version.rpartition(".")
-    return int(patch) >= FIRST_RELIABLE_PATCH.get(line, 0)
+    minor_version, _, patch = version.rpartition(".")
+    return int(patch) >= FIRST_RELIABLE_PATCH.get(minor_version, 0)
 
 
-def fits_config(stage: TlsStage, tls: bool) -> bool:
+def matches_config(stage: TlsStage, tls: bool) -> bool:
     """Whether a member may be at this stage while cluster.tls has this value.
 
     The value in config.yaml changes when all members are at BOTH. So clients can always
@@ -115,10 +115,10 @@ def final(tls: bool) -> TlsStage:
     return TlsStage.TLS if tls else TlsStage.PLAIN
 
 
-def to_keep(facts: HostFacts, tls: bool) -> TlsStage:
+def stage_to_keep(facts: HostFacts, tls: bool) -> TlsStage:
     """The stage that a member keeps in a run that does not change TLS."""
     stage = of_host(facts)
-    return stage if stage is not None and fits_config(stage, tls) else final(tls)
+    return stage if stage is not None and matches_config(stage, tls) else final(tls)
 
 
 def for_new_member(others: Iterable[HostFacts], tls: bool) -> TlsStage:
@@ -128,7 +128,7 @@ def for_new_member(others: Iterable[HostFacts], tls: bool) -> TlsStage:
     """
     return (
         TlsStage.PEERS
-        if tls and any(to_keep(other, tls) < TlsStage.TLS for other in others)
+        if tls and any(stage_to_keep(other, tls) < TlsStage.TLS for other in others)
         else final(tls)
     )
 
@@ -136,7 +136,7 @@ def for_new_member(others: Iterable[HostFacts], tls: bool) -> TlsStage:
 def after_restore(facts: HostFacts, tls: bool) -> TlsStage:
     """The stage of a member after a restore, which gives all members the peer URLs that
     config.yaml asks for."""
-    stage = to_keep(facts, tls)
+    stage = stage_to_keep(facts, tls)
     return TlsStage.PEERS if tls and stage is TlsStage.BOTH else stage
 
 
@@ -154,12 +154,12 @@ def corrected_peer_urls(facts: HostFacts) -> tuple[int, tuple[str, ...]] | None:
     for member in facts.view.members or ():
         if member.has_default_peer_url:
             continue
-        right = tuple(
+        expected_urls = tuple(
             urlsplit(url)._replace(scheme=stage.peers).geturl()
             for url in member.peer_urls
         )
-        if member.id == status.member_id and member.peer_urls != right:
-            return member.id, right
+        if member.id == status.member_id and member.peer_urls != expected_urls:
+            return member.id, expected_urls
     return None
 
 
@@ -169,29 +169,33 @@ def passes(stages: Mapping[str, TlsStage], goal: TlsStage) -> dict[TlsStage, lis
 
     All go through BOTH, and members that are further stay there.
     """
-    now = dict(stages)
+    current = dict(stages)
     passes = {}
     for target in dict.fromkeys((TlsStage.BOTH, goal)):
-        due = [
+        pending = [
             name
-            for name, at in now.items()
-            if (at < target if goal >= TlsStage.PEERS else at > target)
+            for name, member_stage in current.items()
+            if (
+                member_stage < target
+                if goal >= TlsStage.PEERS
+                else member_stage > target
+            )
         ]
-        now |= dict.fromkeys(due, target)
-        if due:
-            passes[target] = due
+        current |= dict.fromkeys(pending, target)
+        if pending:
+            passes[target] = pending
     return passes
 
 
-def previous(fallen: HostFacts, others: Iterable[HostFacts]) -> TlsStage | None:
+def previous(failed_host: HostFacts, others: Iterable[HostFacts]) -> TlsStage | None:
     """The stage to which a member must return if it fails at the new one; None if it is
     down for another reason."""
-    there = from_settings(fallen.conf)
-    if there is None:
+    failed_stage = from_settings(failed_host.conf)
+    if failed_stage is None:
         return None
     for other in others:
         stage = of_host(other)
-        if stage not in {None, there}:
+        if stage not in {None, failed_stage}:
             return stage
     return None
 
@@ -210,25 +214,37 @@ def unfinished_change(
     stages: Mapping[str, TlsStage | None], tls: bool
 ) -> UnfinishedChange | None:
     """What is left of a change of TLS; None if all members are at the last stage."""
-    known = {name: at for name, at in stages.items() if at is not None}
-    asked = "TLS" if tls else "plain http"
-    if all(at is final(tls) for at in known.values()):
+    known = {
+        name: member_stage
+        for name, member_stage in stages.items()
+        if member_stage is not None
+    }
+    wanted = "TLS" if tls else "plain http"
+    if all(member_stage is final(tls) for member_stage in known.values()):
         return None
-    if wrong := [name for name, at in known.items() if not fits_config(at, tls)]:
-        verb = "uses" if len(wrong) == 1 else "use"
+    if mismatched := [
+        name
+        for name, member_stage in known.items()
+        if not matches_config(member_stage, tls)
+    ]:
+        verb = "uses" if len(mismatched) == 1 else "use"
         return UnfinishedChange(
-            f"{', '.join(wrong)} {verb} {known[wrong[0]]}, but config.yaml asks for"
-            f" {asked}",
+            f"{', '.join(mismatched)} {verb} {known[mismatched[0]]}, but config.yaml asks for"
+            f" {wanted}",
             f"to change that: `inv {'enable' if tls else 'disable'}-tls`",
         )
     if tls and min(known.values()) >= TlsStage.PEERS:
-        names = [name for name, at in known.items() if HTTP in at.clients]
+        names = [
+            name for name, member_stage in known.items() if HTTP in member_stage.clients
+        ]
         return UnfinishedChange(
             f"clients can still use plain http on {', '.join(names)}",
             "when no client needs it: `inv enable-tls --close-http`",
             waits_for_clients=True,
         )
-    names = [name for name, at in known.items() if at is TlsStage.BOTH]
+    names = [
+        name for name, member_stage in known.items() if member_stage is TlsStage.BOTH
+    ]
     if not tls:
         return UnfinishedChange(
             "members use plain http between them, and clients can still use https on"

@@ -29,17 +29,17 @@ from etcdops.remote.hosts.resources import Change, Directory, File, Symlink, dif
 
 CERTIFICATES = (paths.SERVER, paths.PEER, paths.CLIENT)
 # These only work together, so none is replaced without the others.
-TOGETHER = (
+FILE_GROUPS = (
     {paths.CLIENT_CA, paths.PEER_CA, paths.TRUST},
     {paths.SERVER, paths.SERVER_KEY},
     {paths.PEER, paths.PEER_KEY},
     {paths.CLIENT, paths.CLIENT_KEY},
 )
-PAGE = "docs/hosts.md#changes-by-hand"
+DOCS_LINK = "docs/hosts.md#changes-by-hand"
 
 
 @dataclass(frozen=True)
-class HandMade:
+class UnmanagedFile:
     """``locks_out``: without it, clients that connect now are refused."""
 
     path: str
@@ -47,64 +47,79 @@ class HandMade:
     locks_out: bool = False
 
 
-def find(want: DesiredHost, now: datetime) -> list[HandMade]:
+def find(target: DesiredHost, now: datetime) -> list[UnmanagedFile]:
     """All that was made by hand on this host, in the files of any task."""
-    changes = diff(desired.resources(want), want.facts)
-    by_hand = in_changes(want, changes, now)
+    changes = diff(desired.resources(target), target.facts)
+    unmanaged = find_in_changes(target, changes, now)
     for task, files in paths.TIMER_FILES.items():
         for path in files:
-            if want.facts.is_changed_by_hand(path):
-                by_hand.append(_changed(want, path, task))
-    return [*{made.reason.message: made for made in by_hand}.values()]
+            if target.facts.is_manually_edited(path):
+                unmanaged.append(_manual_edit(target, path, task))
+    return [*{file.reason.message: file for file in unmanaged}.values()]
 
 
-def in_changes(
-    want: DesiredHost, changes: Sequence[Change], now: datetime
-) -> list[HandMade]:
+def find_in_changes(
+    target: DesiredHost, changes: Sequence[Change], now: datetime
+) -> list[UnmanagedFile]:
     """What ``changes`` would replace, and CAs that are left only in the running
     etcd."""
-    facts = want.facts
+    facts = target.facts
     if facts.runtime.is_adopted or not facts.identity:
         return []
-    by_hand: list[HandMade] = []
-    if want.pki:
-        if any(trusted_cas.unfit(facts, want.pki)):  # then pki.dir is what is wrong
+    unmanaged: list[UnmanagedFile] = []
+    if target.pki:
+        if any(
+            trusted_cas.pki_mismatch(facts, target.pki)
+        ):  # then pki.dir is what is wrong
             return []
-        by_hand += _lost_cas(want, want.pki)
-    explained = {made.path for made in by_hand}
+        unmanaged += _cas_at_risk(target, target.pki)
+    explained = {file.path for file in unmanaged}
     for change in changes:
         if change.resource.path in facts.paths.keys() - explained:
-            by_hand += _in_change(want, change, now)
-    return by_hand
+            unmanaged += _find_in_change(target, change, now)
+    return unmanaged
 
 
-def sparing(changes: Sequence[Change], by_hand: Iterable[HandMade]) -> list[Change]:
+def without_unmanaged(
+    changes: Sequence[Change], unmanaged: Iterable[UnmanagedFile]
+) -> list[Change]:
     """The changes that nobody has to be asked about."""
-    spared = {made.path for made in by_hand}
-    for group in TOGETHER:
-        if group & spared:
-            spared |= group
-    return [change for change in changes if change.resource.path not in spared]
+    skipped = {file.path for file in unmanaged}
+    for group in FILE_GROUPS:
+        if group & skipped:
+            skipped |= group
+    return [change for change in changes if change.resource.path not in skipped]
 
 
-def _in_change(want: DesiredHost, change: Change, now: datetime) -> Iterator[HandMade]:
-    facts = want.facts
+def _find_in_change(
+    target: DesiredHost, change: Change, now: datetime
+) -> Iterator[UnmanagedFile]:
+    facts = target.facts
     resource = change.resource
     path = resource.path
     fact = facts.paths[path]
     if isinstance(resource, Symlink) and path != paths.CURRENT:
-        yield _changed(want, path)
+        yield _manual_edit(target, path)
     if not isinstance(resource, File | Directory):
         return
     if fact.kind == "link":
-        yield _changed(want, path)
-    elif path in CERTIFICATES and want.pki:
-        yield from _certificate(want, want.pki, path, now)
-    elif facts.is_changed_by_hand(path) and not _is_only_damaged(want, path):
-        edits = config_drift.in_file(want.config, facts, path)
-        yield from [HandMade(path, edit) for edit in edits] or [_changed(want, path)]
-    has_other_rights = (fact.mode, fact.owner) != (resource.mode, resource.owner)
-    if has_other_rights and fact.kind != "link" and path.startswith(paths.CONF_DIR):
+        yield _manual_edit(target, path)
+    elif path in CERTIFICATES and target.pki:
+        yield from _check_certificate(target, target.pki, path, now)
+    elif facts.is_manually_edited(path) and not _is_only_damaged(target, path):
+        edits = config_drift.in_file(target.config, facts, path)
+        yield from [UnmanagedFile(path, edit) for edit in edits] or [
+            _manual_edit(target, path)
+        ]
+    has_different_permissions = (fact.mode, fact.owner) != (
+        resource.mode,
+        resource.owner,
+    )
+    if (
+        has_different_permissions
+        and fact.kind != "link"
+        and path.startswith(paths.CONF_DIR)
+    ):
         reason = Reason(
             f"{path} was given to {fact.owner} with mode {fact.mode:o} by hand, and"
             " another program may need that",
@@ -114,27 +129,27 @@ def _in_change(want: DesiredHost, change: Change, now: datetime) -> Iterator[Han
             ),
             facts.name,
         )
-        yield HandMade(path, reason)
+        yield UnmanagedFile(path, reason)
 
 
-def _is_only_damaged(want: DesiredHost, path: str) -> bool:
+def _is_only_damaged(target: DesiredHost, path: str) -> bool:
     """Whether the changed file has nothing that anybody could miss."""
     if path in CA_VARIABLES:
-        return not fingerprints(want.facts.ca_files.get(path, ""))
+        return not fingerprints(target.facts.ca_files.get(path, ""))
     return path == paths.REVOKED  # a list with further serials is refused
 
 
-def _changed(want: DesiredHost, path: str, task: str = "deploy") -> HandMade:
+def _manual_edit(target: DesiredHost, path: str, task: str = "deploy") -> UnmanagedFile:
     reason = Reason(
         f"{path} was changed by hand",
-        f"{task} replaces it, and keeps a copy beside it; to keep the change: {PAGE}",
-        want.facts.name,
+        f"{task} replaces it, and keeps a copy beside it; to keep the change: {DOCS_LINK}",
+        target.facts.name,
     )
-    return HandMade(path, reason)
+    return UnmanagedFile(path, reason)
 
 
-def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
-    facts = want.facts
+def _cas_at_risk(target: DesiredHost, pki: MemberPki) -> Iterator[UnmanagedFile]:
+    facts = target.facts
     for path, sent, who in (
         (paths.CLIENT_CA, pki.client_ca, "clients"),
         (paths.PEER_CA, pki.peer_ca, "members"),
@@ -149,7 +164,7 @@ def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
                 continue
             name = ca.subject.rfc4514_string()
             message = (
-                f"{path} has the CA {name}, which {want.config.pki.dir} lacks: deploy"
+                f"{path} has the CA {name}, which {target.config.pki.dir} lacks: deploy"
                 f" would remove it, and lock out the {who} of that CA"
             )
             if ca not in in_file:
@@ -160,30 +175,30 @@ def _lost_cas(want: DesiredHost, pki: MemberPki) -> Iterator[HandMade]:
             reason = Reason(
                 message, f"to keep it: `inv trust-ca {facts.name}`", facts.name
             )
-            yield HandMade(
-                path, reason, ca in in_file and not _was_sent(want, path, ca)
+            yield UnmanagedFile(
+                path, reason, ca in in_file and not _was_deployed(target, path, ca)
             )
 
 
-def _was_sent(want: DesiredHost, path: str, ca: x509.Certificate) -> bool:
+def _was_deployed(target: DesiredHost, path: str, ca: x509.Certificate) -> bool:
     """Whether etcdops has put this CA there. Then somebody has taken it out of
     pki.dir."""
-    facts = want.facts
+    facts = target.facts
     named = facts.running.get(CA_VARIABLES[path], "").split(",")
     is_named = fingerprints(to_pem([ca]).decode()).issubset(named)
     return is_named or bool(path in facts.paths and facts.paths[path].is_ours)
 
 
-def _certificate(
-    want: DesiredHost, pki: MemberPki, path: str, now: datetime
-) -> Iterator[HandMade]:
-    facts = want.facts
+def _check_certificate(
+    target: DesiredHost, pki: MemberPki, path: str, now: datetime
+) -> Iterator[UnmanagedFile]:
+    facts = target.facts
     chain = certificates_in(facts.certificates.get(path, "").encode())
     if facts.paths[path].is_ours or not chain or chain[0].not_valid_after_utc <= now:
         return
     leaf = chain[0]
     info = inspect(to_pem([leaf]))
-    is_changed = facts.is_changed_by_hand(path)
+    is_changed = facts.is_manually_edited(path)
     lost_names = sorted(set(info.sans) - pki.names) if path != paths.CLIENT else []
     if not any(signed_by(leaf, ca) for ca in certificates_in(pki.known_cas)):
         reason = Reason(
@@ -195,24 +210,24 @@ def _certificate(
             ),
             facts.name,
         )
-        yield HandMade(path, reason, locks_out=path == paths.SERVER)
+        yield UnmanagedFile(path, reason, locks_out=path == paths.SERVER)
     elif lost_names:
-        names = json.dumps([*(want.config.pki.names or ()), *lost_names])
+        names = json.dumps([*(target.config.pki.names or ()), *lost_names])
         reason = Reason(
             f"{path} is also for {', '.join(lost_names)}: deploy would replace it, and"
             " lock out those who connect by that name",
             f"to keep it: `inv config pki.names {shlex.quote(names)}`",
             facts.name,
         )
-        yield HandMade(path, reason, locks_out=is_changed)
+        yield UnmanagedFile(path, reason, locks_out=is_changed)
     elif is_changed and now < renew_from(info):
-        yield _changed(want, path)
+        yield _manual_edit(target, path)
 
 
-def reasons(by_hand: Iterable[HandMade]) -> list[Reason]:
+def reasons(unmanaged: Iterable[UnmanagedFile]) -> list[Reason]:
     """Hosts with the same loss get the hint of the first, so that they share a line."""
     hints: dict[str, str] = {}
     return [
         replace(reason, hint=hints.setdefault(reason.message, reason.hint))
-        for reason in (made.reason for made in by_hand)
+        for reason in (file.reason for file in unmanaged)
     ]

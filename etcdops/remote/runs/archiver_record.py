@@ -12,7 +12,7 @@ from etcdops.output import format_duration
 from etcdops.remote.runs.local_state import LocalRecord
 
 
-class LastTry(LocalRecord):
+class ArchiverRecord(LocalRecord):
     """Its last try to archive the WAL. Without an ``error``, that has worked."""
 
     kind: ClassVar = "archiver"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 
-class OnClients(Enum):
+class ClientImpact(Enum):
     START = auto()  # of members that were down
     INTERRUPTION = auto()  # a member comes, goes or changes, and the others serve
     RESTARTS = auto()  # of members, one at a time
@@ -50,10 +50,10 @@ class KeyEdit:
     key: bytes
     is_prefix: bool = False
 
-    def touches(self, folder: str) -> bool:
-        start = folder.encode()
-        covers_it = self.is_prefix and start.startswith(self.key)
-        return covers_it or self.key.startswith(start)
+    def touches(self, directory: str) -> bool:
+        start = directory.encode()
+        covers_prefix = self.is_prefix and start.startswith(self.key)
+        return covers_prefix or self.key.startswith(start)
 
 
-Effect = OnClients | NewLogin | Revoked | OldValues | KeyEdit
+Effect = ClientImpact | NewLogin | Revoked | OldValues | KeyEdit

@@ -20,7 +20,7 @@ from typing import Self
 from etcdops.output import discard, spinner
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-STOPPING = (
+STOPPING_MESSAGE = (
     b"\nstopping at the next safe point; press Ctrl-C again to stop immediately\n"
 )
 
@@ -37,26 +37,28 @@ class Interrupts:
         self.progress = ""  # how far the run has come, for the message
         # the plan has been recorded: from here on something may be changed
         self.planned = False
-        self.touched = False  # a command has run on a host since then
+        self.has_touched_hosts = False  # a command has run on a host since then
         self.is_terminated = False  # by another signal than that of Ctrl-C
-        self.was_signalled = False
-        self._asking = False
-        self._deferred = 0
-        self._requested = False
+        self.was_signaled = False
+        self._is_prompting = False
+        self._defer_depth = 0
+        self._stop_requested = False
         self._stopped = False
-        self._before: dict[signal.Signals, object] = {}
+        self._previous_handlers: dict[signal.Signals, object] = {}
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            for number in SIGNALS:
+            for signum in SIGNALS:
                 # set by nohup, or by a script that uses `&`
-                if signal.getsignal(number) != signal.SIG_IGN:
-                    self._before[number] = signal.signal(number, self._handle)
+                if signal.getsignal(signum) != signal.SIG_IGN:
+                    self._previous_handlers[signum] = signal.signal(
+                        signum, self._handle
+                    )
         return self
 
     def __exit__(self, *_: object) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)  # type: ignore[arg-type]
+        for signum, handler in self._previous_handlers.items():
+            signal.signal(signum, handler)  # type: ignore[arg-type]
 
     def stop_if_interrupted(self) -> None:
         """Call this at a safe point.
@@ -65,7 +67,7 @@ class Interrupts:
         """
         if threading.current_thread() is not threading.main_thread():
             return
-        if self._requested and not self._stopped and not self._deferred:
+        if self._stop_requested and not self._stopped and not self._defer_depth:
             self._stopped = True
             raise Interrupted
 
@@ -75,13 +77,13 @@ class Interrupts:
         ``done`` says in the message what has happened to the earlier ones, such as
         "restarted".
         """
-        for number, name in enumerate(names):
-            before = ", ".join(names[:number])
-            rest = ", ".join(names[number:])
-            if before:
-                self.progress = f"{before} {done}, {rest} not yet"
+        for index, name in enumerate(names):
+            finished = ", ".join(names[:index])
+            remaining = ", ".join(names[index:])
+            if finished:
+                self.progress = f"{finished} {done}, {remaining} not yet"
             else:
-                self.progress = f"{rest} not {done} yet"
+                self.progress = f"{remaining} not {done} yet"
             self.stop_if_interrupted()
             with self.defer():
                 yield name
@@ -92,45 +94,45 @@ class Interrupts:
     def defer(self, activity: str = "") -> Iterator[None]:
         """The first Ctrl-C takes effect after the block only; ``activity`` says what a
         second one has interrupted."""
-        before = self.progress
-        self.progress = activity or before
-        self._deferred += 1
+        previous = self.progress
+        self.progress = activity or previous
+        self._defer_depth += 1
         try:
             yield
         finally:
-            self._deferred -= 1
+            self._defer_depth -= 1
         if activity:
-            self.progress = before
+            self.progress = previous
 
     @contextlib.contextmanager
     def allow(self, activity: str) -> Iterator[None]:
         """The block has safe points again, within ``defer``. It is for a long wait that
         changes nothing; ``activity`` says what goes on without the run."""
         progress = self.progress
-        deferred = self._deferred
+        deferred = self._defer_depth
         self.progress = f"{progress}; {activity}"
-        self._deferred = 0
+        self._defer_depth = 0
         try:
             yield
         finally:
-            self._deferred = deferred
+            self._defer_depth = deferred
         self.progress = progress
 
     @contextlib.contextmanager
-    def asking(self) -> Iterator[None]:
+    def prompting(self) -> Iterator[None]:
         """While the operator is asked something, Ctrl-C stops the run immediately."""
         self.stop_if_interrupted()
-        self._asking = True
+        self._is_prompting = True
         try:
             yield
         finally:
-            self._asking = False
+            self._is_prompting = False
 
     def explain(self, error: BaseException, command: str) -> tuple[str, str]:
         """The message about an interrupt, and what to do next."""
         if not self.planned:
             return "interrupted", "run the same command again to continue"
-        if not self.touched:
+        if not self.has_touched_hosts:
             return "interrupted", "no host was changed"
         progress = f": {self.progress}" if self.progress else ""
         hint = (
@@ -143,24 +145,24 @@ class Interrupts:
             f"commands that still run on a host finish there; {hint}",
         )
 
-    def _handle(self, number: int, frame: FrameType | None) -> None:
-        self.was_signalled = True
-        self.is_terminated |= number != signal.SIGINT
-        if number == signal.SIGHUP:
-            _leave_terminal()
-        if self._requested:
+    def _handle(self, signum: int, frame: FrameType | None) -> None:
+        self.was_signaled = True
+        self.is_terminated |= signum != signal.SIGINT
+        if signum == signal.SIGHUP:
+            _detach_from_terminal()
+        if self._stop_requested:
             # what undoes the change must not be stopped again at a safe point
             self._stopped = True
             raise KeyboardInterrupt
-        if self._asking or not (self.planned or self._deferred):
+        if self._is_prompting or not (self.planned or self._defer_depth):
             raise KeyboardInterrupt
-        self._requested = True
+        self._stop_requested = True
         with contextlib.suppress(OSError), spinner.paused():
             # the signal may have interrupted a print, which cannot be entered twice
-            os.write(2, STOPPING)
+            os.write(2, STOPPING_MESSAGE)
 
 
-def _leave_terminal() -> None:
+def _detach_from_terminal() -> None:
     """The terminal has been closed: discard all further output, so that printing does
     not fail."""
     for stream in (sys.stdout, sys.stderr):

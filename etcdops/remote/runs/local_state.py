@@ -36,12 +36,12 @@ class LocalRecord(BaseModel):
     def write(self, config: Config) -> None:
         path = self.path(config)
         data = self.model_dump_json(indent=2).encode() + b"\n"
-        atomic_file.secret_folder(path.parent)
+        atomic_file.create_secret_dir(path.parent)
         with atomic_file.locked(path.parent):
             # root may write it, from a timer or cron, and the user of the folder reads
             atomic_file.write([atomic_file.NewFile(path, data, 0o644)])
 
-    def try_to_write(self, config: Config) -> None:
+    def try_write(self, config: Config) -> None:
         """Who may not write beside config.yaml can run the task nevertheless."""
         with suppress(OpsError):
             self.write(config)
@@ -49,8 +49,8 @@ class LocalRecord(BaseModel):
 
 def delete_unfinished(config: Config) -> None:
     """Delete the temporary files of records whose runs were killed."""
-    folder = config.resolve(".etcdops")
-    if unfinished := list(folder.glob(".*.json.new")):
-        with suppress(OpsError), atomic_file.locked(folder):
+    directory = config.resolve(".etcdops")
+    if unfinished := list(directory.glob(".*.json.new")):
+        with suppress(OpsError), atomic_file.locked(directory):
             for path in unfinished:
                 atomic_file.remove(path)

@@ -28,7 +28,7 @@ def is_installed(unit: Path) -> bool:
 
 
 @dataclass(frozen=True)
-class Units:
+class LocalUnits:
     """The unit files of a cluster, and the ``options`` with which systemctl finds
     them."""
 
@@ -38,38 +38,38 @@ class Units:
     options: Sequence[str]
 
     @classmethod
-    def of(cls, config: Config) -> Units:
+    def of(cls, config: Config) -> LocalUnits:
         """Root's are for the whole machine.
 
         Another config.yaml for a cluster of the same name has units of its own.
         """
         is_root = os.geteuid() == 0
         home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
-        folder = Path(paths.UNITS) if is_root else home / "systemd/user"
+        directory = Path(paths.UNITS) if is_root else home / "systemd/user"
         digest = hashlib.sha256(os.fsencode(config.path)).hexdigest()[:8]
         name = f"{config.cluster.name}-{digest}"
         return cls(
-            folder / f"etcdops-upkeep-{name}.service",
-            folder / f"etcdops-upkeep-{name}.timer",
-            folder / f"etcdops-log-{name}.service",
+            directory / f"etcdops-upkeep-{name}.service",
+            directory / f"etcdops-upkeep-{name}.timer",
+            directory / f"etcdops-log-{name}.service",
             () if is_root else ("--user",),
         )
 
-    def systemctl(self, *words: str, check: bool = True) -> str:
+    def systemctl(self, *args: str, check: bool = True) -> str:
         """What systemctl prints. ``OpsError`` if it fails."""
-        argv = ["systemctl", *self.options, *words]
-        done = subprocess.run(argv, capture_output=True, text=True, check=False)
-        if check and done.returncode != 0:
+        argv = ["systemctl", *self.options, *args]
+        process = subprocess.run(argv, capture_output=True, text=True, check=False)
+        if check and process.returncode != 0:
             hint = (
                 "log in as this user by ssh or at the console, not by su; or run it as"
                 " root"
                 if self.options
                 else ""
             )
-            raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
-        return done.stdout.strip()
+            raise OpsError(f"{shlex.join(argv)}: {process.stderr.strip()}", hint=hint)
+        return process.stdout.strip()
 
-    def lingering_is_off(self) -> Reason | None:
+    def linger_warning(self) -> Reason | None:
         """Without lingering, systemd ends the units of a user who has logged out."""
         if not self.options or not is_installed(self.timer):
             return None
@@ -86,31 +86,33 @@ class Units:
             f"to turn it on: `sudo loginctl enable-linger {user}`",
         )
 
-    def starting(
-        self, unit: Path, wanted: Sequence[NewFile], *, works: bool = True
+    def start_steps(
+        self, unit: Path, wanted: Sequence[NewFile], *, is_working: bool = True
     ) -> list[Step]:
         """The step that writes these files and starts ``unit`` anew, unless it is
-        active with them and ``works``."""
+        active with them and ``is_working``."""
         files = atomic_file.outdated(wanted)
         lines = [f"here  {file.path}" for file in files]
         state = self.systemctl("show", "--property=ActiveState", unit.name)
         if state != "ActiveState=active":
             lines.append(f"here  start {unit.name}")
-        elif not works:
+        elif not is_working:
             lines.append(f"here  restart {unit.name}, which is not seen to store")
         return [Step(lines, lambda: self._install(unit, files))] if lines else []
 
-    def removing(self, unit: Path, *others: Path) -> list[Step]:
+    def removal_steps(self, unit: Path, *others: Path) -> list[Step]:
         """The step that stops ``unit``, and deletes its file and the ``others``."""
         files = [path for path in (unit, *others) if is_installed(path)]
         lines = [f"here  delete {path}" for path in files]
         return [Step(lines, lambda: self._remove(unit, files))] if files else []
 
-    def removing_all(self) -> list[Step]:
-        return self.removing(self.timer, self.service) + self.removing(self.archiver)
+    def all_removal_steps(self) -> list[Step]:
+        return self.removal_steps(self.timer, self.service) + self.removal_steps(
+            self.archiver
+        )
 
     def _install(self, unit: Path, files: Sequence[NewFile]) -> None:
-        atomic_file.private_folder(unit.parent)
+        atomic_file.create_private_dir(unit.parent)
         with atomic_file.locked(unit.parent):
             atomic_file.write(files)
         self.systemctl("daemon-reload")

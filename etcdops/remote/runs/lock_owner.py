@@ -14,12 +14,12 @@ from etcdops.errors import Locked, OpsError, Reason, join_reasons
 from etcdops.output import format_duration
 
 # seconds of silence from which on a refusal says how long the other run was silent
-NOTABLE = 10.0
+SILENCE_REPORT_THRESHOLD = 10.0
 UNKNOWN = "?"  # the lock has just been taken, and its owner is not written yet
 
 
 @dataclass(frozen=True)
-class Owner:
+class LockOwner:
     """A run: its id, who started it, its process, its task."""
 
     run: str
@@ -41,12 +41,12 @@ class Owner:
         return "\t".join(map(_printable, fields))
 
     @classmethod
-    def of_this_process(cls, run: str, task: str) -> Owner:
+    def for_current_process(cls, run: str, task: str) -> LockOwner:
         user = os.environ.get("SUDO_USER") or getpass.getuser()
         return cls(run, f"{user}@{socket.gethostname()}", os.getpid(), task)
 
     @classmethod
-    def parse(cls, run: str, fields: list[str]) -> Owner:
+    def parse(cls, run: str, fields: list[str]) -> LockOwner:
         if len(fields) < 4 or not fields[2].isdecimal():
             return cls(run)
         who, _, pid, task = fields[:4]
@@ -54,7 +54,7 @@ class Owner:
 
 
 @dataclass(frozen=True)
-class Held:
+class HeldLock:
     """Another run has the lock on a host: for ``age`` seconds, and last heard from
     ``silence`` seconds ago.
 
@@ -62,17 +62,17 @@ class Held:
     trying.
     """
 
-    owner: Owner
+    owner: LockOwner
     confirmed: bool
     age: float
     silence: float
 
     @classmethod
-    def parse(cls, fields: list[str]) -> Held:
+    def parse(cls, fields: list[str]) -> HeldLock:
         """Read the fields of a line of lock.sh that begins with ``held``."""
         _, run, confirmed, age, silence, *rest = fields
         return cls(
-            Owner.parse(run, rest), confirmed == "yes", float(age), float(silence)
+            LockOwner.parse(run, rest), confirmed == "yes", float(age), float(silence)
         )
 
 
@@ -81,7 +81,7 @@ def _printable(field: str) -> str:
     return "".join(character if character.isprintable() else "?" for character in field)
 
 
-def refusal(held: Mapping[str, Held], command: str) -> Locked:
+def refusal(held: Mapping[str, HeldLock], command: str) -> Locked:
     """The error for a run that comes second; ``held``: what each host said."""
     known = [other for other in held.values() if other.owner.who != UNKNOWN]
     if not known:
@@ -92,17 +92,17 @@ def refusal(held: Mapping[str, Held], command: str) -> Locked:
         )
     winner = max(known, key=lambda other: other.confirmed)
     owner = winner.owner
-    said = ""
-    if winner.silence > NOTABLE:
+    silence_note = ""
+    if winner.silence > SILENCE_REPORT_THRESHOLD:
         silence = format_duration(timedelta(seconds=winner.silence))
-        said = f", last sign of life {silence} ago"
+        silence_note = f", last sign of life {silence} ago"
     age = format_duration(timedelta(seconds=winner.age))
     hosts = [name for name, other in held.items() if other.owner.run == owner.run]
     names = ", ".join(sorted(hosts))
     takeover = f"`{command} --break-lock`" if command else "add --break-lock"
     return Locked(
         f"another run has locked {names}: {owner.task} by {owner.who} (process"
-        f" {owner.pid}), for {age}{said}",
+        f" {owner.pid}), for {age}{silence_note}",
         hint=f"wait until it ends; if it hangs: {takeover}",
         kind="locked",
     )
@@ -118,10 +118,10 @@ def minority_warning(names: Sequence[str], failed: Mapping[str, OpsError]) -> st
     held = len(names) - len(failed)
     if not 0 < held <= len(names) // 2:
         return ""
-    why = join_reasons(
+    reasons = join_reasons(
         Reason(error.message, host=name) for name, error in failed.items()
     )
     return (
-        f"the lock could be taken on {held} of {len(names)} hosts only ({why}): make"
+        f"the lock could be taken on {held} of {len(names)} hosts only ({reasons}): make"
         " sure that nobody else changes this cluster"
     )

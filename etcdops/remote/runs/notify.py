@@ -10,16 +10,16 @@ import urllib.error
 import urllib.request
 from typing import Literal
 
-from etcdops.config.notify_url import with_real_url
+from etcdops.config.notify_url import resolve_notify_url
 from etcdops.errors import OpsError
 from etcdops.output import printable
 from etcdops.output.markup import plain
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
-ANSWER_TIMEOUT = 10.0  # seconds for notify.url
+HTTP_TIMEOUT = 10.0  # seconds for notify.url
 COMMAND_TIMEOUT = 20.0  # seconds for notify.command
-LONGEST = 9000  # characters of a notification; healthchecks.io keeps 10 kB
+MAX_BODY_LENGTH = 9000  # characters of a notification; healthchecks.io keeps 10 kB
 
 
 def title(run: Run, what: str = "upkeep") -> str:
@@ -39,15 +39,15 @@ def notify(
     Whatever goes wrong here costs the run some seconds and a warning, no more.
     """
     settings = run.config.notify
-    body = printable(plain(text))[-LONGEST:].encode()
+    body = printable(plain(text))[-MAX_BODY_LENGTH:].encode()
     if url := _url(run, event, job):
         # The timeout of a request counts from the last byte, and does not count while a
         # name is looked up.
-        calling = in_background(lambda: _call(url, body))
+        pending = in_background(lambda: _call(url, body))
         try:
-            failure = calling.result(ANSWER_TIMEOUT)
+            failure = pending.result(HTTP_TIMEOUT)
         except TimeoutError:
-            failure = f"no answer within {ANSWER_TIMEOUT:.0f} s"
+            failure = f"no answer within {HTTP_TIMEOUT:.0f} s"
         if failure:
             run.ui.warn(f"notify.url was not reached: {failure}")
     if settings.command and event == "fail":
@@ -68,7 +68,7 @@ def notify(
 def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
     """The URL to call, '' if there is none."""
     try:
-        settings = with_real_url(run.config)
+        settings = resolve_notify_url(run.config)
     except OpsError as error:
         run.ui.warn(f"{error.message}; {error.hint}")
         return ""
@@ -81,7 +81,7 @@ def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
 def _call(url: str, body: bytes) -> str:
     """Send a request; returns why it failed, without the URL, which may be a secret."""
     try:
-        urllib.request.urlopen(url, body, timeout=ANSWER_TIMEOUT).close()  # noqa: S310 - http or https
+        urllib.request.urlopen(url, body, timeout=HTTP_TIMEOUT).close()  # noqa: S310 - http or https
     except urllib.error.HTTPError as error:
         return f"HTTP {error.code}"
     except TimeoutError:

@@ -10,14 +10,14 @@ from typing import Any
 
 from etcdops import __version__
 from etcdops.errors import OpsError, exit_code, refusal_kinds
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.output import Reporter, error_lines
 from etcdops.output.markup import plain
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.lock import Lock
-from etcdops.remote.runs.lock_owner import Owner, minority_warning
-from etcdops.remote.runs.record import RunRecord, folder_of
-from etcdops.remote.ssh import Completed, Fleet, Host, Session
+from etcdops.remote.runs.lock_owner import LockOwner, minority_warning
+from etcdops.remote.runs.record import RunRecord, records_dir
+from etcdops.remote.ssh import CommandResult, Fleet, Host, Session
 
 # the exit code of a script when another run has the lock (check-lock.sh)
 LOCK_LOST = 75
@@ -43,16 +43,16 @@ class Operation:
     ) -> None:
         """``cluster_name`` is called late, because it reads the ``config``.
         ``break_lock``: take the lock from a run that has it."""
-        began = datetime.now(UTC)
-        run_id = f"{began:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
-        owner = Owner.of_this_process(run_id, task)
+        started_at = datetime.now(UTC)
+        run_id = f"{started_at:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
+        owner = LockOwner.for_current_process(run_id, task)
         self._ui = ui
         self._interrupts = interrupts
         self.stop_if_interrupted = interrupts.stop_if_interrupted
 
         def describe() -> dict[str, Any]:
             return {
-                "at": round(began.timestamp(), 3),
+                "at": round(started_at.timestamp(), 3),
                 "run": run_id,
                 "task": task,
                 "command": command,
@@ -63,7 +63,7 @@ class Operation:
                 "cluster": cluster_name(),
             }
 
-        self.record = RunRecord(folder_of(config), run_id, describe, ui.warn)
+        self.record = RunRecord(records_dir(config), run_id, describe, ui.warn)
         self.record_call = self.record.call
         self.record_event = self.record.write
         self.lock = Lock(
@@ -94,21 +94,21 @@ class Operation:
         self,
         host: Host,
         session: Session,
-        program: ShellProgram,
+        program: HostScript,
         args: Sequence[str],
-        execute: Callable[[str], Completed],
-    ) -> Completed:
+        execute: Callable[[str], CommandResult],
+    ) -> CommandResult:
         """Call ``execute`` with the program while this run has the lock on ``host``;
         ``LockLost`` if another has it."""
         self.lock.hold(host, session)
         if self._interrupts.planned:
-            self._interrupts.touched = True
+            self._interrupts.has_touched_hosts = True
         with self.record.call(host.name, program.name, args) as end:
             output = execute(program.after(self.lock.check_script).text)
             end["rc"] = None if output.rc < 0 else output.rc
         if output.rc == LOCK_LOST and output.stderr.startswith("lock\t"):
-            _, run, *about = output.stderr.split("\t")
-            raise self.lock.lost(host, Owner.parse(run, about))
+            _, run, *owner_fields = output.stderr.split("\t")
+            raise self.lock.lost(host, LockOwner.parse(run, owner_fields))
         return output
 
     def close(self, error: BaseException | None) -> None:

@@ -26,16 +26,16 @@ from etcdops import atomic_file
 from etcdops.errors import OpsError
 
 MAX_RUNS = 500
-MAX_TOTAL = 64 << 20  # bytes of all records
+MAX_TOTAL_BYTES = 64 << 20  # bytes of all records
 # bytes of one record; a larger one leaves out remote calls, because a run may poll for
 # hours
-MAX_CALLS = 8 << 20
+MAX_BYTES_WITH_CALLS = 8 << 20
 MAX_ARGUMENTS = 200  # characters
 
 Event = dict[str, Any]
 
 
-def folder_of(config: Path) -> Path:
+def records_dir(config: Path) -> Path:
     """The folder with the records of all runs that used this config.yaml."""
     return config.parent / ".etcdops" / "runs"
 
@@ -48,16 +48,16 @@ class RunRecord:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         run: str,
         head: Callable[[], Mapping[str, Any]],
         warn: Callable[[str], None],
     ) -> None:
         """``head`` returns the fields of the first line."""
-        self._path = folder / f"{run}.jsonl"
+        self._path = directory / f"{run}.jsonl"
         self._head = head
         self._warn = warn
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         self._lock = threading.RLock()
         self._handle: int | None = None
         self._ended = False
@@ -66,7 +66,7 @@ class RunRecord:
 
     @property
     def seconds(self) -> float:
-        return time.monotonic() - self._began
+        return time.monotonic() - self._started_at
 
     def write(self, event: str, **fields: Any) -> None:
         with self._lock:
@@ -78,10 +78,10 @@ class RunRecord:
                 self._append(event, fields)
             except (OSError, OpsError) as error:
                 self._ended = True
-                why = getattr(error, "strerror", None) or error
+                reason = getattr(error, "strerror", None) or error
                 self._warn(
                     "this run continues, but its record cannot be written to"
-                    f" {self._path.parent}: {why}"
+                    f" {self._path.parent}: {reason}"
                 )
 
     @contextlib.contextmanager
@@ -96,7 +96,7 @@ class RunRecord:
             self._calls += 1
             number = self._calls
             self._write_call("call", n=number, host=host, what=what, **fields)
-        began = time.monotonic()
+        started_at = time.monotonic()
         end: Event = {"n": number, "host": host, "rc": 0}
         try:
             yield end
@@ -104,7 +104,7 @@ class RunRecord:
             end |= {"rc": None, "error": str(caught) or type(caught).__name__}
             raise
         finally:
-            end["took"] = round(time.monotonic() - began, 3)
+            end["took"] = round(time.monotonic() - started_at, 3)
             self._write_call("done", **end)
 
     def close(self, **fields: Any) -> None:
@@ -117,12 +117,12 @@ class RunRecord:
             self._ended = True
 
     def _write_call(self, event: str, **fields: Any) -> None:
-        if self._size < MAX_CALLS:
+        if self._size < MAX_BYTES_WITH_CALLS:
             self.write(event, **fields)
 
     def _open(self) -> None:
-        atomic_file.secret_folder(self._path.parents[1])
-        atomic_file.private_folder(self._path.parent)
+        atomic_file.create_secret_dir(self._path.parents[1])
+        atomic_file.create_private_dir(self._path.parent)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
         self._handle = os.open(self._path, flags, 0o600)
         # Some network shares have no locks. There, the record counts as cut short while
@@ -130,7 +130,7 @@ class RunRecord:
         with contextlib.suppress(OSError):
             fcntl.flock(self._handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self._append("begin", self._head())
-        delete_old(self._path.parent)
+        delete_old_records(self._path.parent)
 
     def _append(self, event: str, fields: Mapping[str, Any]) -> None:
         assert self._handle is not None
@@ -141,12 +141,12 @@ class RunRecord:
         self._size += len(line)
 
 
-def delete_old(folder: Path) -> None:
+def delete_old_records(directory: Path) -> None:
     total = 0
-    for number, path in enumerate(sorted(folder.glob("*.jsonl"), reverse=True)):
+    for number, path in enumerate(sorted(directory.glob("*.jsonl"), reverse=True)):
         with contextlib.suppress(OSError):
             total += path.stat().st_size
-            if number >= MAX_RUNS or (total > MAX_TOTAL and number > 0):
+            if number >= MAX_RUNS or (total > MAX_TOTAL_BYTES and number > 0):
                 path.unlink()
 
 

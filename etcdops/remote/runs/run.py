@@ -26,7 +26,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output import Reporter, spinner
 from etcdops.remote.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.remote.runs import local_state
@@ -79,10 +79,10 @@ class Run:
     # the lock and the record, if this run changes something
     operation: Operation | None = None
     # the passwords that somebody has typed, by their prompts
-    typed: dict[str, str] = field(default_factory=dict, repr=False)
+    entered_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     # for the operator, at the end; also of the runs that are made from this one
     left_to_do: list[Reason] = field(default_factory=list)
-    _typed_before: dict[str, str] = field(default_factory=dict, repr=False)
+    _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
     # also those of the runs that are made from this one
@@ -135,15 +135,15 @@ class Run:
         if operation and not shared:
             # A run that reconnects after Ctrl-C has the lock already, and may have
             # changed the file itself.
-            again = operation.lock.taken
-            if not again and self.is_cluster_named:
+            is_reconnecting = operation.lock.taken
+            if not is_reconnecting and self.is_cluster_named:
                 # which one: the file may be that of another folder
-                file = config.shown(self.path.name)
+                file = config.display_path(self.path.name)
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
             local_state.delete_unfinished(config)
             self.sync.on_lock()
-            if self._loaded is config and not again:
+            if self._loaded is config and not is_reconnecting:
                 self._refuse_changed_config(
                     "was changed while this run waited for the lock"
                 )
@@ -166,14 +166,16 @@ class Run:
         )
 
     def _password_prompt(self) -> Callable[[str], str] | None:
-        """After ``anew``, each prompt first gets the answer that it got before."""
+        """After ``fresh``, each prompt first gets the answer that it got before."""
         ask = password_prompt()
         if ask is None:
             return None
 
         def answer(prompt: str) -> str:
-            self.typed[prompt] = self._typed_before.pop(prompt, "") or ask(prompt)
-            return self.typed[prompt]
+            self.entered_passwords[prompt] = self._previous_passwords.pop(
+                prompt, ""
+            ) or ask(prompt)
+            return self.entered_passwords[prompt]
 
         return answer
 
@@ -185,17 +187,17 @@ class Run:
         return Keystore(self.config.resolve(self.config.pki.dir), self.config.pki)
 
     @cached_property
-    def left_out(self) -> list[str]:
+    def excluded(self) -> list[str]:
         """The members that this run does not touch, because their hosts are away."""
-        left_out = self.config.chosen(self.without or "")
-        if left_out and set(left_out) == set(self.config.names):
+        excluded = self.config.selected_names(self.without or "")
+        if excluded and set(excluded) == set(self.config.names):
             raise UsageError("--without names every member, so nothing is left to do")
-        return left_out
+        return excluded
 
     @property
     def names(self) -> list[str]:
         """The members that this run works with."""
-        return [name for name in self.config.names if name not in self.left_out]
+        return [name for name in self.config.names if name not in self.excluded]
 
     @property
     def timeout(self) -> int:
@@ -215,7 +217,7 @@ class Run:
     def confirm(
         self,
         what: str,
-        facts: Answers[HostFacts] | None = None,
+        facts: HostResults[HostFacts] | None = None,
         *,
         answer: str = "yes",
         otherwise: str = "nothing was changed",
@@ -237,19 +239,21 @@ class Run:
                 hint=hint,
                 kind="no-terminal",
             )
-        asked = "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
+        question = (
+            "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
+        )
         # Nothing may follow a marked command on its line.
         separator = "\n" if what.endswith("`") else ". "
-        with self.interrupts.asking():
-            given = self.ui.ask(f"{what}{separator}{asked}") or ""
+        with self.interrupts.prompting():
+            reply = self.ui.ask(f"{what}{separator}{question}") or ""
         accepted = {"y", "yes"} if answer == "yes" else {answer.lower()}
-        if given.strip().lower() not in accepted:
+        if reply.strip().lower() not in accepted:
             raise Refused(f"not confirmed; {otherwise}", kind="not-confirmed")
         self._refuse_changed_config("was changed since you were asked")
         if facts is None:
             return
-        now = self.fleet.try_all(read_facts)
-        if changes := list(changes_since(facts, now)):
+        current = self.fleet.try_all(read_facts)
+        if changes := list(changes_since(facts, current)):
             raise Refused(
                 f"the hosts have changed since you were asked: {'; '.join(changes)}",
                 hint="`inv status`; then run the same command again",
@@ -272,7 +276,9 @@ class Run:
         self.max_gap = max_gap if wanted else 0.0
 
     @contextmanager
-    def changing(self, task: str, *, break_lock: bool = False) -> Iterator[None]:
+    def locked_operation(
+        self, task: str, *, break_lock: bool = False
+    ) -> Iterator[None]:
         """Keep a record of the block, and take the lock when the hosts are first
         needed.
 
@@ -308,7 +314,7 @@ class Run:
             return self.config.cluster.name
         return "?"
 
-    def announce_look(self) -> None:
+    def announce_inspection(self) -> None:
         """Say that every host is looked at now, which takes a moment."""
         self.ui.step(f"Look at {', '.join(self.names)}")
 
@@ -318,7 +324,7 @@ class Run:
         if self.listener and effects:
             self.listener.announce(self, {*effects})
 
-    def go_on_despite(self, warning: str, to_do: Reason) -> None:
+    def warn_and_continue(self, warning: str, to_do: Reason) -> None:
         """Something has failed that the task can do without. Warn of it once, and list
         it at the end."""
         if to_do not in self.left_to_do:
@@ -363,14 +369,14 @@ class Run:
     def explain_unreachable(self, error: OpsError) -> OpsError:
         """Add a hint to ``error`` if hosts do not answer: which file has their
         addresses."""
-        away = [
+        unreachable = [
             failure for failure in error.reasons if isinstance(failure, Unreachable)
         ]
-        if not away or error.hint:
+        if not unreachable or error.hint:
             return error
         hint = f"the addresses are in {self.path}"
         is_lab = self.path == paths.LAB / "config.yaml"
-        if is_lab and len(away) == len(self.config.members):
+        if is_lab and len(unreachable) == len(self.config.members):
             hint += ", and the lab seems to be down: `inv lab.up`"
         return HostsFailed(error.reasons, hint=hint)
 
@@ -407,12 +413,12 @@ class Run:
         other.credentials = self.credentials
         return other
 
-    def anew(self, config: Config) -> Run:
+    def fresh(self, config: Config) -> Run:
         """The same run as after a new start with ``config``: it reads the SSH keys, the
         known hosts and the clocks again."""
         other = replace(
             self,
-            _typed_before=dict(self.typed),
+            _previous_passwords=dict(self.entered_passwords),
             left_to_do=[],
             _clock=Clock(),
             _fleet=None,

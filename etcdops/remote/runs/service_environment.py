@@ -20,8 +20,8 @@ def service_environment(unit: str) -> dict[str, str]:
 
     As everywhere, root has the units of the machine, and others have their own.
     """
-    of_manager = parse_conf(_systemctl("show-environment"))
-    variables = {name: _unquoted(value) for name, value in of_manager.items()}
+    manager_variables = parse_conf(_systemctl("show-environment"))
+    variables = {name: _unquote(value) for name, value in manager_variables.items()}
     assignments = _systemctl("show", "--value", "--property=Environment", unit)
     for assignment in shlex.split(assignments):
         name, _, value = assignment.partition("=")
@@ -35,7 +35,7 @@ def service_environment(unit: str) -> dict[str, str]:
     return variables
 
 
-def _unquoted(value: str) -> str:
+def _unquote(value: str) -> str:
     """systemctl writes a value with special characters as $'...', with C's escapes."""
     quoted = re.fullmatch(rb"\$'(.*)'", os.fsencode(value))
     if not quoted:
@@ -53,11 +53,11 @@ def _read_file(path: Path) -> dict[str, str]:
     }
 
 
-def _systemctl(*words: str) -> str:
+def _systemctl(*args: str) -> str:
     """'' if it fails."""
-    argv = ["systemctl", "--user" if os.geteuid() else "--system", *words]
+    argv = ["systemctl", "--user" if os.geteuid() else "--system", *args]
     try:
-        done = subprocess.run(argv, capture_output=True, check=True, timeout=TIMEOUT)
+        process = subprocess.run(argv, capture_output=True, check=True, timeout=TIMEOUT)
     except (OSError, subprocess.SubprocessError):
         return ""
-    return os.fsdecode(done.stdout)
+    return os.fsdecode(process.stdout)

@@ -33,18 +33,20 @@ class Step:
         return cls(lines, do if lines else lambda: None)
 
 
-def lines_of(steps: Iterable[Step]) -> list[str]:
+def plan_lines(steps: Iterable[Step]) -> list[str]:
     return [line for step in steps for line in step.lines]
 
 
 def host_lines(changes: Mapping[str, Iterable[object]]) -> list[str]:
     """The changes of each host as lines of a step."""
     return [
-        f"{host}  {change}" for host, of_host in changes.items() for change in of_host
+        f"{host}  {change}"
+        for host, host_changes in changes.items()
+        for change in host_changes
     ]
 
 
-def do_all(steps: Iterable[Step]) -> None:
+def run_steps(steps: Iterable[Step]) -> None:
     for step in steps:
         step.do()
 
@@ -54,12 +56,12 @@ def within(context: AbstractContextManager[object], steps: Sequence[Step]) -> St
 
     def do() -> None:
         with context:
-            do_all(steps)
+            run_steps(steps)
 
-    return Step(lines_of(steps), do)
+    return Step(plan_lines(steps), do)
 
 
-def carry_out(
+def execute_plan(
     run: Run,
     steps: Sequence[Step],
     ask: Callable[[], object] = lambda: None,
@@ -76,13 +78,13 @@ def carry_out(
     it. ``document``: what a dry run with
     --json prints beside the plan.
     """
-    lines = lines_of(steps)
+    lines = plan_lines(steps)
     if lines and effects:
         run.announce(*effects)
     run.record_plan(lines, document)
     if run.dry_run:
         return None
     ask()
-    began = time.monotonic()
-    do_all(steps)
-    return time.monotonic() - began
+    started_at = time.monotonic()
+    run_steps(steps)
+    return time.monotonic() - started_at

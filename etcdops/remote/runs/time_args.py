@@ -19,7 +19,7 @@ from etcdops.remote.runs.time_formats import read_time
 from etcdops.remote.ssh import Host
 
 # What a text has that is no time, and what to write instead
-ADVICE = {
+FORMAT_HINTS = {
     r"\d[./]\d\d?[./]\d": "write the year first: '2026-12-20 14:31'",
     r"(?<![\d:])\d\d?[.h]\d\d(?![\d:])": "write a colon after the hour: 14:31",
     r"\d:\d\d ?(-|to) ?\d\d?:\d\d$": "write one time, not a range",
@@ -43,7 +43,9 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
     try:
         parsed = read_time(text, now or datetime.now(UTC))
     except (ValueError, OverflowError):
-        advice = (way for mistake, way in ADVICE.items() if re.search(mistake, text))
+        advice = (
+            hint for pattern, hint in FORMAT_HINTS.items() if re.search(pattern, text)
+        )
         raise UsageError(
             f"{flag} is a time, not {text!r}", hint=next(advice, FORMATS)
         ) from None
@@ -54,31 +56,31 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
     return parsed
 
 
-def parse_by_hosts(
+def parse_with_host_clocks(
     run: Run, text: str, flag: str, names: Sequence[str] | None = None
 ) -> datetime:
-    """``take_time`` by the clocks of these hosts, or of all."""
+    """``parse_and_report`` by the clocks of these hosts, or of all."""
     parse_time(text, None, flag)  # a mistake is said before any host is asked
-    run.fleet.try_all(_ask_for_time, names)
-    return take_time(run, text, flag)
+    run.fleet.try_all(_query_clock, names)
+    return parse_and_report(run, text, flag)
 
 
-def take_time(run: Run, text: str, flag: str) -> datetime:
+def parse_and_report(run: Run, text: str, flag: str) -> datetime:
     """``parse_time``, and say which time that is."""
     when = parse_time(text, run.now(), flag)
-    say_taken(run, when, flag)
+    report_parsed_time(run, when, flag)
     return when
 
 
-def say_taken(run: Run, when: datetime, flag: str) -> None:
+def report_parsed_time(run: Run, when: datetime, flag: str) -> None:
     """A user may have meant another time: 21:50 is of yesterday until 21:50 today."""
     age = max(run.now() - when, timedelta())
     run.ui.line(f"{flag} is {show(when)}, {format_duration(age)} ago")
 
 
-def _ask_for_time(host: Host) -> None:
+def _query_clock(host: Host) -> None:
     seconds = facts.parse_time(host.run("date +%s.%N").stdout.strip())
-    host.record_time(seconds - datetime.now(UTC).timestamp())
+    host.record_clock_offset(seconds - datetime.now(UTC).timestamp())
 
 
 def show(when: datetime) -> str:

@@ -15,7 +15,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from etcdops.errors import UsageError
 from etcdops.remote.runs.time_zones import Zone, zone_by_name, zone_by_offset
 
-SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
+UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 NUMBER_WORDS = {"a": 1, "an": 1, "one": 1, "half a": 0.5, "half an": 0.5}
 DAYS_AGO = {"today": 0, "yesterday": 1}
 MONTHS = [
@@ -28,7 +28,7 @@ WEEKDAYS = [
 ]
 # A date without a year that is less far ahead is in the future, not of last year: the
 # log that it comes from may be in another zone.
-AHEAD = timedelta(days=31)
+MAX_FUTURE = timedelta(days=31)
 
 # A capital M alone may be a month. 'a' needs its space, or 'am' would be a minute.
 AMOUNT = (
@@ -44,7 +44,9 @@ AGO = re.compile(
 UNIX = re.compile(r"@?(1[4-9]\d{8}|2\d{9})(?:\.(\d+)|((?:\d{3}){0,3}))")
 # What is copied with a time: quotes and brackets, the '; 2h ago' of systemctl, and the
 # monotonic clock of Go.
-AROUND = re.compile(r"""^(?:since |["'\[])|(?:["'\],]+|; [\w ]+ ago| m=\+[\d.]+)$""")
+SURROUNDING_TEXT = re.compile(
+    r"""^(?:since |["'\[])|(?:["'\],]+|; [\w ]+ ago| m=\+[\d.]+)$"""
+)
 
 WEEKDAY = r"(?:(?P<weekday>(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*),? )?"
 YEAR = r"(?P<year>20\d\d)"  # in '26 Dec 1431', 1431 is rather a time
@@ -80,12 +82,14 @@ OFFSET = (
     r"(?P<sign>[+-])(?P<hours>\d\d?)(?::?(?P<minutes>\d\d))?)"
 )
 # Go, Java and JavaScript also name the zone: +0100 CET
-ALSO_NAMED = r" (?-i:[A-Z]{2,4}T|UTC|MSK)| [+-]\d+|[ \[][a-z]+/[\w/]+\]?| \([a-z ]+\)"
+ZONE_NAME_SUFFIX = (
+    r" (?-i:[A-Z]{2,4}T|UTC|MSK)| [+-]\d+|[ \[][a-z]+/[\w/]+\]?| \([a-z ]+\)"
+)
 ZONE_NAME = r" ?\(?(?!today|yesterday)(?P<zone>[a-z][\w/+-]*)\)?"
-ZONE = rf"(?:{OFFSET}(?(minutes)(?:{ALSO_NAMED})?)|{ZONE_NAME})?"
-BETWEEN = r"(?:,? (?:at |@ )?|(?P<t>T)|[_:/,-])"
-SPELLINGS = (
-    *(f"{WEEKDAY}{day}{BETWEEN}{CLOCK}{ZONE}" for day in DATES),
+ZONE = rf"(?:{OFFSET}(?(minutes)(?:{ZONE_NAME_SUFFIX})?)|{ZONE_NAME})?"
+DATE_TIME_SEPARATOR = r"(?:,? (?:at |@ )?|(?P<t>T)|[_:/,-])"
+TIME_PATTERNS = (
+    *(f"{WEEKDAY}{day}{DATE_TIME_SEPARATOR}{CLOCK}{ZONE}" for day in DATES),
     *(f"{WEEKDAY}{day}(?: {ZONE_NAME})?" for day in DATES),
     f"{ISO_DATE}(?:(?P<t>T)|[ _]|-(?=[0-9]{{4}})){SHORT_CLOCK}{ZONE}",
     f"{RECENT_DATE} {SHORT_CLOCK}{ZONE}",
@@ -96,13 +100,13 @@ SPELLINGS = (
 )
 
 # How a time begins or ends that may be none of the above: 14.31, 12/26/2026
-LIKE_A_TIME = re.compile(
+LOOKS_LIKE_TIME = re.compile(
     r"^(\d\d?[:.h]\d\d(?![.\d])|\d\d?[./]\d\d?[./]\d{4}|\d{4}-\d\d-\d\d|today|yesterday)"
     r"| \d\d?:\d\d| ago$",
     re.IGNORECASE,
 )
 # 2026-12-26.db, 2026-12-26T04:00:00Z_etcd, 20261226
-LIKE_A_FILE = re.compile(r"\S*(_[a-z]\S*|\.[a-z]{2,}\d?)|[\dTZ]+")
+LOOKS_LIKE_FILE = re.compile(r"\S*(_[a-z]\S*|\.[a-z]{2,}\d?)|[\dTZ]+")
 
 Parts = Mapping[str, str]  # the groups that a spelling has matched
 
@@ -113,23 +117,23 @@ def read_time(text: str, now: datetime) -> datetime:
     ``ValueError`` or ``OverflowError`` if it is no time; ``UsageError`` if it may be
     one of several.
     """
-    text = AROUND.sub("", " ".join(text.split()))
+    text = SURROUNDING_TEXT.sub("", " ".join(text.split()))
     if AGO.fullmatch(text):
-        return now - _duration(text.lower())
+        return now - _parse_duration(text.lower())
     if unix := UNIX.fullmatch(text):
         when = datetime.fromtimestamp(int(unix[1]), UTC)
         return when.replace(microsecond=_microseconds(unix[2] or unix[3]))
-    for spelling in SPELLINGS:
-        if match := re.fullmatch(spelling, text, re.IGNORECASE):
+    for pattern in TIME_PATTERNS:
+        if match := re.fullmatch(pattern, text, re.IGNORECASE):
             parts = {name: part for name, part in match.groupdict().items() if part}
-            zone = _zone(parts)
+            zone = _parse_zone(parts)
             wall = _wall_time(parts, zone, now)
             _refuse_range(parts, wall)
-            return zone.in_utc(wall)
+            return zone.to_utc(wall)
     raise ValueError(text)
 
 
-def is_spelling(text: str) -> bool:
+def matches_time_format(text: str) -> bool:
     """Whether all of ``text`` is a time, even if it is unknown which one."""
     try:
         with suppress(UsageError):
@@ -141,19 +145,19 @@ def is_spelling(text: str) -> bool:
 
 def is_time(text: str) -> bool:
     """Whether somebody means a time with this, and not the name of a backup."""
-    if LIKE_A_FILE.fullmatch(text):
+    if LOOKS_LIKE_FILE.fullmatch(text):
         return False
-    return bool(LIKE_A_TIME.search(text)) or is_spelling(text)
+    return bool(LOOKS_LIKE_TIME.search(text)) or matches_time_format(text)
 
 
-def _duration(text: str) -> timedelta:
+def _parse_duration(text: str) -> timedelta:
     seconds = 0.0
-    longer = float("inf")
+    previous_size = float("inf")
     for number, unit in re.findall(AMOUNT, text):
-        size = SECONDS[unit[0]]
-        if size >= longer:  # as in '2h 3h', which are two times
+        size = UNIT_SECONDS[unit[0]]
+        if size >= previous_size:  # as in '2h 3h', which are two times
             raise ValueError(text)
-        longer = size
+        previous_size = size
         seconds += size * float(NUMBER_WORDS.get(number.strip(), number))
     return timedelta(seconds=seconds)
 
@@ -162,7 +166,7 @@ def _microseconds(fraction: str) -> int:
     return int(fraction[:6].ljust(6, "0"))
 
 
-def _zone(parts: Parts) -> Zone:
+def _parse_zone(parts: Parts) -> Zone:
     if "sign" in parts:
         minutes = int(parts.get("minutes", 0))
         return zone_by_offset(parts["sign"], int(parts["hours"]), minutes)
@@ -171,13 +175,16 @@ def _zone(parts: Parts) -> Zone:
 
 def _wall_time(parts: Parts, zone: Zone, now: datetime) -> datetime:
     """What the clocks in the ``zone`` showed."""
-    clock = _clock(parts)
+    clock = _parse_clock(parts)
     today = now.astimezone(zone.rules).date()
-    day = _date(parts, today)
+    day = _parse_date(parts, today)
     if not day:
         is_past = zone.moments(datetime.combine(today, clock))[0] <= now
         day = today if is_past else today - timedelta(days=1)
-    if "weekday" in parts and _number(parts["weekday"], WEEKDAYS) != day.isoweekday():
+    if (
+        "weekday" in parts
+        and _index_by_prefix(parts["weekday"], WEEKDAYS) != day.isoweekday()
+    ):
         raise UsageError(
             f"{day} is a {WEEKDAYS[day.weekday()].title()}, not {parts['weekday']!r}",
             hint="correct the date, or leave out the day of the week",
@@ -185,7 +192,7 @@ def _wall_time(parts: Parts, zone: Zone, now: datetime) -> datetime:
     return datetime.combine(day, clock)
 
 
-def _clock(parts: Parts) -> time:
+def _parse_clock(parts: Parts) -> time:
     hour = int(parts.get("hour", 0))
     if half := parts.get("half"):
         if not 1 <= hour <= 12:
@@ -196,7 +203,7 @@ def _clock(parts: Parts) -> time:
     return time(hour, minute, second, _microseconds(parts.get("fraction", "")))
 
 
-def _date(parts: Parts, today: date) -> date | None:
+def _parse_date(parts: Parts, today: date) -> date | None:
     if "iso" in parts:
         return date.fromisoformat(parts["iso"].upper())
     if "recent" in parts:
@@ -204,25 +211,25 @@ def _date(parts: Parts, today: date) -> date | None:
     if "month" not in parts:
         return None
     name = parts["month"]
-    month = int(name) if name.isdecimal() else _number(name, MONTHS)
+    month = int(name) if name.isdecimal() else _index_by_prefix(name, MONTHS)
     day = int(parts["day"])
     if "year" in parts:
         return date(int(parts["year"]), month, day)
-    latest = today + AHEAD
-    has_come = (month, day) <= (latest.month, latest.day)
-    return date(latest.year if has_come else latest.year - 1, month, day)
+    latest = today + MAX_FUTURE
+    is_in_latest_year = (month, day) <= (latest.month, latest.day)
+    return date(latest.year if is_in_latest_year else latest.year - 1, month, day)
 
 
-def _number(word: str, names: list[str]) -> int:
+def _index_by_prefix(word: str, names: list[str]) -> int:
     """Which of the ``names`` begins with ``word``, counted from 1."""
     return [name.startswith(word.lower()) for name in names].index(True) + 1
 
 
 def _refuse_range(parts: Parts, wall: datetime) -> None:
     """``UsageError`` for 09:00-10:00: an hour in a chat, or 09:00 in Hawaii."""
-    is_like_clock = re.fullmatch(r"-\d\d(:\d\d)?", parts.get("offset", ""))
+    looks_like_time = re.fullmatch(r"-\d\d(:\d\d)?", parts.get("offset", ""))
     # Programs that write an offset also write seconds, or a T.
-    if not is_like_clock or "second" in parts or "t" in parts:
+    if not looks_like_time or "second" in parts or "t" in parts:
         return
     end = time(int(parts["hours"]), int(parts.get("minutes", 0)))
     is_over_midnight = wall.hour >= 20 and end.hour <= 2

@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 
 from etcdops.errors import UsageError
 
-UNIVERSAL = {"UTC", "GMT", "Z"}
+UTC_NAMES = {"UTC", "GMT", "Z"}
 # A place for each pair of short names. It tells on which days each of them is in force.
-PLACES = {
+ZONE_ABBREVIATIONS = {
     "Europe/Lisbon": "WET WEST",
     "Europe/London": "BST",
     "Europe/Berlin": "CET CEST",
@@ -33,71 +33,71 @@ PLACES = {
     "America/Chicago": "CDT",
     "America/New_York": "EST EDT",
 }
-OF_SEVERAL_PLACES = {"AST", "CST", "IST"}  # such as India, Ireland and Israel
-WRITE_OFFSET = "write how far it is from UTC, as in UTC+2, or a place: Europe/Berlin"
+AMBIGUOUS_ABBREVIATIONS = {"AST", "CST", "IST"}  # such as India, Ireland and Israel
+OFFSET_HINT = "write how far it is from UTC, as in UTC+2, or a place: Europe/Berlin"
 
 
 @dataclass(frozen=True)
 class Zone:
-    """``rules`` is None for the zone of this machine. ``short_name`` is such as CEST,
+    """``rules`` is None for the zone of this machine. ``abbreviation`` is such as CEST,
     if it was written: it must be in force at the time."""
 
     rules: tzinfo | None = None
-    short_name: str = ""
+    abbreviation: str = ""
 
-    def in_utc(self, wall: datetime) -> datetime:
+    def to_utc(self, wall: datetime) -> datetime:
         """The moment at which the clocks in this zone showed ``wall``.
 
         ``UsageError`` if they never did, or twice.
         """
         moments = self.moments(wall)
-        if self.short_name:
-            return self._with_short_name(wall, moments)
+        if self.abbreviation:
+            return self._match_abbreviation(wall, moments)
         if len(moments) == 1:
             return moments[0]
         precision = "auto" if wall.second or wall.microsecond else "minutes"
-        ways = [
+        spellings = [
             repr(moment.astimezone(self.rules).isoformat(" ", precision))
             for moment in moments
         ]
         raise UsageError(
             f"the clocks were changed at {wall:%Y-%m-%d %H:%M}, so it is unknown which"
             " time that is",
-            hint=f"add how far it is from UTC: {' or '.join(ways)}",
+            hint=f"add how far it is from UTC: {' or '.join(spellings)}",
         )
 
     def moments(self, wall: datetime) -> list[datetime]:
         """What ``wall`` can mean: two moments if the clocks were changed then."""
-        both = (wall.replace(tzinfo=self.rules, fold=fold) for fold in (0, 1))
-        return sorted({local.astimezone(UTC) for local in both})
+        candidates = (wall.replace(tzinfo=self.rules, fold=fold) for fold in (0, 1))
+        return sorted({local.astimezone(UTC) for local in candidates})
 
-    def _with_short_name(self, wall: datetime, moments: list[datetime]) -> datetime:
+    def _match_abbreviation(self, wall: datetime, moments: list[datetime]) -> datetime:
         for moment in moments:
             local = moment.astimezone(self.rules)
-            has_name = f"{local:%Z}".upper() == self.short_name
+            has_name = f"{local:%Z}".upper() == self.abbreviation
             if has_name and local.replace(tzinfo=None) == wall:
                 return moment
         # Most people who write EST in July mean EDT, but not all of them.
         raise UsageError(
-            f"{self.short_name} is not in force at {wall:%Y-%m-%d %H:%M}, so it is"
+            f"{self.abbreviation} is not in force at {wall:%Y-%m-%d %H:%M}, so it is"
             " unknown which time that is",
-            hint=WRITE_OFFSET,
+            hint=OFFSET_HINT,
         )
 
 
 def zone_by_name(name: str) -> Zone:
     """Such as UTC, CEST or Europe/Berlin; ``ValueError`` if there is no such zone."""
-    short_name = name.upper()
-    if short_name in UNIVERSAL:
+    abbreviation = name.upper()
+    if abbreviation in UTC_NAMES:
         return Zone(UTC)
-    if short_name in map(str.upper, time.tzname):
-        return Zone(None, short_name)
-    if short_name in OF_SEVERAL_PLACES:
-        raise UsageError(f"several zones are called {short_name}", hint=WRITE_OFFSET)
+    if abbreviation in map(str.upper, time.tzname):
+        return Zone(None, abbreviation)
+    if abbreviation in AMBIGUOUS_ABBREVIATIONS:
+        raise UsageError(f"several zones are called {abbreviation}", hint=OFFSET_HINT)
     try:
-        for place, short_names in PLACES.items():
-            if short_name in short_names.split():
-                return Zone(ZoneInfo(place), short_name)
+        for zone_name, abbreviations in ZONE_ABBREVIATIONS.items():
+            if abbreviation in abbreviations.split():
+                return Zone(ZoneInfo(zone_name), abbreviation)
         return Zone(ZoneInfo(name))
     except (KeyError, OSError):
         raise ValueError(name) from None

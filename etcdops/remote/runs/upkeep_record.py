@@ -16,11 +16,11 @@ from etcdops.output.markup import plain
 from etcdops.remote.runs.local_state import LocalRecord
 
 AGAIN = "then `inv upkeep`"
-ABOUT_DATA = "restore|recover|check-data"  # obsolete once the data is replaced
+DATA_TASKS_PATTERN = "restore|recover|check-data"  # obsolete once the data is replaced
 AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
 
 
-class LastRun(LocalRecord):
+class UpkeepRecord(LocalRecord):
     """A run that has come to its end.
 
     One that found the cluster locked by another run leaves no record.
@@ -44,16 +44,20 @@ class LastRun(LocalRecord):
     def __str__(self) -> str:
         return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
 
-    def without_advice(self, tasks: str) -> LastRun:
+    def without_advice(self, tasks: str) -> UpkeepRecord:
         """Drop the failures that advise a task matching the pattern ``tasks``."""
         advice = re.compile(rf"(inv|etcdops) (-f .+? )?({tasks})(?![\w-]|\.\w)")
-        left = {job: why for job, why in self.failed.items() if not advice.search(why)}
-        return self.model_copy(update={"failed": left})
+        remaining = {
+            job: reason
+            for job, reason in self.failed.items()
+            if not advice.search(reason)
+        }
+        return self.model_copy(update={"failed": remaining})
 
-    def after_restore(self, restored_at: datetime | None) -> LastRun:
+    def after_restore(self, restored_at: datetime | None) -> UpkeepRecord:
         """Drop the advice that a later restore, from any machine, has made obsolete."""
         if restored_at and self.ended < restored_at:
-            return self.without_advice(ABOUT_DATA)
+            return self.without_advice(DATA_TASKS_PATTERN)
         return self
 
     def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
@@ -62,13 +66,13 @@ class LastRun(LocalRecord):
         What is wrong with the cluster itself is not repeated. Nor is a job that has
         failed for a reason that is ``shown`` anyway.
         """
-        messages = [_comparable(reason.message) for reason in shown]
-        for job, left in self.failed.items():
-            if any(message in _comparable(left) for message in messages):
+        messages = [_normalize(reason.message) for reason in shown]
+        for job, failure in self.failed.items():
+            if any(message in _normalize(failure) for message in messages):
                 continue
-            what = left.removeprefix("error: ").removesuffix(f"; {AGAIN}")
-            what = what.removesuffix(f"; {plain(AGAIN)}")
-            yield Reason(f"the last upkeep left {job} to you: {what}", AGAIN)
+            detail = failure.removeprefix("error: ").removesuffix(f"; {AGAIN}")
+            detail = detail.removesuffix(f"; {plain(AGAIN)}")
+            yield Reason(f"the last upkeep left {job} to you: {detail}", AGAIN)
         if self.next_by and now > self.next_by:
             age = format_duration(now - self.ended)
             yield Reason(
@@ -77,7 +81,7 @@ class LastRun(LocalRecord):
             )
 
 
-def _comparable(message: str) -> str:
+def _normalize(message: str) -> str:
     """Drop ages, which change, and markup, which records of 0.2.0 do not have."""
     return AGE.sub("ago", plain(message))
 
@@ -85,10 +89,10 @@ def _comparable(message: str) -> str:
 def forget_followed_advice(config: Config, task: str) -> None:
     """``task`` has succeeded, so stop repeating the advice to run it: whoever follows
     that again might restore twice. The next upkeep reports what is still wrong."""
-    last = LastRun.read(config)
+    last = UpkeepRecord.read(config)
     if not last or task == "upkeep":
         return
-    followed = ABOUT_DATA if task in {"restore", "recover"} else re.escape(task)
+    followed = DATA_TASKS_PATTERN if task in {"restore", "recover"} else re.escape(task)
     current = last.without_advice(followed)
     if current.failed != last.failed:
         current.write(config)

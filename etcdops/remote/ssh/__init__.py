@@ -4,9 +4,9 @@ script on one of them as root.
 Fabric and paramiko are slow to import, so that happens when the first host is used.
 """
 
-from etcdops.remote.ssh.background import by_line, endless_input
+from etcdops.remote.ssh.background import keepalive_input, line_splitter
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.command_result import Completed
+from etcdops.remote.ssh.command_result import CommandResult
 from etcdops.remote.ssh.fleet import Fleet
 from etcdops.remote.ssh.host import (
     CommandHooks,
@@ -15,19 +15,19 @@ from etcdops.remote.ssh.host import (
     retry_if_lost,
 )
 from etcdops.remote.ssh.sudo import Session
-from etcdops.remote.ssh.timeouts import Limit, seconds_for
+from etcdops.remote.ssh.timeouts import TimeoutPolicy, timeout_for_size
 
 __all__ = [
     "Clock",
     "CommandHooks",
-    "Completed",
+    "CommandResult",
     "Fleet",
     "Host",
-    "Limit",
     "Session",
     "Stream",
-    "by_line",
-    "endless_input",
+    "TimeoutPolicy",
+    "keepalive_input",
+    "line_splitter",
     "retry_if_lost",
-    "seconds_for",
+    "timeout_for_size",
 ]

@@ -27,20 +27,20 @@ def in_background(work: Callable[[], T]) -> Future[T]:
     return future
 
 
-def by_line(show: Callable[[str], None]) -> Callable[[bytes], None]:
-    """A function that takes output in chunks, and gives each whole line to ``show``."""
-    rest = b""
+def line_splitter(on_line: Callable[[str], None]) -> Callable[[bytes], None]:
+    """A function that takes output in chunks, and gives each whole line to ``on_line``."""
+    pending = b""
 
-    def take(piece: bytes) -> None:
-        nonlocal rest
-        *lines, rest = (rest + piece).split(b"\n")
+    def feed(chunk: bytes) -> None:
+        nonlocal pending
+        *lines, pending = (pending + chunk).split(b"\n")
         for line in lines:
-            show(line.decode(errors="replace"))
+            on_line(line.decode(errors="replace"))
 
-    return take
+    return feed
 
 
-def endless_input() -> Iterator[bytes]:
+def keepalive_input() -> Iterator[bytes]:
     """Input for a command that while-connected.sh runs: it ends only with the
     connection."""
     while True:

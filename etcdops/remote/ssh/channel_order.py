@@ -15,25 +15,25 @@ from paramiko.common import cMSG_CHANNEL_CLOSE
 from paramiko.message import Message
 
 
-def keep_order(channel: Channel) -> Channel:
-    transport: Any = _UntilClosed(channel.transport)
+def guard_against_late_sends(channel: Channel) -> Channel:
+    transport: Any = _CloseGuardTransport(channel.transport)
     channel.transport = transport
     return channel
 
 
-class _UntilClosed:
+class _CloseGuardTransport:
     """Stands in for the transport of one channel."""
 
     def __init__(self, transport: Any) -> None:
         self._transport = transport
-        self._sending = threading.Lock()
+        self._send_lock = threading.Lock()
         self._is_closed = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
 
     def _send_user_message(self, message: Message) -> None:
-        with self._sending:
+        with self._send_lock:
             if not self._is_closed:
                 self._is_closed = message.asbytes().startswith(cMSG_CHANNEL_CLOSE)
                 self._transport._send_user_message(message)

@@ -6,7 +6,7 @@ import time
 from datetime import UTC, datetime
 
 
-def steady() -> float:
+def boot_time_seconds() -> float:
     """Seconds by a clock that nobody sets, and that goes on while this machine
     sleeps."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
@@ -20,13 +20,13 @@ class Clock:
     """
 
     def __init__(self) -> None:
-        self._ahead: dict[str, float] = {}  # seconds, by host
-        # the time on the hosts, and that of ``steady`` then
-        self._set: tuple[float, float] | None = None
+        self._offsets: dict[str, float] = {}  # seconds, by host
+        # the time on the hosts, and that of ``boot_time_seconds`` then
+        self._reference: tuple[float, float] | None = None
 
-    def compare(self, host: str, ahead: float) -> None:
+    def record_offset(self, host: str, offset: float) -> None:
         """Note by how many seconds the clock of ``host`` is ahead of ours."""
-        self._ahead.setdefault(host, ahead)
+        self._offsets.setdefault(host, offset)
 
     def now(self) -> datetime:
         """The time on most hosts.
@@ -35,10 +35,12 @@ class Clock:
         back during a run, also if the clock of the control machine is corrected
         meanwhile.
         """
-        if self._set is None:
-            if not self._ahead:
+        if self._reference is None:
+            if not self._offsets:
                 return datetime.now(UTC)
-            ahead = sorted(self._ahead.values())[len(self._ahead) // 2]
-            self._set = time.time() + ahead, steady()
-        on_hosts, then = self._set
-        return datetime.fromtimestamp(on_hosts + steady() - then, UTC)
+            offset = sorted(self._offsets.values())[len(self._offsets) // 2]
+            self._reference = time.time() + offset, boot_time_seconds()
+        host_time, reference_time = self._reference
+        return datetime.fromtimestamp(
+            host_time + boot_time_seconds() - reference_time, UTC
+        )

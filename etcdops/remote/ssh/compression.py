@@ -15,48 +15,48 @@ import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from etcdops.atomic_file import CHUNK, read_chunks
+from etcdops.atomic_file import CHUNK_SIZE, read_chunks
 
 BLOCK = 4 << 20  # bytes; the host starts a program for each block
 SAMPLE = 32 << 10  # bytes
 LEVEL = 1  # higher levels take several times as long, and save little
 GZIP = 16 + zlib.MAX_WBITS  # zlib's name for the format of the program gzip
 HEADER = re.compile(rb"(gzip|plain|total) (\d{1,18})\n")
-LONGEST_HEADER = 25  # bytes
+MAX_HEADER_BYTES = 25  # bytes
 END = b"end\n"
 
 
-def packed(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
+def compress_file(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
     """The input for `unpack` on a host. ``advance`` is told how many bytes of the file
     have been taken."""
     done = 0
     advance(done)
     for block in read_chunks(path, BLOCK):
         done += len(block)
-        yield from _with_header(block)
+        yield from _encode_block(block)
         advance(done)
     yield END
 
 
-def packed_bytes(data: bytes) -> list[bytes]:
+def compress_bytes(data: bytes) -> list[bytes]:
     """The input for `unpack` on a host, in one block."""
-    return [*_with_header(data), END]
+    return [*_encode_block(data), END]
 
 
-def _with_header(block: bytes) -> tuple[bytes, bytes]:
-    if not is_worth_packing(block):
+def _encode_block(block: bytes) -> tuple[bytes, bytes]:
+    if not is_compressible(block):
         return b"plain %d\n" % len(block), block
     content = zlib.compress(block, LEVEL, GZIP)
     return b"gzip %d\n" % len(content), content
 
 
-def is_worth_packing(block: bytes) -> bool:
+def is_compressible(block: bytes) -> bool:
     start = max(0, (len(block) - SAMPLE) // 2)
     sample = block[start : start + SAMPLE]
     return len(zlib.compress(sample, LEVEL)) < len(sample) // 2
 
 
-class Unpacker:
+class BlockDecompressor:
     """Takes the output of `pack` in chunks of any size, and gives the bytes of the file
     to ``write``.
 
@@ -68,59 +68,61 @@ class Unpacker:
         self.total = 0
         self._write = write
         self._header = b""
-        self._missing = 0  # bytes of the file that the present block still has to give
+        self._remaining = (
+            0  # bytes of the file that the present block still has to give
+        )
         self._gzip: zlib._Decompress | None = None
         self._is_damaged = False
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether all blocks so far were good and complete."""
-        return not (self._is_damaged or self._header or self._missing or self._gzip)
+        return not (self._is_damaged or self._header or self._remaining or self._gzip)
 
-    def take(self, chunk: bytes) -> None:
+    def feed(self, chunk: bytes) -> None:
         while chunk and not self._is_damaged:
             if self._gzip:
-                chunk = self._take_packed(self._gzip, chunk)
-            elif self._missing:
-                chunk = self._take_plain(chunk)
+                chunk = self._read_compressed(self._gzip, chunk)
+            elif self._remaining:
+                chunk = self._read_plain(chunk)
             else:
-                chunk = self._take_header(chunk)
+                chunk = self._read_header(chunk)
 
-    def _begin(self, form: bytes, size: int) -> None:
-        if form == b"total":
+    def _start_block(self, kind: bytes, size: int) -> None:
+        if kind == b"total":
             self.total = size
             return
-        self._missing = size
-        self._gzip = zlib.decompressobj(GZIP) if form == b"gzip" else None
+        self._remaining = size
+        self._gzip = zlib.decompressobj(GZIP) if kind == b"gzip" else None
 
     # Each of the following returns the part of the chunk that it has not used.
 
-    def _take_header(self, chunk: bytes) -> bytes:
+    def _read_header(self, chunk: bytes) -> bytes:
         text, newline, rest = chunk.partition(b"\n")
         self._header += text + newline
         if header := HEADER.fullmatch(self._header):
             self._header = b""
-            self._begin(header[1], int(header[2]))
-        elif newline or len(self._header) > LONGEST_HEADER:
+            self._start_block(header[1], int(header[2]))
+        elif newline or len(self._header) > MAX_HEADER_BYTES:
             self._is_damaged = True
         return rest
 
-    def _take_plain(self, chunk: bytes) -> bytes:
-        content = chunk[: self._missing]
-        rest = chunk[self._missing :]
-        self._missing -= len(content)
+    def _read_plain(self, chunk: bytes) -> bytes:
+        content = chunk[: self._remaining]
+        rest = chunk[self._remaining :]
+        self._remaining -= len(content)
         self._write(content)
         return rest
 
-    def _take_packed(self, gzip: zlib._Decompress, chunk: bytes) -> bytes:
+    def _read_compressed(self, gzip: zlib._Decompress, chunk: bytes) -> bytes:
         try:
-            content = gzip.decompress(chunk, CHUNK)
+            content = gzip.decompress(chunk, CHUNK_SIZE)
         except zlib.error:
             self._is_damaged = True
             return b""
-        self._missing -= len(content)
+        self._remaining -= len(content)
         self._write(content)
-        self._is_damaged = self._missing < 0 or (gzip.eof and self._missing > 0)
+        self._is_damaged = self._remaining < 0 or (gzip.eof and self._remaining > 0)
         if not gzip.eof:
             return gzip.unconsumed_tail
         self._gzip = None

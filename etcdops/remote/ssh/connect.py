@@ -28,29 +28,29 @@ from paramiko.ssh_exception import NoValidConnectionsError
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
-from etcdops.remote.ssh.connection import Link, close
-from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_name
-from etcdops.remote.ssh.login import KeyLogin, agent_socket
+from etcdops.remote.ssh.connection import SshConnection, close
+from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name
+from etcdops.remote.ssh.login import KeyAuthStrategy, agent_socket
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 from etcdops.remote.ssh.ssh_config import (
     UserConfig,
     expand,
     expand_path,
     proxy_command,
+    strip_shell_wrapper,
     tokens,
-    without_wrapper,
 )
-from etcdops.remote.ssh.transport import FastSocket, GreetedTransport
+from etcdops.remote.ssh.transport import BannerTransport, QuickAckSocket
 
 KEEPALIVE = 15  # seconds without data until a keep-alive message is sent
 REKEY_AFTER = 32 << 30  # bytes: see Connector._transport
 # `ufw limit` bans a machine at its sixth connection in 30 s, and each further try
 # renews the ban. So we wait for so many seconds between the tries at a busy sshd, and
 # after any other failure that the host may have seen.
-BUSY_PAUSES = (0.4, 1.2, 4.0, 12.0, 24.0)
-PAUSE = 10.0
+BUSY_RETRY_DELAYS = (0.4, 1.2, 4.0, 12.0, 24.0)
+RETRY_DELAY = 10.0
 # seconds without an acknowledgement until the kernel closes the connection
-DEAD_AFTER = 45
+DEAD_PEER_TIMEOUT = 45
 # the option for that on macOS, in seconds; Python has no name for it
 TCP_RXT_CONNDROPTIME = 0x80
 
@@ -71,29 +71,29 @@ class Connector:
     def __init__(self, ssh: SshSection, resolve: Callable[[str], Path]) -> None:
         self._ssh = ssh
         self._keys = [resolve(ssh.key)] if ssh.key else []
-        self._known = KnownHosts(
+        self._known_hosts = KnownHosts(
             resolve(ssh.known_hosts), accept_new=ssh.host_keys == "accept-new"
         )
         self._user_config = UserConfig()
-        self._jumps: dict[tuple[str, str, int], JumpHost] = {}
+        self._jump_hosts: dict[tuple[str, str, int], JumpHost] = {}
         self._lock = threading.Lock()
         self._transports: list[paramiko.Transport] = []
         self._closed = False
 
-    def connect(self, member: Member) -> Link:
+    def connect(self, member: Member) -> SshConnection:
         """Connect to a member and log in.
 
         ``HostError`` says why that is not possible.
         """
-        return Link(lambda: self._opened(self.connection_to(member)))
+        return SshConnection(lambda: self._open_and_return(self.connection_to(member)))
 
     def connection_to(self, member: Member) -> Connection:
         """Return a Fabric connection to ``member`` that is not open yet."""
         address = member.ssh or member.address
-        with _checking_address(address, "'ssh' of the member, ssh.gateway"):
+        with _address_errors(address, "'ssh' of the member, ssh.gateway"):
             return self._connection(member_address(member, self._ssh), self._gateway())
 
-    def connect_other(self, host: str, user: str, port: int) -> Link:
+    def connect_non_member(self, host: str, user: str, port: int) -> SshConnection:
         """Connect to a host that is not a member, and log in. ``user`` may be '', and
         ``port`` 0.
 
@@ -102,11 +102,11 @@ class Connector:
         """
 
         def connect() -> Connection:
-            with _checking_address(host, "the host's name in config.yaml"):
+            with _address_errors(host, "the host's name in config.yaml"):
                 connection = self._connection(Address(user, host, port))
-            return self._opened(connection)
+            return self._open_and_return(connection)
 
-        return Link(connect)
+        return SshConnection(connect)
 
     def close(self) -> None:
         """Close all connections at once, even while they are being opened, and refuse
@@ -117,7 +117,7 @@ class Connector:
         for transport in self._transports:
             close(transport)
 
-    def _opened(self, connection: Connection) -> Connection:
+    def _open_and_return(self, connection: Connection) -> Connection:
         self._open(connection)
         return connection
 
@@ -131,7 +131,7 @@ class Connector:
         if not self._ssh.gateway:
             return None
         gateway = self._connection(split_address(self._ssh.gateway))
-        return self._jump(gateway).connection
+        return self._shared_jump_host(gateway).connection
 
     def _connection(
         self, address: Address, gateway: Connection | bool | None = None
@@ -168,56 +168,66 @@ class Connector:
             address = split_address(hop)
             if address.host in {connection.host, connection.original_host}:
                 return None  # "Host *" sets the jump host for itself, too
-            gateway = self._jump(self._connection(address, gateway)).connection
+            gateway = self._shared_jump_host(
+                self._connection(address, gateway)
+            ).connection
         command = connection.ssh_config.get("proxycommand")
         return gateway or (command and proxy_command(command, tokens(connection)))
 
     def _prepare(self, connection: Connection) -> Connection:
         options = connection.ssh_config
-        meaning = tokens(connection)
+        token_values = tokens(connection)
         alias = options.get("hostkeyalias")
-        name = alias or known_name(connection.host, connection.port)
+        name = alias or known_hosts_name(connection.host, connection.port)
 
         def paths(keyword: str) -> list[Path]:
-            return [expand_path(name, meaning) for name in options.get(keyword, [])]
+            return [
+                expand_path(name, token_values) for name in options.get(keyword, [])
+            ]
 
         limit = self._ssh.connect_timeout
         # Fabric's own argument only takes whole seconds
         connection.connect_timeout = limit
-        connection.client.set_missing_host_key_policy(HostKeyCheck(self._known, name))
+        connection.client.set_missing_host_key_policy(
+            HostKeyCheck(self._known_hosts, name)
+        )
         connection.connect_kwargs = {
             "banner_timeout": limit,
             "auth_timeout": limit,
             "channel_timeout": limit,
             "transport_factory": partial(self._transport, name),
-            "auth_strategy": KeyLogin(
+            "auth_strategy": KeyAuthStrategy(
                 connection.user,
                 [*self._keys, *paths("identityfile")],
                 paths("certificatefile"),
-                only=options.get("identitiesonly", "").lower() == "yes",
-                agent=agent_socket(options.get("identityagent", ""), meaning),
+                identities_only=options.get("identitiesonly", "").lower() == "yes",
+                agent=agent_socket(options.get("identityagent", ""), token_values),
             ),
         }
         return connection
 
-    def _jump(self, connection: Connection) -> JumpHost:
+    def _shared_jump_host(self, connection: Connection) -> JumpHost:
         key = (connection.host, connection.user, connection.port)
         with self._lock:
-            return self._jumps.setdefault(key, JumpHost(connection))
+            return self._jump_hosts.setdefault(key, JumpHost(connection))
 
     def _transport(self, name: str, sock: Any, **options: Any) -> paramiko.Transport:
         """A transport that prefers fast ciphers and the known types of host keys, and
         that notices a dead network."""
         if isinstance(sock, socket.socket):
-            sock = FastSocket(fileno=sock.detach())
+            sock = QuickAckSocket(fileno=sock.detach())
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if hasattr(socket, "TCP_USER_TIMEOUT"):
                 sock.setsockopt(
-                    socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_AFTER * 1000
+                    socket.IPPROTO_TCP,
+                    socket.TCP_USER_TIMEOUT,
+                    DEAD_PEER_TIMEOUT * 1000,
                 )
             elif sys.platform == "darwin":
-                sock.setsockopt(socket.IPPROTO_TCP, TCP_RXT_CONNDROPTIME, DEAD_AFTER)
-        transport = GreetedTransport(sock, **options)
+                sock.setsockopt(
+                    socket.IPPROTO_TCP, TCP_RXT_CONNDROPTIME, DEAD_PEER_TIMEOUT
+                )
+        transport = BannerTransport(sock, **options)
         # paramiko 5.1 asks for new keys after 512 MiB, and deadlocks if a command ends
         # meanwhile. RFC 4344, 3.2, allows 64 GiB for one AES key. OpenSSH asks for new
         # keys at that size, and then paramiko does not deadlock.
@@ -226,7 +236,7 @@ class Connector:
         security.ciphers = sorted(
             security.ciphers, key=lambda cipher: "gcm" not in cipher
         )
-        known = self._known.types(name)
+        known = self._known_hosts.types(name)
         # rsa-sha2-512 and its like are signatures with a key of the type ssh-rsa.
         security.key_types = sorted(
             security.key_types,
@@ -240,44 +250,44 @@ class Connector:
 
     def _open(self, connection: Connection) -> None:
         if isinstance(connection.gateway, Connection):
-            self._jump(connection.gateway).open(self._open)
+            self._shared_jump_host(connection.gateway).open(self._open)
         start = time.monotonic()
         limit = self._ssh.connect_timeout
-        pauses = iter(BUSY_PAUSES)
+        delays = iter(BUSY_RETRY_DELAYS)
         while True:
             try:
                 connection.open()
                 connection.transport.set_keepalive(KEEPALIVE)
                 return
             except BaseException as error:
-                greeting = ""
+                pre_banner = ""
                 if transport := connection.client.get_transport():
-                    greeting = transport.greeting
+                    pre_banner = transport.pre_banner
                     close(transport)
-                where = f"{connection.host}:{connection.port}"
+                endpoint = f"{connection.host}:{connection.port}"
                 seconds = time.monotonic() - start
-                expected = explain(error, where, seconds, limit, greeting)
-                if expected is None:
+                host_error = explain(error, endpoint, seconds, limit, pre_banner)
+                if host_error is None:
                     raise
-                pause = next(pauses, limit)
-                if not isinstance(expected, TurnedAway) or seconds + pause > limit:
-                    if _may_have_arrived(error):
-                        expected.retry_after = PAUSE
-                    raise expected from None
-            time.sleep(pause)
+                delay = next(delays, limit)
+                if not isinstance(host_error, SshdBusy) or seconds + delay > limit:
+                    if _may_have_reached_host(error):
+                        host_error.retry_after = RETRY_DELAY
+                    raise host_error from None
+            time.sleep(delay)
 
 
 @contextmanager
-def _checking_address(address: str, keys: str) -> Iterator[None]:
+def _address_errors(address: str, keys: str) -> Iterator[None]:
     """Report an invalid ``address``; ``keys`` are its sources in config.yaml."""
     try:
         yield
     except (ValueError, RecursionError) as error:
-        why = f"is not a valid address for SSH: {error}"
+        reason = f"is not a valid address for SSH: {error}"
         if isinstance(error, RecursionError):
-            why = "its jump hosts lead to each other"
+            reason = "its jump hosts lead to each other"
         raise UsageError(
-            f"{address}: {why}", hint=f"check {keys} and ~/.ssh/config"
+            f"{address}: {reason}", hint=f"check {keys} and ~/.ssh/config"
         ) from None
 
 
@@ -291,26 +301,26 @@ class JumpHost:
         self.connection = connection
         self._lock = threading.Lock()
         # when and why the last attempt has failed
-        self._failed: tuple[float, HostError] = (0.0, HostError(""))
+        self._last_failure: tuple[float, HostError] = (0.0, HostError(""))
 
     def open(self, connect: Callable[[Connection], None]) -> None:
         """Open it with ``connect`` if it is not open.
 
         ``HostError`` names the jump host.
         """
-        asked = time.monotonic()
+        requested_at = time.monotonic()
         with self._lock:
             if self.connection.is_connected:
                 return
-            if self._failed[0] < asked:
+            if self._last_failure[0] < requested_at:
                 try:
                     connect(self.connection)
                     return
                 except HostError as error:
                     name = self.connection.original_host
                     error.message = f"jump host {name}: {error.message}"
-                    self._failed = time.monotonic(), error
-            raise copy.copy(self._failed[1])
+                    self._last_failure = time.monotonic(), error
+            raise copy.copy(self._last_failure[1])
 
 
 class HostKeyCheck(paramiko.MissingHostKeyPolicy):
@@ -320,21 +330,21 @@ class HostKeyCheck(paramiko.MissingHostKeyPolicy):
     """
 
     def __init__(self, known: KnownHosts, name: str) -> None:
-        self._known = known
+        self._known_hosts = known
         self._name = name
 
     def missing_host_key(
         self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey
     ) -> None:
         """Called by paramiko before the login. It raises if the key is refused."""
-        self._known.check(self._name, HostKey(key.get_name(), key.asbytes()))
+        self._known_hosts.check(self._name, HostKey(key.get_name(), key.asbytes()))
 
 
-class TurnedAway(HostError):
+class SshdBusy(HostError):
     """sshd runs, and takes no login for a while."""
 
 
-def _may_have_arrived(error: BaseException) -> bool:
+def _may_have_reached_host(error: BaseException) -> bool:
     """False if the host was silent, or if there is no way to it."""
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
@@ -343,41 +353,41 @@ def _may_have_arrived(error: BaseException) -> bool:
 
 def explain(
     error: BaseException,
-    where: str,
+    endpoint: str,
     seconds: float,
     limit: float,
-    greeting: str = "",
+    pre_banner: str = "",
 ) -> HostError | None:
     """The error to show for a failed connection; None if ``error`` is not an expected
     one.
 
-    ``greeting``: what the server said before it hung up.
+    ``pre_banner``: what the server said before it hung up.
     """
     if isinstance(error, HostError):
         return error
-    if "MaxStartups" in greeting:
-        return TurnedAway(
-            f"{where}: its sshd has too many logins at the same time",
+    if "MaxStartups" in pre_banner:
+        return SshdBusy(
+            f"{endpoint}: its sshd has too many logins at the same time",
             hint="try again in a minute, or raise MaxStartups in its sshd_config",
         )
-    if "Not allowed at this time" in greeting:  # OpenSSH from 9.8 on, in both cases
-        return TurnedAway(
-            f"{where}: its sshd has too many logins at the same time, or has banned"
+    if "Not allowed at this time" in pre_banner:  # OpenSSH from 9.8 on, in both cases
+        return SshdBusy(
+            f"{endpoint}: its sshd has too many logins at the same time, or has banned"
             " this machine after failed logins",
             hint="try again in a minute: a ban ends by itself, usually within 10 min;"
             " see MaxStartups and PerSourcePenalties in its sshd_config",
         )
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
-    reason = _reason(error, seconds, limit, greeting)
+    reason = _reason(error, seconds, limit, pre_banner)
     if not reason:
         return None
     message, hint = reason
-    return Unreachable(f"{where}: {message}", hint=hint)
+    return Unreachable(f"{endpoint}: {message}", hint=hint)
 
 
 def _reason(
-    error: BaseException, seconds: float, limit: float, greeting: str
+    error: BaseException, seconds: float, limit: float, pre_banner: str
 ) -> tuple[str, str] | None:
     """What went wrong, and what to do."""
     match error:
@@ -406,7 +416,9 @@ def _reason(
                 "check the address, and firewalls behind the jump host",
             )
         case paramiko.ProxyCommandFailure():
-            return without_wrapper(str(error)), "check ProxyCommand in ~/.ssh/config"
+            return strip_shell_wrapper(
+                str(error)
+            ), "check ProxyCommand in ~/.ssh/config"
         case EOFError() | paramiko.SSHException():
             reason = str(error).rstrip(".") or "the host closed the connection"
             no_handshake = "banner" in reason or "No existing session" in reason
@@ -414,7 +426,7 @@ def _reason(
                 reason = f"the jump host got no answer from it within {limit:g} s"
             elif seconds >= limit * 0.9 and no_handshake:
                 reason = f"no SSH handshake within {limit:g} s"
-            elif "banner" in reason and not greeting:
+            elif "banner" in reason and not pre_banner:
                 # Podman and Docker accept a connection before they ask the container.
                 return (
                     "the connection was closed before any SSH server answered",

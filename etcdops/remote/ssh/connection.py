@@ -25,29 +25,31 @@ from paramiko.message import Message
 
 from etcdops.errors import CommandTimeout, ConnectionLost, HostError, NoForwarding
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.channel_order import keep_order
-from etcdops.remote.ssh.command_result import Completed
+from etcdops.remote.ssh.channel_order import guard_against_late_sends
+from etcdops.remote.ssh.command_result import CommandResult
 
 # Bytes that a host may send before we acknowledge them. sshd copies them around while
 # they wait: for half a gigabyte it needs 0.5 s of CPU time with 4 MiB, 0.9 s with 8,
 # 2.4 s with 16. With a latency of 100 ms, 4 MiB allow 40 MB/s.
 WINDOW = 4 << 20
-PIECE = 512 << 10  # bytes of output in one read. They fit into the processor's cache
+READ_SIZE = (
+    512 << 10
+)  # bytes of output in one read. They fit into the processor's cache
 PACKET = 32 << 10  # bytes of input in one write: sshd takes no more at once
-LOOK_SECONDS = 1.0  # between two looks at whether a transfer moves
+STALL_POLL_INTERVAL = 1.0  # between two looks at whether a transfer moves
 
 # The longest wait for a command to begin once sudo has the password. If sudo asks for
 # it again, it takes what follows for passwords, and ends.
-PASSWORD_SECONDS = 10.0
+PASSWORD_TIMEOUT = 10.0
 
 # What paramiko raises if the connection is broken or closed
-BROKEN = (EOFError, OSError, SSHException)
+CONNECTION_ERRORS = (EOFError, OSError, SSHException)
 
 # Functions that get stdout and stderr. Without the second, stderr is in the result
 Relay = tuple[Callable[[bytes], object], Callable[[bytes], object] | None]
 
 
-class Link:
+class SshConnection:
     """An open connection to a host, which runs commands, also several at once.
 
     Each command needs a session, and sshd limits the sessions of a connection
@@ -63,7 +65,7 @@ class Link:
         self._transports: list[Transport] = [connection.transport]
 
     @property
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         """Whether the connection is open, as far as we know."""
         return all(transport.is_active() for transport in self._transports)
 
@@ -78,46 +80,46 @@ class Link:
         stdin: bytes | Iterable[bytes],
         limit: float,
         relay: Relay | None = None,
-        first_line: bytes = b"",
+        marker: bytes = b"",
         password: bytes = b"",
-        stall: float | None = None,
-    ) -> Completed:
+        stall_timeout: float | None = None,
+    ) -> CommandResult:
         """Run ``command`` in the login shell, send it ``stdin`` and read its output,
         for at most ``limit`` seconds.
 
-        With ``stall`` it is a transfer, which may take any time. It ends if no byte
-        moves for ``stall`` seconds, or for ``limit`` once all of ``stdin`` is sent.
+        With ``stall_timeout`` it is a transfer, which may take any time. It ends if no byte
+        moves for ``stall_timeout`` seconds, or for ``limit`` once all of ``stdin`` is sent.
 
         ``relay`` gets stdout and stderr as they arrive, and the result has neither. It
         is no error if the command ends before it has read all of ``stdin``.
         ``HostError`` if the connection breaks or time runs out. The connection is
         closed then, because it may still hold old output.
 
-        ``first_line`` is what the command prints first, on both streams. All that comes
+        ``marker`` is what the command prints first, on both streams. All that comes
         before it is left out, because the start-up files of the login shell have
         printed it. ``password`` is a line for sudo, which reads it before the command
         begins.
         """
         start = time.monotonic()
-        channel = self._session(stall or limit)
-        traffic = Traffic(channel)
+        channel = self._open_session(stall_timeout or limit)
+        traffic = ChannelMonitor(channel)
         try:
             self._request(channel, "exec", command)
             out, err = relay or (None, None)
-            stdout = OutputReader(traffic.receive, out, first_line)
-            stderr = OutputReader(traffic.receive_stderr, err, first_line)
+            stdout = OutputReader(traffic.receive, out, marker)
+            stderr = OutputReader(traffic.receive_stderr, err, marker)
             chunks = [stdin] if isinstance(stdin, bytes) else stdin
             if password:
                 chunks = _after_password(password, stdout.ready, chunks)
             feeding = in_background(partial(self._feed, traffic, chunks))
             deadline = start + limit
-            if stall:
+            if stall_timeout:
                 traffic.wait_for(
-                    stdout.output, lambda: limit if feeding.done() else stall
+                    stdout.output, lambda: limit if feeding.done() else stall_timeout
                 )
                 deadline = time.monotonic() + limit
-            printed = stdout.result(deadline)
-            errors = stderr.result(deadline)
+            stdout_text = stdout.result(deadline)
+            stderr_text = stderr.result(deadline)
             if not channel.status_event.wait(_seconds_until(deadline)):
                 raise TimeoutError
         except BaseException as error:
@@ -125,9 +127,9 @@ class Link:
             # not answer
             self.close()
             if isinstance(error, TimeoutError):
-                raise _silent(limit) from None
-            if isinstance(error, BROKEN):
-                raise _lost() from None
+                raise _timeout_error(limit) from None
+            if isinstance(error, CONNECTION_ERRORS):
+                raise _connection_lost_error() from None
             raise
         finally:
             close(channel)
@@ -136,16 +138,16 @@ class Link:
             feeding.result()  # raises the error of an iterable, if any
         if channel.exit_status < 0 and not channel.eof_received:
             # if a signal had ended the command, its output would have been closed
-            raise _lost()
-        return Completed(
+            raise _connection_lost_error()
+        return CommandResult(
             channel.exit_status,
-            printed,
-            errors,
+            stdout_text,
+            stderr_text,
             time.monotonic() - start,
-            stdout.began or stderr.began,
+            stdout.has_started or stderr.has_started,
         )
 
-    def _feed(self, traffic: Traffic, chunks: Iterable[bytes]) -> None:
+    def _feed(self, traffic: ChannelMonitor, chunks: Iterable[bytes]) -> None:
         """Send ``chunks``, as far as the command reads them."""
         try:
             for chunk in chunks:
@@ -155,7 +157,7 @@ class Link:
             self.close()  # to close only the channel would not wake the readers
             raise
         # the connection may be closed by now
-        with contextlib.suppress(*BROKEN):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             traffic.channel.shutdown_write()
 
     def subsystem(self, name: str, limit: float) -> Channel:
@@ -164,7 +166,7 @@ class Link:
 
         No wait on the channel takes longer than ``limit`` seconds.
         """
-        channel = self._session(limit)
+        channel = self._open_session(limit)
         channel.settimeout(limit)
         self._request(channel, "subsystem", name)
         return channel
@@ -186,40 +188,42 @@ class Link:
                     "its sshd does not allow forwarding", hint=NoForwarding.HINT
                 ) from None
             raise HostError(f"{address}:{port}: {error.text}") from None
-        except BROKEN as error:
+        except CONNECTION_ERRORS as error:
             raise HostError(f"{address}:{port}: {error}") from None
         channel.settimeout(limit)
         return channel
 
-    def _session(self, limit: float) -> Channel:
+    def _open_session(self, limit: float) -> Channel:
         # the oldest has the lock, which keeps its session
         for transport in reversed(self._transports):
             with contextlib.suppress(ChannelException):  # sshd refuses another session
-                return self._session_of(transport, limit)
+                return self._open_session_on(transport, limit)
         transport = self._connect().transport
         self._transports.append(transport)
-        if not self.alive:  # closed meanwhile, by another thread
+        if not self.is_alive:  # closed meanwhile, by another thread
             self.close()
-            raise _lost()
+            raise _connection_lost_error()
         try:
-            return self._session_of(transport, limit)
+            return self._open_session_on(transport, limit)
         except ChannelException as error:
             raise HostError(
                 f"sshd allows no session ({error.text})",
                 hint="set MaxSessions in its sshd_config to 1 or more",
             ) from None
 
-    def _session_of(self, transport: Transport, limit: float) -> Channel:
+    def _open_session_on(self, transport: Transport, limit: float) -> Channel:
         start = time.monotonic()
         try:
-            return keep_order(transport.open_session(window_size=WINDOW, timeout=limit))
+            return guard_against_late_sends(
+                transport.open_session(window_size=WINDOW, timeout=limit)
+            )
         except ChannelException:
             raise
-        except BROKEN:
+        except CONNECTION_ERRORS:
             self.close()
             if time.monotonic() - start >= limit:
-                raise _silent(limit) from None
-            raise _lost() from None
+                raise _timeout_error(limit) from None
+            raise _connection_lost_error() from None
 
     def _request(self, channel: Channel, kind: str, value: str | bytes) -> None:
         """Like ``Channel.exec_command``, but do not wait for the answer.
@@ -245,7 +249,7 @@ def _after_password(
     follows the password.
     """
     yield password
-    ready.wait(PASSWORD_SECONDS)
+    ready.wait(PASSWORD_TIMEOUT)
     yield from chunks
 
 
@@ -253,7 +257,7 @@ def _seconds_until(deadline: float) -> float:
     return max(0.0, deadline - time.monotonic())
 
 
-def _lost() -> ConnectionLost:
+def _connection_lost_error() -> ConnectionLost:
     return ConnectionLost(
         "the connection was lost while a command ran",
         hint=(
@@ -263,7 +267,7 @@ def _lost() -> ConnectionLost:
     )
 
 
-def _silent(limit: float) -> HostError:
+def _timeout_error(limit: float) -> HostError:
     return CommandTimeout(
         f"no answer within {limit:g} s",
         hint=(
@@ -273,7 +277,7 @@ def _silent(limit: float) -> HostError:
     )
 
 
-def _stalled(seconds: float) -> HostError:
+def _stall_error(seconds: float) -> HostError:
     return CommandTimeout(
         f"no byte has moved for {seconds:g} s",
         hint=(
@@ -287,28 +291,28 @@ def close(stream: Transport | Channel) -> None:
     """Close a connection or one of its channels, in any state."""
     # The last message cannot be sent if another thread is closing the connection, or
     # if its jump host is closed already.
-    with contextlib.suppress(*BROKEN):
+    with contextlib.suppress(*CONNECTION_ERRORS):
         stream.close()
 
 
-class Traffic:
+class ChannelMonitor:
     """Sends and receives on a channel, and notices when no byte moves."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
-        self._has_moved = False
+        self._has_activity = False
 
     def send(self, data: bytes) -> bool:
         """False if the command does not read any more; its status and stderr say
         why."""
         sent = 0
-        with contextlib.suppress(*BROKEN):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             while sent < len(data):
-                taken = self.channel.send(data[sent : sent + PACKET])
-                if not taken:
+                count = self.channel.send(data[sent : sent + PACKET])
+                if not count:
                     break
-                sent += taken
-                self._has_moved = True
+                sent += count
+                self._has_activity = True
         return sent == len(data)
 
     def receive(self, size: int) -> bytes:
@@ -318,25 +322,27 @@ class Traffic:
         return self._received(self.channel.recv_stderr(size))
 
     def _received(self, data: bytes) -> bytes:
-        self._has_moved = True
+        self._has_activity = True
         return data
 
-    def wait_for(self, output: Future[bytes], patience: Callable[[], float]) -> None:
+    def wait_for(self, output: Future[bytes], get_timeout: Callable[[], float]) -> None:
         """Wait for the end of ``output``. ``CommandTimeout`` if no byte moves for as
-        many seconds as ``patience`` returns."""
+        many seconds as ``get_timeout`` returns."""
         window = self.channel.out_window_size
-        still = 0.0  # not by the clock, which goes on while this process is stopped
-        while not wait([output], LOOK_SECONDS).done:
+        idle_seconds = (
+            0.0  # not by the clock, which goes on while this process is stopped
+        )
+        while not wait([output], STALL_POLL_INTERVAL).done:
             # Megabytes may still be on their way when we have sent the last byte. sshd
             # widens the window as they arrive.
-            if self._has_moved or window != self.channel.out_window_size:
-                self._has_moved = False
+            if self._has_activity or window != self.channel.out_window_size:
+                self._has_activity = False
                 window = self.channel.out_window_size
-                still = 0.0
+                idle_seconds = 0.0
             else:
-                still += LOOK_SECONDS
-            if still >= (seconds := patience()):
-                raise _stalled(seconds)
+                idle_seconds += STALL_POLL_INTERVAL
+            if idle_seconds >= (seconds := get_timeout()):
+                raise _stall_error(seconds)
 
 
 class OutputReader:
@@ -345,43 +351,43 @@ class OutputReader:
     ``Channel.fileno`` would need no thread, but it misses events when both streams are
     busy.
 
-    The output begins after ``first_line``. If that never comes, ``began`` stays False,
+    The output begins after ``marker``. If that never comes, ``has_started`` stays False,
     and the result is all there was. ``ready`` is set in both cases.
     """
 
     def __init__(
         self,
         receive: Callable[[int], bytes],
-        take: Callable[[bytes], object] | None = None,
-        first_line: bytes = b"",
+        consume: Callable[[bytes], object] | None = None,
+        marker: bytes = b"",
     ) -> None:
-        self.began = not first_line
+        self.has_started = not marker
         self.ready = threading.Event()
         self._receive = receive
-        self._first_line = first_line
+        self._marker = marker
         self._chunks: list[bytes] = []
-        self._take = take or self._chunks.append
+        self._consume = consume or self._chunks.append
         self.output = in_background(self._read)
 
     def _read(self) -> bytes:
-        if not self.began:
-            self._read_first_line()
+        if not self.has_started:
+            self._skip_to_marker()
         self.ready.set()
-        while chunk := self._receive(PIECE):
-            self._take(chunk)
+        while chunk := self._receive(READ_SIZE):
+            self._consume(chunk)
         return b"".join(self._chunks)
 
-    def _read_first_line(self) -> None:
-        early = b""
-        while chunk := self._receive(PIECE):
-            early += chunk
-            _, first_line, rest = early.partition(self._first_line)
-            if first_line:
-                self.began = True
+    def _skip_to_marker(self) -> None:
+        preamble = b""
+        while chunk := self._receive(READ_SIZE):
+            preamble += chunk
+            _, marker, rest = preamble.partition(self._marker)
+            if marker:
+                self.has_started = True
                 if rest:
-                    self._take(rest)
+                    self._consume(rest)
                 return
-        self._chunks.append(early)
+        self._chunks.append(preamble)
 
     def result(self, deadline: float) -> str:
         """Wait for the whole output. ``TimeoutError`` at ``deadline``."""

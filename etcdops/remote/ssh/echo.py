@@ -2,7 +2,7 @@
 
 Passwords, keys and values travel on standard input, which is never printed. Only text
 typed by the user can put a secret into an argument, so the tasks that forward such text
-wrap it in ``Hidden``.
+wrap it in ``HiddenArgument``.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 
 HIDDEN = "<hidden>"
 # Shared by all threads and fleets of the running task
 _printers: list[Callable[[str], None]] = []
 
 
-class Hidden(str):
+class HiddenArgument(str):
     """An argument that may contain a secret, and is therefore not printed."""
 
     __slots__ = ()
@@ -34,13 +34,15 @@ def printing(printer: Callable[[str], None]) -> Iterator[None]:
         _printers.remove(printer)
 
 
-def announce(host: str, program: ShellProgram, args: Sequence[str]) -> None:
+def announce(host: str, program: HostScript, args: Sequence[str]) -> None:
     """Report that ``program`` is about to run on ``host``."""
     for printer in _printers:
         printer(describe(host, program, args))
 
 
-def describe(host: str, program: ShellProgram, args: Sequence[str]) -> str:
+def describe(host: str, program: HostScript, args: Sequence[str]) -> str:
     """Return a line such as ``[etcd01] WAIT=4 service start 120``."""
-    shown = (HIDDEN if isinstance(arg, Hidden) else shlex.quote(arg) for arg in args)
+    shown = (
+        HIDDEN if isinstance(arg, HiddenArgument) else shlex.quote(arg) for arg in args
+    )
     return " ".join((f"[{host}]", *program.variables, program.name, *shown))

@@ -13,15 +13,19 @@ from typing import TYPE_CHECKING, Self, TypeVar
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.host import CommandHooks, Host, HostAccess
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
-    from etcdops.remote.ssh.connection import Link
+    from etcdops.remote.ssh.connection import SshConnection
 
-OF_ALL = (Denied, LockLost, WrongRuntime)  # errors that all hosts have, if one has
+CLUSTER_WIDE_ERRORS = (
+    Denied,
+    LockLost,
+    WrongRuntime,
+)  # errors that all hosts have, if one has
 
 T = TypeVar("T")
 Call = Callable[[], None]
@@ -62,7 +66,7 @@ class Fleet:
         self.ssh = ssh
         self.credentials = credentials
         self.hooks = hooks
-        self.password = Password(ask)
+        self.password = SudoPasswords(ask)
         self.dns_names = frozenset(
             name for member in members for name in member.dns_names
         )
@@ -95,15 +99,15 @@ class Fleet:
         self,
         work: Callable[[Host], T],
         names: Collection[str] | None = None,
-        enough: Callable[[object], bool] = lambda result: False,
-    ) -> Answers[T]:
+        stop_when: Callable[[object], bool] = lambda result: False,
+    ) -> HostResults[T]:
         """Run ``work`` on all hosts, or on those in ``names``, in parallel. Answers are
         in the order of config.yaml.
 
-        Each ``OpsError`` is among the errors of the result. But those in ``OF_ALL`` are
+        Each ``OpsError`` is among the errors of the result. But those in ``CLUSTER_WIDE_ERRORS`` are
         raised, because they are the same for all hosts. Any other exception is a bug,
         and is raised when all work has ended. Ctrl-C closes every connection and is
-        raised at once. Once a result is ``enough``, the other hosts are not waited for,
+        raised at once. Once a result is ``stop_when``, the other hosts are not waited for,
         and are not in the result.
         """
         if self.hooks:
@@ -115,7 +119,7 @@ class Fleet:
         calls: queue.SimpleQueue[Call] = queue.SimpleQueue()
         results: dict[str, T | BaseException] = {}
 
-        def on_thread(host: Host) -> None:
+        def run_on_host(host: Host) -> None:
             self.password.calls.queue = calls
             try:
                 result: T | BaseException = work(host)
@@ -126,9 +130,11 @@ class Fleet:
         try:
             for host in hosts:
                 threading.Thread(
-                    target=on_thread, args=(host,), name=host.name, daemon=True
+                    target=run_on_host, args=(host,), name=host.name, daemon=True
                 ).start()
-            while len(results) < len(hosts) and not any(map(enough, results.values())):
+            while len(results) < len(hosts) and not any(
+                map(stop_when, results.values())
+            ):
                 # A wait without a timeout would miss a Ctrl-C that arrives just before
                 # it.
                 with contextlib.suppress(queue.Empty):
@@ -139,9 +145,9 @@ class Fleet:
                 fleet.close()
                 fleet = fleet._shared
             raise
-        return Answers(
+        return HostResults(
             {
-                host.name: _expected(host, results[host.name])
+                host.name: _raise_if_fatal(host, results[host.name])
                 for host in hosts
                 if host.name in results
             }
@@ -151,7 +157,7 @@ class Fleet:
         self,
         work: Callable[[Host], T],
         names: Collection[str] | None = None,
-    ) -> Answers[T]:
+    ) -> HostResults[T]:
         """Like ``try_all``, but raise ``HostsFailed`` with the errors of all hosts if
         any host fails."""
         answers = self.try_all(work, names)
@@ -180,7 +186,7 @@ class Fleet:
                 return host
         return Host(member, self.dns_names, self._access)
 
-    def connect(self, member: Member) -> Link:
+    def connect(self, member: Member) -> SshConnection:
         """Connect to a member; ``HostError`` says why that is not possible."""
         with self._lock:
             if self.closed:
@@ -203,7 +209,7 @@ class CallQueue(threading.local):
     queue: queue.SimpleQueue[Call] | None = None
 
 
-class Password:
+class SudoPasswords:
     """The sudo passwords.
 
     Each is asked for once for a user, and used on every host where sudo wants it.
@@ -246,8 +252,8 @@ class Password:
         return answer.get()
 
 
-def _expected(host: Host, result: T | BaseException) -> T | OpsError:
-    if isinstance(result, OF_ALL):
+def _raise_if_fatal(host: Host, result: T | BaseException) -> T | OpsError:
+    if isinstance(result, CLUSTER_WIDE_ERRORS):
         result.host = ""
         raise result
     if isinstance(result, OpsError):

@@ -15,21 +15,21 @@ from etcdops import host_scripts
 from etcdops.config.settings import Member
 from etcdops.errors import CommandTimeout, ConnectionLost, HostError
 from etcdops.formats.etcd.credentials import Credentials
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.remote.ssh import echo
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.command_result import Completed, last_words, saying
+from etcdops.remote.ssh.command_result import CommandResult, last_lines, output_suffix
 from etcdops.remote.ssh.sudo import Session, become_root
-from etcdops.remote.ssh.timeouts import Limit, Timeout
+from etcdops.remote.ssh.timeouts import Timeout, TimeoutPolicy
 
 if TYPE_CHECKING:
-    from etcdops.remote.ssh.connection import Link, Relay
+    from etcdops.remote.ssh.connection import Relay, SshConnection
 
 T = TypeVar("T")
 
-RAISE_LIMIT = "ssh.command_timeout in config.yaml sets the limit for a command"
+COMMAND_TIMEOUT_HINT = "ssh.command_timeout in config.yaml sets the limit for a command"
 # for a limit that no setting changes
-HOST_IS_SLOW = (
+SLOW_HOST_HINT = (
     "the host hangs, or its processor or disk is too busy; see docs/hosts.md#slow-hosts"
 )
 
@@ -42,10 +42,10 @@ class CommandHooks(Protocol):
         self,
         host: Host,
         session: Session,
-        program: ShellProgram,
+        program: HostScript,
         args: Sequence[str],
-        execute: Callable[[str], Completed],
-    ) -> Completed:
+        execute: Callable[[str], CommandResult],
+    ) -> CommandResult:
         """Call ``execute`` with the program while this run has locked ``host``."""
 
     def record_call(self, host: str, what: str) -> AbstractContextManager[object]:
@@ -77,7 +77,7 @@ class Stream(Protocol):
 class HostAccess:
     """What all hosts of a fleet share. ``Fleet`` says what each part is."""
 
-    connect: Callable[[Member], Link]
+    connect: Callable[[Member], SshConnection]
     sudo_password: Callable[[str, str], str]  # by host and user
     command_timeout: float
     credentials: Credentials
@@ -108,17 +108,17 @@ class Host:
         self._lock = threading.Lock()
         self._open: Session | None = None
         # when to try again, and why the last attempt to connect failed
-        self._failed: tuple[float, HostError] | None = None
+        self._last_failure: tuple[float, HostError] | None = None
 
     def run(
         self,
-        script: ShellProgram | str,
+        script: HostScript | str,
         *args: str,
         stdin: bytes | Iterable[bytes] = b"",
         timeout: Timeout = None,
         check: bool = True,
         relay: Relay | None = None,
-    ) -> Completed:
+    ) -> CommandResult:
         """Run ``sh -c SCRIPT etcdops ARGS...`` as root and wait for its end.
 
         ``stdin`` is sent while output is read, so neither blocks the other. An iterable
@@ -136,11 +136,11 @@ class Host:
         breaks, or time runs out. With ``check`` also for an exit status other than 0,
         with the last lines that the script wrote.
         """
-        timeout = timeout or Limit()
-        limit, stall = self._seconds(timeout)
-        is_fixed = not isinstance(timeout, Limit)
-        program = ShellProgram().then(script) if isinstance(script, str) else script
-        with self._name_in_errors():
+        timeout = timeout or TimeoutPolicy()
+        limit, stall_timeout = self._resolve_timeouts(timeout)
+        is_fixed = not isinstance(timeout, TimeoutPolicy)
+        program = HostScript().then(script) if isinstance(script, str) else script
+        with self._tag_errors_with_host():
             session = self.open()
             echo.announce(self.name, program, args)
             execute = partial(
@@ -149,7 +149,7 @@ class Host:
                 stdin=stdin,
                 limit=limit,
                 relay=relay,
-                stall=stall,
+                stall_timeout=stall_timeout,
             )
             try:
                 if self._hooks:
@@ -158,42 +158,49 @@ class Host:
                     output = execute(program.text)
             except CommandTimeout as error:
                 if is_fixed:
-                    error.hint = HOST_IS_SLOW
+                    error.hint = SLOW_HOST_HINT
                 raise
-            if output.was_ended and output.seconds >= limit and not stall:
+            if output.was_killed and output.seconds >= limit and not stall_timeout:
                 raise HostError(
                     f"stopped, because it took longer than {limit:g} s"
-                    f"{saying(output.stderr)}",
-                    hint=HOST_IS_SLOW if is_fixed else RAISE_LIMIT,
+                    f"{output_suffix(output.stderr)}",
+                    hint=SLOW_HOST_HINT if is_fixed else COMMAND_TIMEOUT_HINT,
                 )
             if output.rc < 0:
                 raise HostError(
-                    f"the command was killed by a signal{saying(output.stderr)}",
+                    f"the command was killed by a signal{output_suffix(output.stderr)}",
                     hint="on the host: `journalctl -e`",
                 )
             if check and output.rc != 0:
-                words = last_words(output.stderr) or last_words(output.stdout)
-                silent = f"a command ended with exit status {output.rc} and no message"
-                raise HostError(words or silent)
+                message = last_lines(output.stderr) or last_lines(output.stdout)
+                fallback = (
+                    f"a command ended with exit status {output.rc} and no message"
+                )
+                raise HostError(message or fallback)
             return output
 
-    def _seconds(self, timeout: Limit | float) -> tuple[float, float | None]:
-        """The ``limit`` and the ``stall`` for ``Session.execute``."""
-        if not isinstance(timeout, Limit):
+    def _resolve_timeouts(
+        self, timeout: TimeoutPolicy | float
+    ) -> tuple[float, float | None]:
+        """The ``limit`` and the ``stall_timeout`` for ``Session.execute``."""
+        if not isinstance(timeout, TimeoutPolicy):
             return timeout, None
-        usual = self._access.command_timeout
-        return usual + timeout.extra, usual if timeout.is_transfer else None
+        command_timeout = self._access.command_timeout
+        return (
+            command_timeout + timeout.extra,
+            command_timeout if timeout.is_transfer else None,
+        )
 
     def run_with_credentials(
         self,
-        script: ShellProgram | str,
+        script: HostScript | str,
         *args: str,
         user: Credentials | None = None,
         stdin: bytes | Iterable[bytes] = b"",
         timeout: Timeout = None,
         check: bool = True,
         relay: Relay | None = None,
-    ) -> Completed:
+    ) -> CommandResult:
         """``run`` a script that talks to the member on this host.
 
         client.sh defines ``client`` and logs in to etcd as ``user`` (default: the
@@ -214,21 +221,21 @@ class Host:
         Connects if that is not done yet, or if the connection was lost.
         """
         with self._lock:
-            if self._open is None or not self._open.link.alive:
-                if self._failed and time.monotonic() < self._failed[0]:
-                    raise copy.copy(self._failed[1])
-                self._open = self._connected()
+            if self._open is None or not self._open.link.is_alive:
+                if self._last_failure and time.monotonic() < self._last_failure[0]:
+                    raise copy.copy(self._last_failure[1])
+                self._open = self._open_session()
             return self._open
 
-    def open_again(self) -> Session:
+    def retry_open(self) -> Session:
         """``open``, also if an attempt has failed only a moment ago."""
-        self._failed = None
+        self._last_failure = None
         return self.open()
 
     @property
     def is_connected(self) -> bool:
         """Whether a command can run here without a new connection."""
-        return self._open is not None and self._open.link.alive
+        return self._open is not None and self._open.link.is_alive
 
     def disconnect(self) -> None:
         """End the connection with its commands. The next command makes a new one."""
@@ -243,11 +250,14 @@ class Host:
         if it cannot be made.
         """
         link = self.open().link
-        with self._name_in_errors(), self._call(f"tunnel {address}:{port}"):
+        with (
+            self._tag_errors_with_host(),
+            self._record_call(f"tunnel {address}:{port}"),
+        ):
             return link.tunnel(address, port, timeout)
 
     @contextmanager
-    def _name_in_errors(self) -> Iterator[None]:
+    def _tag_errors_with_host(self) -> Iterator[None]:
         try:
             yield
         except HostError as error:
@@ -260,21 +270,21 @@ class Host:
         if self._hooks:
             self._hooks.record_event("saw", host=self.name, digest=digest)
 
-    def record_time(self, ahead: float) -> None:
+    def record_clock_offset(self, offset: float) -> None:
         """Tell the run by how many seconds the clock here is ahead of ours."""
-        self._access.clock.compare(self.name, ahead)
+        self._access.clock.record_offset(self.name, offset)
 
-    def _call(self, what: str) -> AbstractContextManager[object]:
+    def _record_call(self, what: str) -> AbstractContextManager[object]:
         if self._hooks:
             return self._hooks.record_call(self.name, what)
         return nullcontext()
 
-    def _connected(self) -> Session:
+    def _open_session(self) -> Session:
         try:
-            with self._call("connect"):
+            with self._record_call("connect"):
                 link = self._access.connect(self.member)
         except HostError as error:
-            self._failed = time.monotonic() + error.retry_after, error
+            self._last_failure = time.monotonic() + error.retry_after, error
             raise
         try:
             password = partial(self._access.sudo_password, self.name)

@@ -31,7 +31,7 @@ LINE = re.compile(
     r"\s+(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa)\s+(\S+).*"
 )
 # the name of a server that is not at port 22
-WITH_PORT = re.compile(r"^\[(.+)\]:(\d+)$")
+NAME_WITH_PORT = re.compile(r"^\[(.+)\]:(\d+)$")
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,7 @@ def parse(text: str, path: Path) -> list[KnownHost]:
     return entries
 
 
-def known_name(host: str, port: int) -> str:
+def known_hosts_name(host: str, port: int) -> str:
     """The name in known_hosts of the server at ``host`` and ``port``."""
     return host.lower() if port == 22 else f"[{host.lower()}]:{port}"
 
@@ -123,7 +123,7 @@ class KnownHosts:
         A server with several keys must be asked for one of these.
         """
         entries = [entry for entry in self._read() if not entry.revoked]
-        for wanted in (name.lower(), _without_port(name.lower())):
+        for wanted in (name.lower(), _strip_port(name.lower())):
             if types := [entry.key.type for entry in entries if entry.covers(wanted)]:
                 return types
         return []
@@ -137,7 +137,7 @@ class KnownHosts:
         if self._is_known(name, key):
             return
         if not self._accept_new:
-            server = WITH_PORT.sub(r"-p \2 \1", name)
+            server = NAME_WITH_PORT.sub(r"-p \2 \1", name)
             raise HostError(
                 f"the host key {key.fingerprint} of {name} is not in {self._path}",
                 hint=(
@@ -181,14 +181,16 @@ class KnownHosts:
         ``HostError`` if the key is revoked or has changed.
         """
         entries = self._read()
-        about = [entry for entry in entries if entry.covers(name)]
-        if not about:  # as for ssh, this key of the host without its port is enough
-            host = _without_port(name)
-            about = [
+        host_entries = [entry for entry in entries if entry.covers(name)]
+        if (
+            not host_entries
+        ):  # as for ssh, this key of the host without its port is enough
+            host = _strip_port(name)
+            host_entries = [
                 entry for entry in entries if entry.key == key and entry.covers(host)
             ]
-        same = [entry for entry in about if entry.key == key]
-        for entry in same:
+        matching = [entry for entry in host_entries if entry.key == key]
+        for entry in matching:
             if entry.revoked:
                 raise HostError(
                     f"the host key {key.fingerprint} of {name} is revoked ({entry})",
@@ -197,16 +199,16 @@ class KnownHosts:
                         " you go on"
                     ),
                 )
-        others = [entry for entry in about if not entry.revoked]
-        if same or not others:
-            return bool(same)
+        conflicting = [entry for entry in host_entries if not entry.revoked]
+        if matching or not conflicting:
+            return bool(matching)
         raise HostError(
             f"the host key of {name} has changed: it shows {key.fingerprint}, but"
-            f" {', '.join(map(str, others))} has another key",
+            f" {', '.join(map(str, conflicting))} has another key",
             hint=(
                 "another machine may pretend to be this host. If the host was"
                 " installed again, compare the key on its console, then remove the old"
-                f" one: `ssh-keygen -f {shlex.quote(str(others[0].path))} -R '{name}'`"
+                f" one: `ssh-keygen -f {shlex.quote(str(conflicting[0].path))} -R '{name}'`"
             ),
         )
 
@@ -225,15 +227,15 @@ class KnownHosts:
             # another thread or process has added it meanwhile
             if self._is_known(name, key):
                 return
-            before = self._path.read_bytes()
-            end = "" if before.endswith(b"\n") or not before else "\n"
+            contents = self._path.read_bytes()
+            separator = "" if contents.endswith(b"\n") or not contents else "\n"
             encoded = base64.b64encode(key.blob).decode()
-            line = f"{end}{name} {key.type} {encoded}\n".encode()
+            line = f"{separator}{name} {key.type} {encoded}\n".encode()
             if file.write(line) != len(line):
                 # a part of the key would look like another key of this host
-                file.truncate(len(before))
+                file.truncate(len(contents))
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def _without_port(name: str) -> str:
-    return WITH_PORT.sub(r"\1", name)
+def _strip_port(name: str) -> str:
+    return NAME_WITH_PORT.sub(r"\1", name)

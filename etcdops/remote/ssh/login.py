@@ -35,25 +35,25 @@ from paramiko.pkey import PublicBlob
 
 from etcdops.errors import HostError
 from etcdops.remote.ssh.ssh_config import expand_path
-from etcdops.remote.ssh.transport import GreetedTransport
+from etcdops.remote.ssh.transport import BannerTransport
 
 # Seconds for the user of an agent to confirm a login, as 1Password, Secretive, `ssh-add
 # -c` and tokens want it. sshd closes the connection after 120.
-SIGNATURE = 60.0
+AGENT_SIGN_TIMEOUT = 60.0
 
-_USUAL = ("id_ed25519", "id_ecdsa", "id_rsa")
-NO_ED25519 = (
+_DEFAULT_KEY_FILES = ("id_ed25519", "id_ecdsa", "id_rsa")
+NO_ED25519_HINT = (
     "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
     " key that it knows; to create one: `ssh-keygen -t ecdsa`"
 )
 
 
-class KeyLogin:
+class KeyAuthStrategy:
     """An authentication strategy for paramiko that offers keys as ``ssh`` does.
 
     First come the key files that are configured: ssh.key in config.yaml, then
     ``IdentityFile``. If there are none, the usual files in ~/.ssh. Then come the keys
-    of the agent. With ``only`` (IdentitiesOnly) the agent's keys are offered only if
+    of the agent. With ``identities_only`` (IdentitiesOnly) the agent's keys are offered only if
     they belong to one of these files. The agent's keys that belong to one come first,
     because a host takes only so many. The certificates of a key are offered after the
     key itself: the one beside it, and those of ``certificates`` (CertificateFile).
@@ -69,32 +69,32 @@ class KeyLogin:
         files: Sequence[Path],
         certificates: Sequence[Path],
         *,
-        only: bool,
+        identities_only: bool,
         agent: str,
     ) -> None:
         self._user = user
         self._configured = files
         self._certificates = certificates
-        self._only = only
+        self._identities_only = identities_only
         self._agent = agent
 
-    def authenticate(self, transport: GreetedTransport) -> None:
+    def authenticate(self, transport: BannerTransport) -> None:
         """Log in. ``HostError`` says which keys were tried and why that failed."""
         tried: list[str] = []
         locked: list[Path] = []
         key_types: list[str] = []
         agent = KeyAgent(self._agent)
         try:
-            for label, key in self._offers(agent, tried, locked):
+            for label, key in self._candidate_keys(agent, tried, locked):
                 key_types.append(key.get_name())
-                login = Login(transport)
+                login = ProbingAuthHandler(transport)
                 try:
-                    rest = login.log_in(self._user, key)
+                    further_methods = login.log_in(self._user, key)
                 except (SSHException, EOFError) as error:
                     refused = " (the agent refused to sign)" if login.refused else ""
                     tried.append(f"{label}{refused}")
                     if "timeout" in str(error):
-                        raise self._too_slow(label, login, agent) from None
+                        raise self._timeout_error(label, login, agent) from None
                     if not transport.is_active():
                         raise HostError(
                             f"login as {self._user} refused, tried {', '.join(tried)}; "
@@ -105,56 +105,62 @@ class KeyLogin:
                             ),
                         ) from None
                     continue
-                if not rest:
+                if not further_methods:
                     return
                 tried.append(
-                    f"{label} (accepted, but the host also wants: {', '.join(rest)})"
+                    f"{label} (accepted, but the host also wants: {', '.join(further_methods)})"
                 )
         finally:
             agent.close()
-        refusal = self._refused(tried, locked, agent)
+        refusal = self._refusal_error(tried, locked, agent)
         only_ed25519 = key_types and all("ed25519" in name for name in key_types)
         if only_ed25519 and not locked and not transport.offers_ed25519:
-            refusal.hint = NO_ED25519
+            refusal.hint = NO_ED25519_HINT
         raise refusal
 
-    def _offers(
+    def _candidate_keys(
         self, agent: KeyAgent, tried: list[str], locked: list[Path]
     ) -> Iterator[tuple[str, PKey]]:
-        files = self._configured or [Path.home() / ".ssh" / name for name in _USUAL]
+        files = self._configured or [
+            Path.home() / ".ssh" / name for name in _DEFAULT_KEY_FILES
+        ]
         for path in files:
             if path.suffix == ".pub":
                 continue  # it says which of the agent's keys is meant
             if not path.exists():
                 if self._configured:
-                    tried.append(f"{_short(path)} (does not exist)")
+                    tried.append(f"{_shorten_path(path)} (does not exist)")
                 continue
             try:
-                yield _short(path), load_key(path)
-                beside = Path(f"{path}-cert.pub")
-                for certificate in (beside, *self._certificates):
+                yield _shorten_path(path), load_key(path)
+                adjacent_certificate = Path(f"{path}-cert.pub")
+                for certificate in (adjacent_certificate, *self._certificates):
                     if add_certificate(key := load_key(path), certificate):
-                        yield _short(certificate), key
-            except LockedKey:
-                tried.append(f"{_short(path)} (has a passphrase)")
+                        yield _shorten_path(certificate), key
+            except EncryptedKeyError:
+                tried.append(f"{_shorten_path(path)} (has a passphrase)")
                 locked.append(path)
             except InvalidKey as error:
-                tried.append(f"{_short(path)} ({error})")
-        wanted = {public for path in files for public in _publics(path)}
-        for held in sorted(agent.get_keys(), key=lambda held: held.blob not in wanted):
-            if not self._only or held.blob in wanted:
-                name = f"the agent's {held.comment or held.get_name()}"
-                yield name, held
+                tried.append(f"{_shorten_path(path)} ({error})")
+        wanted = {public for path in files for public in _public_blobs(path)}
+        for agent_key in sorted(
+            agent.get_keys(), key=lambda agent_key: agent_key.blob not in wanted
+        ):
+            if not self._identities_only or agent_key.blob in wanted:
+                name = f"the agent's {agent_key.comment or agent_key.get_name()}"
+                yield name, agent_key
                 for certificate in self._certificates:
-                    key = AgentKey(agent, held.blob, held.comment)
+                    key = AgentKey(agent, agent_key.blob, agent_key.comment)
                     if add_certificate(key, certificate):
-                        yield f"{name} with {_short(certificate)}", key
+                        yield f"{name} with {_shorten_path(certificate)}", key
 
-    def _too_slow(self, label: str, login: Login, agent: KeyAgent) -> HostError:
-        if login.signing:
+    def _timeout_error(
+        self, label: str, login: ProbingAuthHandler, agent: KeyAgent
+    ) -> HostError:
+        if login.is_signing:
             return HostError(
                 f"login as {self._user} with {label}: the agent at {agent.path} did"
-                f" not sign within {SIGNATURE:g} s",
+                f" not sign within {AGENT_SIGN_TIMEOUT:g} s",
                 hint=(
                     "confirm the login where the agent asks (a window, a fingerprint, a"
                     " touch of the key)"
@@ -169,7 +175,7 @@ class KeyLogin:
             ),
         )
 
-    def _refused(
+    def _refusal_error(
         self, tried: Sequence[str], locked: Sequence[Path], agent: KeyAgent
     ) -> HostError:
         offers = ", ".join(tried) or "no key, because there is none in ~/.ssh"
@@ -203,7 +209,7 @@ def add_certificate(key: PKey, path: Path) -> bool:
     return False
 
 
-def _publics(path: Path) -> Iterator[bytes]:
+def _public_blobs(path: Path) -> Iterator[bytes]:
     """The public key and the certificate that belong to ``path``, in wire format.
 
     ``path`` may be the public key.
@@ -214,7 +220,7 @@ def _publics(path: Path) -> Iterator[bytes]:
             yield base64.b64decode(Path(name).read_text(encoding="utf-8").split()[1])
 
 
-def _short(path: Path) -> str:
+def _shorten_path(path: Path) -> str:
     try:
         return f"~/{path.relative_to(Path.home())}"
     except ValueError:
@@ -262,14 +268,14 @@ def agent_socket(identity_agent: str, tokens: Mapping[str, str]) -> str:
     return str(expand_path(identity_agent, tokens))
 
 
-class Login(AuthHandler):
+class ProbingAuthHandler(AuthHandler):
     """Asks the host whether it accepts a key, and only then signs, as ``ssh`` does.
 
     paramiko signs with every key that it offers, and so would make the user of an agent
     confirm each one.
     """
 
-    signing = False
+    is_signing = False
     refused = False  # by the agent or its user
 
     def log_in(self, user: str, key: PKey) -> list[str]:
@@ -278,14 +284,14 @@ class Login(AuthHandler):
         transport.auth_handler = self
         answered = threading.Event()
         self.auth_publickey(user, key, answered)
-        deadline = time.monotonic() + SIGNATURE
+        deadline = time.monotonic() + AGENT_SIGN_TIMEOUT
         while True:
             try:
                 return list(self.wait_for_response(answered))
             except AuthenticationException as error:
                 if (
                     "timeout" not in str(error)
-                    or not self.signing
+                    or not self.is_signing
                     or time.monotonic() > deadline
                 ):
                     raise
@@ -307,7 +313,7 @@ class Login(AuthHandler):
         """The host accepts the key: this message has the number of another one that
         paramiko knows."""
         self._accepted.rewind()
-        self.signing = True
+        self.is_signing = True
         try:
             super()._parse_service_accept(self._accepted)  # type: ignore[misc]
         except SSHException as error:
@@ -316,10 +322,10 @@ class Login(AuthHandler):
             if self.auth_event:
                 self.auth_event.set()
         finally:
-            self.signing = False
+            self.is_signing = False
 
 
-class LockedKey(Exception):
+class EncryptedKeyError(Exception):
     """The key has a passphrase."""
 
 
@@ -354,9 +360,9 @@ def load_key(path: Path) -> PKey:
         serialization.load_pem_private_key,
     ):
         try:
-            return _for_paramiko(load(text, password=None))
+            return _to_paramiko_key(load(text, password=None))
         except TypeError:  # raised by `cryptography` if a passphrase is missing
-            raise LockedKey from None
+            raise EncryptedKeyError from None
         except UnsupportedAlgorithm:
             raise InvalidKey(
                 "is of a type that etcdops cannot read; it reads Ed25519, ECDSA and RSA"
@@ -366,7 +372,7 @@ def load_key(path: Path) -> PKey:
     raise InvalidKey("is not a valid private key")
 
 
-def _for_paramiko(key: Any) -> PKey:
+def _to_paramiko_key(key: Any) -> PKey:
     text = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.OpenSSH,
@@ -376,7 +382,7 @@ def _for_paramiko(key: Any) -> PKey:
         serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
     )
     kind = public.split()[0].decode()  # such as ssh-ed25519
-    for paramikos in (RSAKey, ECDSAKey, Ed25519Key):
-        if kind in paramikos.identifiers():
-            return paramikos(file_obj=io.StringIO(text.decode()))
+    for key_class in (RSAKey, ECDSAKey, Ed25519Key):
+        if kind in key_class.identifiers():
+            return key_class(file_obj=io.StringIO(text.decode()))
     raise ValueError("paramiko does not know this type")

@@ -17,22 +17,22 @@ from typing import Any, NamedTuple
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import UsageError
-from etcdops.remote.ssh.command_result import last_words
+from etcdops.remote.ssh.command_result import last_lines
 
 TIMEOUT = 30.0  # seconds. A name server or the program of a ``Match exec`` may be slow
 
-REFUSED = 255  # the exit code of OpenSSH for every error of its own
+SSH_ERROR_EXIT_CODE = 255  # the exit code of OpenSSH for every error of its own
 
 # With one IdentityFile, ``ssh -G`` leaves out the usual ones, which it lists if no file
 # sets any. This one is the root folder, so it is no key.
-NO_KEY = "/"
+PLACEHOLDER_KEY = "/"
 
-# by keyword in lower case; the values of ``LISTS`` are lists
+# by keyword in lower case; the values of ``LIST_KEYWORDS`` are lists
 Settings = dict[str, Any]
-LISTS = ("identityfile", "certificatefile")
+LIST_KEYWORDS = ("identityfile", "certificatefile")
 
 
-def ask_ssh(host: str, *options: str) -> Settings | None:
+def query_ssh(host: str, *options: str) -> Settings | None:
     """The settings of ``ssh`` for a host.
 
     None if it cannot tell: there is no ``ssh`` or another program of this name, the
@@ -40,11 +40,11 @@ def ask_ssh(host: str, *options: str) -> Settings | None:
     looks for the user's files. ``UsageError`` if it refuses these files.
     """
     program = shutil.which("ssh")
-    if not (program and host and _has_usual_home()):
+    if not (program and host and _home_matches_passwd()):
         return None
-    command = [program, "-G", "-T", "-o", f"IdentityFile={NO_KEY}", *options]
+    command = [program, "-G", "-T", "-o", f"IdentityFile={PLACEHOLDER_KEY}", *options]
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             [*command, "--", host],
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -57,15 +57,17 @@ def ask_ssh(host: str, *options: str) -> Settings | None:
             f"ssh -G {host}: no answer within {TIMEOUT:g} s",
             hint="check 'Match exec' in ~/.ssh/config",
         ) from None
-    if "jumphost loop" in done.stderr:  # "Host *" sets the jump host for itself, too
-        return ask_ssh(host, "-o", "ProxyJump=none")
-    if done.returncode == REFUSED:
-        reasons = re.sub(r".*: terminating, .*", "", done.stderr)  # it only counts them
+    if "jumphost loop" in process.stderr:  # "Host *" sets the jump host for itself, too
+        return query_ssh(host, "-o", "ProxyJump=none")
+    if process.returncode == SSH_ERROR_EXIT_CODE:
+        reasons = re.sub(
+            r".*: terminating, .*", "", process.stderr
+        )  # it only counts them
         raise UsageError(
-            f"ssh refuses its settings: {last_words(reasons)}",
+            f"ssh refuses its settings: {last_lines(reasons)}",
             hint="correct them; 'ssh -G HOST' checks them",
         )
-    return parse(done.stdout) if done.returncode == 0 else None
+    return parse(process.stdout) if process.returncode == 0 else None
 
 
 class Address(NamedTuple):
@@ -82,14 +84,14 @@ def split_address(address: str) -> Address:
     An IPv6 address only has a port behind it if it is in brackets. ``ssh -G`` also
     prints brackets around an IPv4 address. ``ValueError`` if the port is no number.
     """
-    user, _, place = address.removeprefix("ssh://").rpartition("@")
-    if place.startswith("["):
-        host, _, port = place[1:].partition("]")
+    user, _, host_and_port = address.removeprefix("ssh://").rpartition("@")
+    if host_and_port.startswith("["):
+        host, _, port = host_and_port[1:].partition("]")
         port = port.removeprefix(":")
-    elif place.count(":") == 1:
-        host, _, port = place.partition(":")
+    elif host_and_port.count(":") == 1:
+        host, _, port = host_and_port.partition(":")
     else:
-        host = place
+        host = host_and_port
         port = ""
     return Address(user, host, int(port or 0))
 
@@ -97,12 +99,12 @@ def split_address(address: str) -> Address:
 def member_address(member: Member, ssh: SshSection) -> Address:
     """Where config.yaml says to log in for ``member``. A user or port that it does not
     set stays empty, so that ~/.ssh/config can set it."""
-    written = ssh.model_dump(exclude_unset=True)
+    explicit = ssh.model_dump(exclude_unset=True)
     user, host, port = split_address(member.ssh or member.address)
     return Address(
-        user or written.get("user", ""),
+        user or explicit.get("user", ""),
         host,
-        member.port or port or written.get("port", 0),
+        member.port or port or explicit.get("port", 0),
     )
 
 
@@ -114,21 +116,21 @@ def local_user() -> str:
     return pwd.getpwuid(os.getuid()).pw_name
 
 
-def _has_usual_home() -> bool:
+def _home_matches_passwd() -> bool:
     try:
-        usual = Path(pwd.getpwuid(os.getuid()).pw_dir)
-        return usual.resolve() == Path.home().resolve()
+        passwd_home = Path(pwd.getpwuid(os.getuid()).pw_dir)
+        return passwd_home.resolve() == Path.home().resolve()
     except (KeyError, RuntimeError):
         return False
 
 
 def parse(output: str) -> Settings:
     """Read the lines ``keyword value``."""
-    settings: Settings = {keyword: [] for keyword in LISTS}
+    settings: Settings = {keyword: [] for keyword in LIST_KEYWORDS}
     for line in output.splitlines():
         keyword, _, value = line.partition(" ")
-        if keyword not in LISTS:
+        if keyword not in LIST_KEYWORDS:
             settings.setdefault(keyword, value)
-        elif value != NO_KEY:
+        elif value != PLACEHOLDER_KEY:
             settings[keyword].append(value)
     return settings

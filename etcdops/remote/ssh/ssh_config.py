@@ -24,13 +24,13 @@ from paramiko import SSHConfig
 from paramiko.config import ConfigParseError
 
 from etcdops.errors import UsageError
-from etcdops.remote.ssh.openssh import Settings, ask_ssh, local_user, split_address
+from etcdops.remote.ssh.openssh import Settings, local_user, query_ssh, split_address
 
-_DEPTH = 16  # as in OpenSSH
+_MAX_INCLUDE_DEPTH = 16  # as in OpenSSH
 
 # Settings that are left out: they are not used here, and Fabric fails at some of their
 # values (a socket, "none").
-_UNUSED = {"forwardagent", "connecttimeout"}
+_IGNORED_KEYWORDS = {"forwardagent", "connecttimeout"}
 
 # Ctrl-C at a terminal reaches every program in the foreground, and would end the
 # connection in the middle of a change. A session of its own would protect the program
@@ -43,19 +43,19 @@ class UserConfig(SSHConfig):
 
     def __init__(self) -> None:
         super().__init__()
-        self._ask_ssh = cache(ask_ssh)
+        self._query_ssh = cache(query_ssh)
 
     def lookup(self, hostname: str) -> Settings:  # type: ignore[override]
         """The settings for a host.
 
         ``user`` is there only if a file sets it: ``ssh`` itself uses the local name.
         """
-        settings = self._ask_ssh(hostname)
+        settings = self._query_ssh(hostname)
         if settings is None:
             return self._files.lookup(hostname)
-        unused = _UNUSED
+        unused = _IGNORED_KEYWORDS
         if settings["user"] == local_user() and not self._sets_user(hostname):
-            unused = _UNUSED | {"user"}
+            unused = _IGNORED_KEYWORDS | {"user"}
         return {
             keyword: value
             for keyword, value in settings.items()
@@ -107,11 +107,11 @@ def read_user_config(
     """
     user = user or Path("~/.ssh/config").expanduser()
     return "\n".join(
-        [*_lines(user, user.parent), "Host *", *_lines(system, system.parent)]
+        [*_read_lines(user, user.parent), "Host *", *_read_lines(system, system.parent)]
     )
 
 
-def _lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
+def _read_lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
     """The lines of ``path``. Relative names in an ``Include`` start at ``base``.
 
     After an ``Include``, its section continues. One difference to ``ssh``: a ``Host``
@@ -123,17 +123,17 @@ def _lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
         return
     except OSError as error:
         raise UsageError(f"{path}: {error.strerror}") from None
-    if depth > _DEPTH:
-        raise UsageError(f"{path}: more than {_DEPTH} levels of Include")
+    if depth > _MAX_INCLUDE_DEPTH:
+        raise UsageError(f"{path}: more than {_MAX_INCLUDE_DEPTH} levels of Include")
     section = "Host *"
     for number, line in enumerate(text.splitlines(), 1):
         match = re.fullmatch(r"\s*(\w+)(?:\s*=\s*|\s+)(.+)", line)
         keyword = match[1].lower() if match else ""
         if match and keyword == "include":
-            for included in _included(match[2], base, f"{path}:{number}"):
-                yield from _lines(included, base, depth + 1)
+            for included in _resolve_includes(match[2], base, f"{path}:{number}"):
+                yield from _read_lines(included, base, depth + 1)
                 yield section
-        elif keyword not in _UNUSED:
+        elif keyword not in _IGNORED_KEYWORDS:
             if keyword != "proxycommand":  # which is a line for the shell
                 line = re.sub(r"""(\s+#[^"']*)$""", "", line)
             if keyword == "match":
@@ -145,21 +145,23 @@ def _lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
             yield line
 
 
-def _included(patterns: str, base: Path, where: str) -> Iterator[Path]:
+def _resolve_includes(patterns: str, base: Path, location: str) -> Iterator[Path]:
     try:
         names = shlex.split(patterns, comments=True)
     except ValueError:
-        raise UsageError(f"{where}: a quote is not closed", hint="close it") from None
+        raise UsageError(
+            f"{location}: a quote is not closed", hint="close it"
+        ) from None
     for name in names:
-        full = base.absolute() / Path(name).expanduser()
-        yield from sorted(Path("/").glob(str(full.relative_to("/"))))
+        full_path = base.absolute() / Path(name).expanduser()
+        yield from sorted(Path("/").glob(str(full_path.relative_to("/"))))
 
 
 def tokens(connection: Connection) -> dict[str, str]:
     """What each token of ssh_config(5) means for ``connection``."""
     options = connection.ssh_config
     last_hop = options.get("proxyjump", "").rpartition(",")[2]
-    meaning = {
+    values = {
         "%": "%",
         "d": str(Path.home()),
         "h": connection.host,
@@ -174,9 +176,9 @@ def tokens(connection: Connection) -> dict[str, str]:
         "u": getpass.getuser(),
     }
     # releases of ssh differ in what they add for a jump host
-    whole = "".join(meaning[token] for token in "lhprj")
-    digest = hashlib.sha1(whole.encode(), usedforsecurity=False)
-    return meaning | {"C": digest.hexdigest()}
+    hash_input = "".join(values[token] for token in "lhprj")
+    digest = hashlib.sha1(hash_input.encode(), usedforsecurity=False)
+    return values | {"C": digest.hexdigest()}
 
 
 def expand(value: str, tokens: Mapping[str, str]) -> str:
@@ -216,6 +218,6 @@ def ignore_ctrl_c(command: str) -> str:
     return shlex.join(("sh", "-c", f"{_IGNORE_CTRL_C}{command}"))
 
 
-def without_wrapper(message: str) -> str:
+def strip_shell_wrapper(message: str) -> str:
     """``message`` without the words that ``ignore_ctrl_c`` adds to the command."""
     return message.replace(f"sh -c {_IGNORE_CTRL_C}", "")

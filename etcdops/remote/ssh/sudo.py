@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from etcdops.errors import HostError
-from etcdops.remote.ssh.command_result import Completed, saying
+from etcdops.remote.ssh.command_result import CommandResult, output_suffix
 from etcdops.remote.ssh.timeouts import WEEK
 
 if TYPE_CHECKING:
-    from etcdops.remote.ssh.connection import Link, Relay
+    from etcdops.remote.ssh.connection import Relay, SshConnection
 
 # No other variable is passed on: a proxy variable would redirect etcdctl, and an ETCD_*
 # variable would change etcd.
@@ -27,23 +27,25 @@ KILL_AFTER = 5  # seconds between SIGTERM and SIGKILL
 # seconds that we wait longer than the host, so that it can report the timeout
 GRACE = 2.0
 # bytes: sshd passes a command as one argument, which Linux limits (MAX_ARG_STRLEN)
-LONGEST = 128 * 1024 - 1
+MAX_COMMAND_BYTES = 128 * 1024 - 1
 
 # Start-up files of the login shell may print something before each command, on both
 # streams. So each command begins with a line of ours, and what comes before it is
 # ignored. The quotes are for a shell that prints the commands it runs (set -x): they
 # make the command differ from the line.
-BEGIN = 'echo "etcdops"-output; echo "etcdops"-output >&2; '
-FIRST_LINE = b"etcdops-output\n"
+PRINT_MARKER = 'echo "etcdops"-output; echo "etcdops"-output >&2; '
+OUTPUT_MARKER = b"etcdops-output\n"
 
 # csh reads a command line by line, and would run lines from the middle of a script. It
 # reads '\!' as "!", and no other shell does. So this line ends it before that.
-NOT_CSH = "test '\\!' = \\\\\\! || exec echo its login shell is csh\n"
+CSH_GUARD = "test '\\!' = \\\\\\! || exec echo its login shell is csh\n"
 
 SUDO = ("env", "LC_ALL=C", "sudo")
 # What sudo and sudo-rs say to a user who may not use them, or not for every command.
 # Both may also name the file sudoers in a warning that changes nothing.
-NO_RIGHT = "not in the sudoers file|not allowed|may not run|afraid I can't do that"
+SUDO_DENIED_PATTERN = (
+    "not in the sudoers file|not allowed|may not run|afraid I can't do that"
+)
 # What sudo-rs adds to its reason if there is no second password
 NO_MORE_INPUT = "sudo: Authentication required but not attempted"
 PROBE = (
@@ -61,7 +63,7 @@ class Session:
     stdin. ``csh``: whether the login shell is csh or tcsh, which need other quotes.
     """
 
-    link: Link
+    link: SshConnection
     prefix: tuple[str, ...] = ()
     password: bytes = field(default=b"", repr=False)
     csh: bool = False
@@ -73,44 +75,50 @@ class Session:
         stdin: bytes | Iterable[bytes],
         limit: float,
         relay: Relay | None = None,
-        stall: float | None = None,
-    ) -> Completed:
+        stall_timeout: float | None = None,
+    ) -> CommandResult:
         """Run ``sh -c SCRIPT etcdops ARGS...``.
 
-        The host ends it after ``limit`` seconds. With ``stall`` it is a transfer (see
-        ``Link.execute``), which ends there when the connection does.
+        The host ends it after ``limit`` seconds. With ``stall_timeout`` it is a transfer (see
+        ``SshConnection.execute``), which ends there when the connection does.
         """
-        words = [
+        argv = [
             *self.prefix,
             *ENVIRONMENT,
             "timeout",
             "-k",
             str(KILL_AFTER),
-            f"{WEEK if stall else limit:.3f}",
+            f"{WEEK if stall_timeout else limit:.3f}",
             "sh",
             "-c",
-            BEGIN + script,
+            PRINT_MARKER + script,
             "etcdops",
             *args,
         ]
-        line = command_line(words, csh=self.csh)
+        line = command_line(argv, csh=self.csh)
         if not self.csh:
-            line = NOT_CSH + line
+            line = CSH_GUARD + line
         command = line.encode("utf-8", "surrogateescape")  # as os.fsencode
-        if b"\0" in command or len(command) > LONGEST:
+        if b"\0" in command or len(command) > MAX_COMMAND_BYTES:
             raise ValueError(
-                f"a script and its arguments hold no NUL and take {LONGEST} bytes; data"
+                f"a script and its arguments hold no NUL and take {MAX_COMMAND_BYTES} bytes; data"
                 " goes to stdin"
             )
         output = self.link.execute(
-            command, stdin, limit + GRACE, relay, FIRST_LINE, self.password, stall
+            command,
+            stdin,
+            limit + GRACE,
+            relay,
+            OUTPUT_MARKER,
+            self.password,
+            stall_timeout,
         )
-        if not output.began and not output.was_ended:
-            raise _runs_nothing(self.link.user, output)
+        if not output.has_started and not output.was_killed:
+            raise _cannot_run_error(self.link.user, output)
         return output
 
 
-def command_line(words: Sequence[str], *, csh: bool = False) -> str:
+def command_line(argv: Sequence[str], *, csh: bool = False) -> str:
     """A command that the login shell replaces itself with: sh, bash, zsh or fish, or
     with ``csh`` csh or tcsh.
 
@@ -118,15 +126,16 @@ def command_line(words: Sequence[str], *, csh: bool = False) -> str:
     begins with ``=``.
     """
     quoted = " ".join(
-        "'" + word.replace("'", "'\"'\"'").replace("\\", r"'\\'") + "'"
-        for word in words
+        "'" + word.replace("'", "'\"'\"'").replace("\\", r"'\\'") + "'" for word in argv
     )
     if csh:  # it ends a quoted word at a new line, and puts in old commands for a "!"
         quoted = quoted.replace("!", r"\!").replace("\n", "\\\n")
     return f"exec {quoted}"
 
 
-def become_root(link: Link, password: Callable[[str], str], limit: float) -> Session:
+def become_root(
+    link: SshConnection, password: Callable[[str], str], limit: float
+) -> Session:
     """Find out how commands run as root over ``link``.
 
     ``HostError`` says why they cannot.
@@ -134,13 +143,16 @@ def become_root(link: Link, password: Callable[[str], str], limit: float) -> Ses
     if link.user == "root":
         return Session(link)
     probe = link.execute(
-        command_line(["sh", "-c", BEGIN + PROBE]), b"", limit, first_line=FIRST_LINE
+        command_line(["sh", "-c", PRINT_MARKER + PROBE]),
+        b"",
+        limit,
+        marker=OUTPUT_MARKER,
     )
-    if not probe.began:
-        raise _runs_nothing(link.user, probe)
-    number, shell, *_ = probe.stdout.split("\n")
+    if not probe.has_started:
+        raise _cannot_run_error(link.user, probe)
+    uid, shell, *_ = probe.stdout.split("\n")
     csh = shell.endswith("csh")
-    if number == "0":
+    if uid == "0":
         return Session(link, csh=csh)
     if probe.rc == 0:
         return Session(link, (*SUDO, "-n", "--"), csh=csh)
@@ -152,31 +164,39 @@ def become_root(link: Link, password: Callable[[str], str], limit: float) -> Ses
                 " to root"
             ),
         )
-    _refuse_sudo(link.user, probe.stderr, asked=False)
+    _raise_sudo_error(link.user, probe.stderr, password_sent=False)
     line = password(link.user).encode() + b"\n"
     session = Session(link, (*SUDO, "-k", "-S", "-p", "", "--"), line, csh)
     # Try the password without any input: if it is wrong, sudo would read the next lines
     # as further passwords.
-    words = ["sh", "-c", f'{BEGIN}exec "$@"', "sh", *session.prefix, "env", "true"]
+    argv = [
+        "sh",
+        "-c",
+        f'{PRINT_MARKER}exec "$@"',
+        "sh",
+        *session.prefix,
+        "env",
+        "true",
+    ]
     trial = link.execute(
-        command_line(words, csh=csh),
+        command_line(argv, csh=csh),
         b"",
         limit,
-        first_line=FIRST_LINE,
+        marker=OUTPUT_MARKER,
         password=line,
     )
     if trial.rc != 0:
-        _refuse_sudo(link.user, trial.stderr, asked=True)
+        _raise_sudo_error(link.user, trial.stderr, password_sent=True)
     return session
 
 
-def _runs_nothing(user: str, output: Completed) -> HostError:
+def _cannot_run_error(user: str, output: CommandResult) -> HostError:
     """The error for a command that has not begun.
 
     The output says why, if anything does.
     """
     return HostError(
-        f"{user} cannot run commands here{saying(output.stderr or output.stdout)}",
+        f"{user} cannot run commands here{output_suffix(output.stderr or output.stdout)}",
         hint=(
             "give the user a shell such as /bin/sh, or set ssh.user in config.yaml to"
             " another user"
@@ -184,25 +204,25 @@ def _runs_nothing(user: str, output: Completed) -> HostError:
     )
 
 
-def _refuse_sudo(user: str, said: str, *, asked: bool) -> None:
+def _raise_sudo_error(user: str, stderr: str, *, password_sent: bool) -> None:
     """Raise an error that explains why sudo refuses.
 
-    ``asked``: it has got a password, so that cannot be missing.
+    ``password_sent``: it has got a password, so that cannot be missing.
     """
-    if re.search(NO_RIGHT, said):
+    if re.search(SUDO_DENIED_PATTERN, stderr):
         raise HostError(
-            f"{user} may not use sudo for every command{saying(said, lines=1)}",
+            f"{user} may not use sudo for every command{output_suffix(stderr, lines=1)}",
             hint="allow it with visudo on the host, or set ssh.user to root",
         )
-    if re.search(r"\btty\b", said):  # not as a part of the name of a host
+    if re.search(r"\btty\b", stderr):  # not as a part of the name of a host
         raise HostError(
-            f"sudo wants a terminal{saying(said, lines=1)}",
+            f"sudo wants a terminal{output_suffix(stderr, lines=1)}",
             hint="remove 'requiretty' from /etc/sudoers on the host",
         )
-    if asked:
-        said = said.replace(NO_MORE_INPUT, "")
+    if password_sent:
+        stderr = stderr.replace(NO_MORE_INPUT, "")
         raise HostError(
-            f"sudo does not accept the password of {user}{saying(said, lines=1)}",
+            f"sudo does not accept the password of {user}{output_suffix(stderr, lines=1)}",
             hint=(
                 "run the same command again with the right one; if"
                 " ETCDOPS_SUDO_PASSWORD is set, correct it; with targetpw in its"

@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from typing import Self
 
 # Bytes a second at which the slowest host that still works reads, writes or hashes
-SLOWEST_HOST = 2 << 20
+MIN_HOST_THROUGHPUT = 2 << 20
 # Seconds after which a host ends a command that has no limit of its own
 WEEK = 7 * 86400.0
 
 
-def seconds_for(size: int) -> int:
+def timeout_for_size(size: int) -> int:
     """The longest time that a host needs to work on ``size`` bytes."""
-    return size // SLOWEST_HOST
+    return size // MIN_HOST_THROUGHPUT
 
 
 @dataclass(frozen=True)
-class Limit:
+class TimeoutPolicy:
     """ssh.command_timeout, and ``extra`` seconds for the work on the host.
 
     For a transfer, the time counts from the last byte that has moved in either
@@ -31,8 +31,8 @@ class Limit:
     @classmethod
     def for_transfer(cls, size: int = 0) -> Self:
         """``size``: the bytes on which the host works without sending anything."""
-        return cls(seconds_for(size), is_transfer=True)
+        return cls(timeout_for_size(size), is_transfer=True)
 
 
-# A number is a fixed limit in seconds, which no setting changes. None is ``Limit()``.
-Timeout = Limit | float | None
+# A number is a fixed limit in seconds, which no setting changes. None is ``TimeoutPolicy()``.
+Timeout = TimeoutPolicy | float | None

@@ -25,7 +25,7 @@ from etcdops.formats.etcd.credentials import Denied
 from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
 from etcdops.remote.hosts import apply
-from etcdops.remote.hosts.facts import ANSWER_SECONDS, QUERIES
+from etcdops.remote.hosts.facts import QUERIES, RESPONSE_TIMEOUT
 from etcdops.remote.hosts.preflight import refuse
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.runs.run import Run
@@ -38,8 +38,8 @@ from etcdops.tasks.adopt import (
     preflight,
     previous_installer,
 )
-from etcdops.tasks.adopt.certificates import FoundCertificates
-from etcdops.tasks.adopt.config_yaml import OldConfig
+from etcdops.tasks.adopt.certificates import DiscoveredCertificates
+from etcdops.tasks.adopt.config_yaml import ExistingConfig
 from etcdops.tasks.adopt.differences import Difference
 from etcdops.tasks.adopt.keep_binaries import keep_binaries
 from etcdops.tasks.adopt.running_etcd import (
@@ -49,36 +49,38 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_member,
 )
 from etcdops.tasks.deploy import deploy
-from etcdops.tasks.init.new_config import is_practice
-from etcdops.tasks.init.wrapper_script import missing_script
+from etcdops.tasks.init.new_config import is_sample_config
+from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
-OTHER_FILE = "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
-LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"
-PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
+OTHER_CONFIG_HINT = (
+    "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
+)
+LOST_PKI_HINT = "put the pki folder back first; if it is lost, see docs/certificates.md"
+CA_PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
 
 
 def adopt(run: Run, hosts: str, name: str) -> None:
     """``hosts``: some or all hosts of the cluster, separated by commas. ``name``: for a
     cluster without a name."""
-    old = OldConfig(run.path, _read(run))
-    config, ssh_user = _first_config(old, hosts)
+    old = ExistingConfig(run.path, _read_config_text(run))
+    config, ssh_user = _initial_config(old, hosts)
     run.config = config
     run.is_cluster_named = old.has("cluster")
     running = _find_members(run)
     if all(member.is_ours for member in running):
-        _describe_deployed(run, old, running, ssh_user)
+        _recreate_deployed_config(run, old, running, ssh_user)
         return
-    plan = _decide(config, old, running, name, ssh_user, run.now())
+    plan = _plan_adoption(config, old, running, name, ssh_user, run.now())
     if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
-        _write(run, old, plan)
+        _write_adoption(run, old, plan)
     if plan.manager == "kubeadm":
         keep_binaries(run, plan.config.cluster.version)
-    changes, trouble = _preview_deploy(run, plan)
+    changes, deploy_error = _preview_deploy(run, plan)
     document = plan.document(changes, dry_run=run.dry_run)
     run.emit(plain_document(document), lambda: _show(run, plan, changes))
-    if trouble:
-        run.ui.warn(f"deploy would refuse to run now: {trouble}")
+    if deploy_error:
+        run.ui.warn(f"deploy would refuse to run now: {deploy_error}")
 
 
 @dataclass(frozen=True)
@@ -88,7 +90,7 @@ class Adoption:
     config: Config
     members: Sequence[RunningMember]
     text: str  # of config.yaml, '' if it stays as it is
-    certificates: FoundCertificates  # nothing without TLS
+    certificates: DiscoveredCertificates  # nothing without TLS
     files: Mapping[str, bytes]  # that are missing in pki.dir
     records: Mapping[str, bytes]  # by the name of the member
     differences: Mapping[str, Sequence[Difference]]  # by the name of the member
@@ -129,9 +131,9 @@ class Adoption:
         if self.manager:  # it renews the certificates, and needs the key where it is
             return
         for ca in self.certificates.cas:
-            purpose = " and ".join(PURPOSES[role] for role in ca.roles)
+            purpose = " and ".join(CA_PURPOSES[role] for role in ca.roles)
             key = f"{self.config.pki.dir}/{ca.stem}-key.pem"
-            place, _, path = ca.key_at.partition(":")
+            place, _, path = ca.key_location.partition(":")
             if not place:
                 yield (
                     f"the key of the CA for {purpose} was not found: the present"
@@ -151,10 +153,10 @@ class Adoption:
     ) -> dict[str, Any]:
         """For --json. ``deploy``: what the first deploy will change, by host."""
         kept = self.certificates.kept.values()
-        left: dict[Difference, list[str]] = {}
-        for name, of_member in self.differences.items():
-            for difference in of_member:
-                left.setdefault(difference, []).append(name)
+        members_by_difference: dict[Difference, list[str]] = {}
+        for name, member_differences in self.differences.items():
+            for difference in member_differences:
+                members_by_difference.setdefault(difference, []).append(name)
         return {
             "adopted": not (dry_run and self.written),
             "config": str(self.config.path),
@@ -165,12 +167,12 @@ class Adoption:
             "written": [path for _, path in self.written],
             "left": [
                 {"what": what, "why": why, "members": names}
-                for (what, why), names in left.items()
+                for (what, why), names in members_by_difference.items()
             ],
             "former_owner": None
             if self.manager
             else previous_installer.advice(self.members),
-            "ca_keys": {ca.stem: ca.key_at for ca in self.certificates.cas},
+            "ca_keys": {ca.stem: ca.key_location for ca in self.certificates.cas},
             "certificates_end": f"{min(kept):%Y-%m-%dT%H:%M:%SZ}" if kept else None,
             "deploy": deploy,
         }
@@ -207,7 +209,7 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
         "MANAGER": member.manager,
         "USER": member.user,
         "DATA_DIR": member.data_dir,
-        "WAL_DIR": member.wal_dir if member.has_wal_elsewhere else "",
+        "WAL_DIR": member.wal_dir if member.has_separate_wal else "",
         "CERTIFICATE": member.file("cert-file"),
         "PEER_CERTIFICATE": member.file("peer-cert-file"),
         "TRUSTED_CA": member.file("trusted-ca-file"),
@@ -222,19 +224,19 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
     return (head + lines).encode()
 
 
-def _read(run: Run) -> str:
+def _read_config_text(run: Run) -> str:
     """The text of config.yaml; '' if there is none, or only that for practice."""
     try:
         content = run.path.read_bytes() if run.path.exists() else b""
-        return "" if is_practice(content) else file_encoding.decode(content)
+        return "" if is_sample_config(content) else file_encoding.decode(content)
     except OSError as error:
         raise UsageError(f"{run.path}: cannot be read: {error}") from None
 
 
-def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
+def _initial_config(old: ExistingConfig, hosts: str) -> tuple[Config, str]:
     """A configuration with the hosts to look at as its members, and the SSH user for a
     new config.yaml."""
-    words = [word.strip() for word in hosts.split(",") if word.strip()]
+    logins = [login.strip() for login in hosts.split(",") if login.strip()]
     config = old.parse()
     if old.has("members"):
         known = {
@@ -242,31 +244,31 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
             for member in config.members
             for name in (member.address, member.ssh, member.name)
         }
-        if not all({word, word.rpartition("@")[2]} & known for word in words):
+        if not all({login, login.rpartition("@")[2]} & known for login in logins):
             addresses = ", ".join(member.address for member in config.members)
             raise Refused(
                 f"{old.path} describes another cluster ({addresses}), and was not"
                 " changed",
-                hint=OTHER_FILE,
+                hint=OTHER_CONFIG_HINT,
                 kind="config-of-other-cluster",
             )
         return config, ""
-    if not words:
+    if not logins:
         raise UsageError(
             "--hosts is missing",
             hint="`inv adopt --hosts=ADDRESS,ADDRESS,ADDRESS`; one is enough",
         )
-    users = {word.rpartition("@")[0] for word in words}
+    users = {login.rpartition("@")[0] for login in logins}
     user = users.pop() if len(users) == 1 and not old.text.strip() else ""
     if user:
-        words = [word.rpartition("@")[2] for word in words]
+        logins = [login.rpartition("@")[2] for login in logins]
         ssh = config.ssh.model_copy(update={"user": user})
         config = config.model_copy(update={"ssh": ssh})
-    members = [_member(word, word) for word in words]
+    members = [_unvalidated_member(login, login) for login in logins]
     return config.model_copy(update={"members": members}), user
 
 
-def _member(name: str, address: str, **more: Any) -> Member:
+def _unvalidated_member(name: str, address: str, **more: Any) -> Member:
     """A member that need not be valid: config.yaml is checked as a whole later."""
     return Member.model_construct(name=name, address=address, **more)
 
@@ -274,8 +276,8 @@ def _member(name: str, address: str, **more: Any) -> Member:
 def _find_members(run: Run) -> list[RunningMember]:
     """Every member, also on hosts that the operator did not name; ``Refused`` if the
     cluster cannot be adopted."""
-    run.announce_look()
-    running = _ask(run, run.config.members)
+    run.announce_inspection()
+    running = _inspect_hosts(run, run.config.members)
     listed = {
         host_of(other.peer_urls[0])
         for member in running
@@ -284,53 +286,57 @@ def _find_members(run: Run) -> list[RunningMember]:
     }
     if missing := sorted(listed - {member.address for member in running}):
         run.ui.step(f"Look at {', '.join(missing)}, too")
-        running += _ask(run, [_member(address, address) for address in missing])
+        running += _inspect_hosts(
+            run, [_unvalidated_member(address, address) for address in missing]
+        )
         running.sort(key=lambda member: member.name)
-    reasons = [reason for member in running for reason in preflight.of_member(member)]
-    refuse([*reasons, *preflight.of_cluster(running)])
+    reasons = [
+        reason for member in running for reason in preflight.member_refusals(member)
+    ]
+    refuse([*reasons, *preflight.cluster_refusals(running)])
     return running
 
 
-def _ask(run: Run, members: Sequence[Member]) -> list[RunningMember]:
-    answers = run.with_members(members).fleet.try_all(_ask_host)
+def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
+    responses = run.with_members(members).fleet.try_all(_inspect_host)
     refuse(
         reason
-        for error in answers.errors.values()
+        for error in responses.errors.values()
         for reason in error.reasons
         if isinstance(reason, Refused)
     )
-    answers.raise_errors(
+    responses.raise_errors(
         "adopt needs all members; remove a member that is lost for good first:"
         " `etcdctl member remove ID`"
     )
-    return list(answers.values())
+    return list(responses.values())
 
 
-def _ask_host(host: Host) -> RunningMember:
+def _inspect_host(host: Host) -> RunningMember:
     """What runs on a host; ``Refused`` if it cannot be asked about itself."""
     report = parse_host(host.name, host.run(host_scripts.FIND_ETCD).stdout)
-    refuse(preflight.of_host(report))
+    refuse(preflight.host_refusals(report))
     (process,) = report.processes
     files = process.tls_flags.replace("=/", f"={process.root}/")
     client = (
         f"{report.etcdctl} --endpoints={process.client_url} {files} --dial-timeout=4s"
     )
-    script = host_scripts.INSPECT_ETCD.given(
+    script = host_scripts.INSPECT_ETCD.with_variables(
         ROOT=process.root,
         QUERIES=QUERIES,
-        WAIT=ANSWER_SECONDS,
+        WAIT=RESPONSE_TIMEOUT,
         CLIENT=client,
     )
-    done = host.run(
+    result = host.run(
         script,
-        *process.folders_to_look_at,
+        *process.dirs_to_inspect,
         "--",
         *process.certificate_files,
         paths.ADOPTED,
         *(inferred_config.FILES if process.is_ours else ()),
         stdin=host.credentials.prepend_to(b""),
     )
-    member = parse_member(report, process, done.stdout)
+    member = parse_member(report, process, result.stdout)
     if denied := host.credentials.denial(member.view.error):
         raise Denied(
             denied.message,
@@ -340,18 +346,18 @@ def _ask_host(host: Host) -> RunningMember:
     return member
 
 
-def _describe_deployed(
-    run: Run, old: OldConfig, running: Sequence[RunningMember], ssh_user: str
+def _recreate_deployed_config(
+    run: Run, old: ExistingConfig, running: Sequence[RunningMember], ssh_user: str
 ) -> None:
     """For a cluster of etcdops, only config.yaml may be missing."""
     names = ", ".join(member.name for member in running)
     lines = [f"nothing to do: etcdops has already deployed {names}"]
     written = []
     if not old.has("members"):
-        members = _describe_members([], running)
+        members = _members_for_config([], running)
         name = inferred_config.cluster_name(running[0])
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
-        script = missing_script(old.path)
+        script = wrapper_if_missing(old.path)
         written = [str(old.path), *(str(file.path) for file in script)]
         lines = [f"here  write {path}" for path in written]
         lines += indent(text, "    ").splitlines()
@@ -364,7 +370,7 @@ def _describe_deployed(
                 " `inv deploy --dry-run`",
             ]
             if config.cluster.tls and not _read_pki(config):
-                lines.append(LOST_PKI)
+                lines.append(LOST_PKI_HINT)
     document = {
         "adopted": True,
         "members": [describe(member) for member in running],
@@ -374,9 +380,9 @@ def _describe_deployed(
     run.emit(document, "\n".join(lines))
 
 
-def _decide(
+def _plan_adoption(
     config: Config,
-    old: OldConfig,
+    old: ExistingConfig,
     running: Sequence[RunningMember],
     name: str,
     ssh_user: str,
@@ -385,15 +391,15 @@ def _decide(
     """What to write; ``Refused`` if config.yaml or pki.dir belongs to another
     cluster."""
     if running[0].uses_tls:
-        running = certificates.without_unnamed_addresses(running, _read_pki(config))
-    members = _describe_members(config.members if old.has("members") else [], running)
-    addresses = [member.for_peers.host for member in config.members]
-    actual = [member.for_peers.host for member in members]
+        running = certificates.without_uncertified_addresses(running, _read_pki(config))
+    members = _members_for_config(config.members if old.has("members") else [], running)
+    addresses = [member.peer_endpoint.host for member in config.members]
+    actual = [member.peer_endpoint.host for member in members]
     if old.has("members") and set(addresses) != set(actual):
         raise Refused(
             f"{old.path} describes another cluster ({', '.join(addresses)}) than the"
             f" one that runs ({', '.join(actual)}), and was not changed",
-            hint=OTHER_FILE,
+            hint=OTHER_CONFIG_HINT,
             kind="config-of-other-cluster",
         )
     text = old.text
@@ -403,7 +409,7 @@ def _decide(
     if not is_deployed:
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
     pki = _read_pki(config)
-    collected = FoundCertificates()
+    collected = DiscoveredCertificates()
     if config.cluster.tls and not is_deployed:
         collected = certificates.find(running, pki, now)
     refuse(collected.refusals)
@@ -419,7 +425,7 @@ def _decide(
         certificates=collected,
         files={path: data for path, data in collected.files.items() if path not in pki},
         records=records,
-        script=missing_script(old.path) if records else (),
+        script=wrapper_if_missing(old.path) if records else (),
         outdated=[key for key in old_settings if key not in config.cluster.settings],
         # of the first deploy, which is for members that systemd runs
         differences=(
@@ -430,7 +436,7 @@ def _decide(
     )
 
 
-def _describe_members(
+def _members_for_config(
     configured: Sequence[Member], running: Sequence[RunningMember]
 ) -> list[Member]:
     """The members for config.yaml: named as in the cluster, and reached as this run has
@@ -439,27 +445,27 @@ def _describe_members(
     members = []
     for member in running:
         ssh = "" if member.host == member.client_address else member.host
-        old = known.get(member.host) or _member("", "", ssh=ssh)
+        old = known.get(member.host) or _unvalidated_member("", "", ssh=ssh)
         names = old.names
         if names is None:
-            names = certificates.other_names(member, running) or None
-        data_dir = member.data_folder
-        wal_dir = member.log_folder
+            names = certificates.extra_sans(member, running) or None
+        data_dir = member.data_path
+        wal_dir = member.wal_path
         if member.is_ours:
-            data_dir = inferred_config.data_folder(member)
-            wal_dir = inferred_config.log_folder(member)
-        is_apart = member.address != member.client_address
+            data_dir = inferred_config.data_path(member)
+            wal_dir = inferred_config.wal_path(member)
+        has_peer_address = member.address != member.client_address
         members.append(
-            _member(
+            _unvalidated_member(
                 name=member.name,
                 address=member.client_address,
                 ssh=old.ssh,
                 port=old.port,
                 names=names,
                 client_port=HostPort.of(member.client_url).port,
-                peer_port=member.for_peers.port,
-                peer_address=member.address if is_apart else None,
-                listen=member.listens_on,
+                peer_port=member.peer_endpoint.port,
+                peer_address=member.address if has_peer_address else None,
+                listen=member.listen_addresses,
                 data_dir=data_dir,
                 wal_dir=wal_dir,
             )
@@ -470,26 +476,28 @@ def _describe_members(
 def _read_pki(config: Config) -> dict[str, bytes]:
     """The certificates, keys and noted serial numbers in pki.dir, by their path in
     it."""
-    folder = config.resolve(config.pki.dir)
+    directory = config.resolve(config.pki.dir)
     try:
-        files = sorted([*folder.rglob("*.pem"), *folder.rglob(SERIALS)])
-        return {str(path.relative_to(folder)): path.read_bytes() for path in files}
+        files = sorted([*directory.rglob("*.pem"), *directory.rglob(SERIALS)])
+        return {str(path.relative_to(directory)): path.read_bytes() for path in files}
     except OSError as error:
-        raise UsageError(f"{folder}: cannot be read: {error}") from None
+        raise UsageError(f"{directory}: cannot be read: {error}") from None
 
 
-def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
+def _write_adoption(run: Run, old: ExistingConfig, plan: Adoption) -> None:
     """Write pki.dir, then config.yaml and ./inv, then the records: a member counts as
     adopted only once all is there."""
-    folder = plan.config.resolve(plan.config.pki.dir)
+    directory = plan.config.resolve(plan.config.pki.dir)
     if plan.files:
         run.ui.step(f"Write {plan.config.pki.dir}")
-        atomic_file.secret_folder(folder)
+        atomic_file.create_secret_dir(directory)
         new = [
-            NewFile(folder / name, data, 0o600 if name.endswith("-key.pem") else 0o644)
+            NewFile(
+                directory / name, data, 0o600 if name.endswith("-key.pem") else 0o644
+            )
             for name, data in plan.files.items()
         ]
-        with atomic_file.locked(folder):
+        with atomic_file.locked(directory):
             atomic_file.write(new)
     if plan.text:
         _write_config(run, old, plan.text)
@@ -506,7 +514,7 @@ def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
         )
 
 
-def _write_config(run: Run, old: OldConfig, text: str) -> None:
+def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
     run.ui.step(f"Write {old.path}")
     path = old.path.resolve()
     mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
@@ -533,11 +541,11 @@ def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]],
         return {}, ""
     run = run.with_config(plan.config)
     try:
-        first = deploy.decide(run, deploy.look_and_check(run))
+        deploy_plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
     except OpsError as error:
         return {}, "; ".join(output.error_lines(error))
-    here = {"here": first.certificates} if first.certificates else {}
-    return {**here, **first.host_lines()}, ""
+    here = {"here": deploy_plan.certificates} if deploy_plan.certificates else {}
+    return {**here, **deploy_plan.host_lines()}, ""
 
 
 def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> None:
@@ -546,9 +554,9 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
             run.ui.result(line)
         for line in plan.text.splitlines():
             run.ui.data(f"    {line}")
-    if left := output.group_by_line(plan.differences):
+    if difference_lines := output.group_by_line(plan.differences):
         run.ui.result("left behind, or other after the first deploy:")
-        for line in left:
+        for line in difference_lines:
             run.ui.result(f"    {line}")
     for line in plan.notes():
         run.ui.result(line)
@@ -557,14 +565,14 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         for line in output.group_by_line(changes):
             run.ui.result(f"    {line}")
     if not run.dry_run:
-        done = "adopted" if plan.written else "nothing to do: adopted already"
+        outcome = "adopted" if plan.written else "nothing to do: adopted already"
         cluster = plan.config.cluster
         size = output.count(len(plan.members), "member")
         version = plan.members[0].version
         newer = f", with etcd {cluster.version}" if cluster.version != version else ""
-        then = (
+        next_step = (
             f"{plan.manager} goes on to run it"
             if plan.manager
             else f"to take it over{newer}: `inv deploy`"
         )
-        run.ui.result(f"{done}: {cluster.name}, {size}, etcd {version}; {then}")
+        run.ui.result(f"{outcome}: {cluster.name}, {size}, etcd {version}; {next_step}")

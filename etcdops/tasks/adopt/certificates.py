@@ -8,10 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 
-from etcdops.config.types import ANY, certificate_name
+from etcdops.config.types import ANY_ADDRESS, certificate_name
 from etcdops.errors import Refused
 from etcdops.pki import revocation
-from etcdops.pki.ca import CA, LeafRequest, Pair, Role
+from etcdops.pki.ca import CA, CertPair, LeafRequest, Role
 from etcdops.pki.layout import CLIENT_CA, MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.revocation import SERIALS
@@ -23,30 +23,30 @@ from etcdops.tasks.adopt.running_etcd import (
 
 
 @dataclass(frozen=True)
-class FoundCa:
-    """``stem``: the name of its files in pki.dir. ``key_at``: where its key was found,
+class DiscoveredCa:
+    """``stem``: the name of its files in pki.dir. ``key_location``: where its key was found,
     '' if it was not."""
 
     stem: str
     ca: CA
-    key_at: str
+    key_location: str
     roles: Sequence[Role]  # the certificates that it issues
 
 
 @dataclass(frozen=True)
-class FoundCertificates:
+class DiscoveredCertificates:
     """``files``: for pki.dir. ``kept``: certificates that stay because the CA's key is
     missing, with their end."""
 
     files: Mapping[str, bytes] = field(default_factory=dict)
-    cas: tuple[FoundCa, ...] = ()
+    cas: tuple[DiscoveredCa, ...] = ()
     kept: Mapping[str, datetime] = field(default_factory=dict)
     refusals: tuple[Refused, ...] = ()
 
 
 def find(
     members: Sequence[RunningMember], pki: Mapping[str, bytes], now: datetime
-) -> FoundCertificates:
+) -> DiscoveredCertificates:
     """``members`` use TLS; ``pki`` is what pki.dir holds already.
 
     With the key of a CA, deploy issues new certificates. Without it, those in use are
@@ -60,7 +60,7 @@ def find(
     kept: dict[str, datetime] = {}
     refusals: list[Refused] = []
 
-    def copy(stem: str, pair: Pair) -> None:
+    def copy(stem: str, pair: CertPair) -> None:
         files[f"{stem}.pem"] = pair.certificate_pem
         files[f"{stem}-key.pem"] = pair.key_pem
 
@@ -68,7 +68,7 @@ def find(
         files[f"{issuer.stem}.pem"] = issuer.ca.certificate_pem
         if issuer.ca.key_pem:
             files[f"{issuer.stem}-key.pem"] = issuer.ca.key_pem
-            refusals += _cannot_issue(issuer, members, now)
+            refusals += _issuance_refusals(issuer, members, now)
             continue
         for role in issuer.roles:
             for member in members:
@@ -76,7 +76,9 @@ def find(
                 pair = _pair(member, role)
                 request = LeafRequest(role, member.name, member.own_addresses)
                 if why := issuer.ca.why_unusable(pair, request, now):
-                    refusals.append(_unusable(member, role, why, issuer.stem))
+                    refusals.append(
+                        _unusable_certificate_refusal(member, role, why, issuer.stem)
+                    )
                 copy(stem, pair)
                 in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
                 kept[f"{stem}.pem"] = inspect(in_use).not_after
@@ -95,7 +97,7 @@ def find(
         for name in ca_files
         if name in pki and files.get(name, b"").split() != pki[name].split()
     ]
-    return FoundCertificates(files, tuple(cas), kept, tuple(refusals))
+    return DiscoveredCertificates(files, tuple(cas), kept, tuple(refusals))
 
 
 def _serials(member: RunningMember) -> set[int]:
@@ -108,7 +110,7 @@ def _serials(member: RunningMember) -> set[int]:
     }
 
 
-def without_unnamed_addresses(
+def without_uncertified_addresses(
     members: Sequence[RunningMember], pki: Mapping[str, bytes]
 ) -> list[RunningMember]:
     """The members, without further addresses for clients that a certificate lacks if
@@ -120,20 +122,25 @@ def without_unnamed_addresses(
         for role in issuer.roles
     ]
     return [
-        replace(member, unnamed=frozenset(_unnamed(member, roles)))
+        replace(
+            member,
+            uncertified_addresses=frozenset(_uncertified_addresses(member, roles)),
+        )
         for member in members
     ]
 
 
-def _unnamed(member: RunningMember, roles: Sequence[Role]) -> Iterator[str]:
+def _uncertified_addresses(
+    member: RunningMember, roles: Sequence[Role]
+) -> Iterator[str]:
     for role in roles:
         with suppress(PemError):
             names = inspect(_pair(member, role).certificate_pem).sans
-            yield from set(member.listens_on) - {ANY, *names}
+            yield from set(member.listen_addresses) - {ANY_ADDRESS, *names}
 
 
-def _cannot_issue(
-    issuer: FoundCa, members: Sequence[RunningMember], now: datetime
+def _issuance_refusals(
+    issuer: DiscoveredCa, members: Sequence[RunningMember], now: datetime
 ) -> Iterator[Refused]:
     """The CA's own limits forbid the certificates that deploy would issue."""
     for member in members:
@@ -147,13 +154,13 @@ def _cannot_issue(
                 host=member.name,
                 hint=(
                     "to keep the present certificates, move the CA's key"
-                    f" ({issuer.key_at}) to another machine, then run adopt again"
+                    f" ({issuer.key_location}) to another machine, then run adopt again"
                 ),
                 kind="cannot-issue-certificate",
             )
 
 
-def other_names(member: RunningMember, members: Sequence[RunningMember]) -> list[str]:
+def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[str]:
     """The names in its certificates that deploy would not give it, and under which
     clients may reach it."""
     names = set[str]()
@@ -162,10 +169,10 @@ def other_names(member: RunningMember, members: Sequence[RunningMember]) -> list
             names.update(inspect(member.file_content(certificate)).sans)
     for other in members:  # all hosts may share one certificate
         names -= LeafRequest("server", other.name, other.own_addresses).sans
-    return sorted(filter(_is_dialled, names))
+    return sorted(filter(_is_valid_san, names))
 
 
-def _is_dialled(name: str) -> bool:
+def _is_valid_san(name: str) -> bool:
     try:
         return bool(certificate_name(name))
     except ValueError:  # some certificates have a title among their names
@@ -174,7 +181,7 @@ def _is_dialled(name: str) -> bool:
 
 def _find_cas(
     members: Sequence[RunningMember], pki: Mapping[str, bytes]
-) -> list[FoundCa]:
+) -> list[DiscoveredCa]:
     """The CAs for clients and for peers, or one if it is the same; with the key if a
     host or pki.dir has it."""
     pems = {
@@ -190,12 +197,14 @@ def _find_cas(
     if CA.load(pems[CLIENT_CA], None).bundle == CA.load(pems[PEER_CA], None).bundle:
         roles = {CLIENT_CA: ("server", "peer")}
     return [
-        FoundCa(stem, *_with_key(pems[stem], keys), of_stem)
-        for stem, of_stem in roles.items()
+        DiscoveredCa(stem, *_load_ca_with_key(pems[stem], keys), ca_roles)
+        for stem, ca_roles in roles.items()
     ]
 
 
-def _with_key(certificate_pem: bytes, keys: Mapping[str, bytes]) -> tuple[CA, str]:
+def _load_ca_with_key(
+    certificate_pem: bytes, keys: Mapping[str, bytes]
+) -> tuple[CA, str]:
     """A CA with its key, and where that is; '' if none of ``keys`` belongs to it."""
     for place, key in keys.items():
         with suppress(PemError):
@@ -203,11 +212,13 @@ def _with_key(certificate_pem: bytes, keys: Mapping[str, bytes]) -> tuple[CA, st
     return CA.load(certificate_pem, None), ""
 
 
-def _pair(member: RunningMember, role: Role) -> Pair:
-    return Pair(*map(member.file_content, CERTIFICATE_SETTINGS[role]))
+def _pair(member: RunningMember, role: Role) -> CertPair:
+    return CertPair(*map(member.file_content, CERTIFICATE_SETTINGS[role]))
 
 
-def _unusable(member: RunningMember, role: Role, why: str, stem: str) -> Refused:
+def _unusable_certificate_refusal(
+    member: RunningMember, role: Role, why: str, stem: str
+) -> Refused:
     return Refused(
         f"its {role} certificate cannot be used ({why}), and the CA's key to sign a new"
         " one was not found",

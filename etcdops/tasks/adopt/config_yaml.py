@@ -24,11 +24,11 @@ from etcdops.tasks.adopt import inferred_config
 from etcdops.tasks.adopt.imported_settings import (
     common_limits,
     common_settings,
-    for_release,
+    translate_for_release,
 )
 from etcdops.tasks.adopt.running_etcd import RunningMember
 
-HEAD = (
+HEADER = (
     "# Written by `inv adopt` from the cluster that runs on these hosts. Every key:"
     " docs/config.md\n"
 )
@@ -37,13 +37,24 @@ PLACEHOLDERS = {
     "members": "members: [{name: adopted, address: 192.0.2.1}]\n",
 }
 # What must stay before the first section: everything up to the line `---`
-START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
-IN_BRACES = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # perhaps after comments
-WORDS = {"true", "false", "yes", "no", "on", "off", "null", "y", "n", "default"}
+DOCUMENT_START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
+FLOW_STYLE = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # perhaps after comments
+RESERVED_WORDS = {
+    "true",
+    "false",
+    "yes",
+    "no",
+    "on",
+    "off",
+    "null",
+    "y",
+    "n",
+    "default",
+}
 
 
 @dataclass(frozen=True)
-class OldConfig:
+class ExistingConfig:
     """config.yaml before adopt changes it. ``text`` is '' if there is no file."""
 
     path: Path
@@ -69,12 +80,12 @@ class OldConfig:
             text for section, text in PLACEHOLDERS.items() if not self.has(section)
         ]
         if missing:
-            self._require_lines()
+            self._require_block_style()
         return parse_config("\n".join([self.text, *missing]), self.path)
 
-    def _require_lines(self) -> None:
+    def _require_block_style(self) -> None:
         """``UsageError`` if the sections are in braces, as in JSON."""
-        if IN_BRACES.match(self.text):
+        if FLOW_STYLE.match(self.text):
             raise UsageError(
                 f"{self.path}: adopt cannot edit this file",
                 hint="write each top-level key on a line of its own",
@@ -89,17 +100,17 @@ class OldConfig:
         new = ""
         for name, section in sections.items():
             if self.has(name):
-                self._require_lines()
+                self._require_block_style()
                 text = yaml_edit.replace_section(text, name, section)
             else:
                 new += f"{section}\n"
         if not text.strip():
-            return HEAD + new
-        return START.sub(lambda start: start[0] + new, text, count=1)
+            return HEADER + new
+        return DOCUMENT_START.sub(lambda start: start[0] + new, text, count=1)
 
 
 def describe(
-    old: OldConfig,
+    old: ExistingConfig,
     running: Sequence[RunningMember],
     members: Sequence[Member],
     name: str = "",
@@ -131,19 +142,19 @@ def describe(
     if running[0].is_ours:
         unit = {**inferred_config.unit(running[0]), **cluster.unit}
     settings = {**common_settings(running), **cluster.settings}
-    wanted = {
+    updates = {
         "version": version,
         "tls": running[0].uses_tls,
-        "settings": for_release(settings, version),
+        "settings": translate_for_release(settings, version),
         "unit": unit,
         **common,
     }
     sections = {}
-    new_cluster = cluster.model_copy(update=wanted)
+    new_cluster = cluster.model_copy(update=updates)
     if not old.has("cluster") or new_cluster != cluster:
-        sections["cluster"] = _cluster(new_cluster)
-    new_members = _members(members, common)
-    if not old.has("members") or new_members != _members(before.members, common):
+        sections["cluster"] = _render_cluster(new_cluster)
+    new_members = _render_members(members, common)
+    if not old.has("members") or new_members != _render_members(before.members, common):
         sections["members"] = new_members
     text = old.replace(sections)
     if ssh_user and not old.text.strip():
@@ -162,24 +173,24 @@ def describe(
         raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
 
 
-def _cluster(cluster: ClusterSection) -> str:
+def _render_cluster(cluster: ClusterSection) -> str:
     first = {"name": cluster.name, "version": cluster.version, "tls": cluster.tls}
     values = {**first, **cluster.model_dump(exclude_defaults=True)}
-    return "\n".join(_lines({"cluster": values}))
+    return "\n".join(_yaml_lines({"cluster": values}))
 
 
-def _lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
+def _yaml_lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
     """A mapping in YAML, without the mappings in it that are empty."""
     lines = []
     for key, value in values.items():
         if not isinstance(value, dict):
             lines.append(f"{indent}{key}: {scalar(value)}")
-        elif inner := _lines(value, f"{indent}  "):
+        elif inner := _yaml_lines(value, f"{indent}  "):
             lines += [f"{indent}{key}:", *inner]
     return lines
 
 
-def _members(members: Sequence[Member], common: Mapping[str, object]) -> str:
+def _render_members(members: Sequence[Member], common: Mapping[str, object]) -> str:
     """A line for each member, without the values that are ``common`` to most."""
     lines = ["members:"]
     for member in members:
@@ -196,7 +207,11 @@ def scalar(value: object) -> str:
     """A value, in quotes if YAML would read it as something else than this text."""
     if isinstance(value, list):
         return f"[{', '.join(map(scalar, value))}]"
-    if isinstance(value, str) and PLAIN.fullmatch(value) and value.lower() not in WORDS:
+    if (
+        isinstance(value, str)
+        and PLAIN.fullmatch(value)
+        and value.lower() not in RESERVED_WORDS
+    ):
         return value
     # 600.0 seconds are 600
     return json.dumps(value, ensure_ascii=False).removesuffix(".0")

@@ -15,18 +15,18 @@ from etcdops.config.settings import (
     Config,
     Member,
 )
-from etcdops.config.types import ANY, HostPort
+from etcdops.config.types import ANY_ADDRESS, HostPort
 from etcdops.formats.etcd import api_v2, flag_values
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.known_bugs import data_loss_bug
 from etcdops.remote.hosts.effective_settings import NOT_SETTINGS, as_flag
 from etcdops.remote.hosts.unit_file import unit_lines
 from etcdops.tasks.adopt.imported_settings import (
-    OWN_LIMITS,
+    BUILTIN_LIMITS,
     common_settings,
-    for_release,
-    most_common,
-    why_dropped,
+    drop_reason,
+    most_common_value,
+    translate_for_release,
 )
 from etcdops.tasks.adopt.running_etcd import (
     DEFAULT_TOKEN,
@@ -36,7 +36,7 @@ from etcdops.tasks.adopt.running_etcd import (
 
 # Settings of a unit that the unit of etcdops has, too, with its own value. What is in
 # Environment is compared by itself.
-REPLACED = re.compile(
+REPLACED_UNIT_KEYS = re.compile(
     "Unit (Description|Documentation|After|Wants)"
     "|Service (Type|User|Group|ExecStart|EnvironmentFile|Restart|RestartSec"
     "|TimeoutStartSec|TimeoutStopSec|TimeoutSec|WorkingDirectory|StateDirectory"
@@ -87,16 +87,16 @@ def find(
     for member in members:
         pairs = [*_warnings(config, member, members)]
         if not only_warnings:
-            pairs += _settings(config, member, members)
-            pairs += _urls(member, config.member(member.name))
-            pairs += _unit(config, member)
-            pairs += _variables(config, member)
-            pairs += _new_settings(config, members)
+            pairs += _setting_differences(config, member, members)
+            pairs += _url_differences(member, config.member(member.name))
+            pairs += _unit_differences(config, member)
+            pairs += _variable_differences(config, member)
+            pairs += _added_defaults(config, members)
         by_member[member.name] = [Difference(*pair) for pair in pairs]
     return by_member
 
 
-def _new_settings(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
+def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
     """The defaults of deploy that nobody has set yet."""
     given = {name for member in members for name in member.settings.values}
     given.update(config.cluster.settings)
@@ -112,23 +112,25 @@ def _new_settings(config: Config, members: Sequence[RunningMember]) -> Iterator[
         )
 
 
-def _settings(
+def _setting_differences(
     config: Config, member: RunningMember, members: Sequence[RunningMember]
 ) -> Iterator[Pair]:
     yield from member.settings.ignored.items()
-    fill_in = config.member(member.name).fill_in
+    expand_placeholders = config.member(member.name).expand_placeholders
     for name, value in member.settings.values.items():
-        common = most_common(members, name)
+        common = most_common_value(members, name)
         configured = config.cluster.settings.get(name, common)
-        wanted = fill_in(as_flag(flag_values.with_unit(name, configured)))
-        why = why_dropped(name, value, member.version)
-        is_ours = MANAGED_SETTINGS.fullmatch(name)
-        if not (why or is_ours) and value != wanted:
+        wanted = expand_placeholders(
+            as_flag(flag_values.convert_units(name, configured))
+        )
+        why = drop_reason(name, value, member.version)
+        is_managed = MANAGED_SETTINGS.fullmatch(name)
+        if not (why or is_managed) and value != wanted:
             why = f"config.yaml has {wanted}"
             if configured == common:
-                why = _not_for_all(name, wanted)
-        elif not (why or is_ours):
-            successors = for_release({name: value}, member.version)
+                why = _shared_value_reason(name, wanted)
+        elif not (why or is_managed):
+            successors = translate_for_release({name: value}, member.version)
             if successors and name not in successors:
                 why = f"becomes {', '.join(successors)}"
         if not why and name.endswith("-crl-file"):
@@ -142,17 +144,17 @@ def _settings(
             yield f"{name} {wanted}", f"will be added, because {source} it"
 
 
-def _not_for_all(name: str, wanted: str) -> str:
+def _shared_value_reason(name: str, wanted: str) -> str:
     """Why a member cannot keep a value of its own."""
     if name in LISTEN_SETTINGS:
         return (
             f"will be {wanted or 'left out'}, because config.yaml has one value for all"
-            f" members; to listen on every address, write {ANY} in cluster.settings"
+            f" members; to listen on every address, write {ANY_ADDRESS} in cluster.settings"
         )
     return f"most members have {wanted or 'none'}, and config.yaml has one for all"
 
 
-def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
+def _url_differences(member: RunningMember, wanted: Member) -> Iterator[Pair]:
     """Addresses on which it listens now, and will not after the first deploy."""
     scheme = member.client_url.partition(":")[0]
     new_urls = {
@@ -163,12 +165,12 @@ def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
     if old_urls and set(map(host_of, old_urls)) <= {LOOPBACK, "localhost", "::1"}:
         yield (
             f"listen-client-urls {','.join(old_urls)}",
-            f"other hosts will reach it, too, at {wanted.for_clients.url(scheme)}",
+            f"other hosts will reach it, too, at {wanted.client_endpoint.url(scheme)}",
         )
     for setting, new in new_urls.items():
         for url in member.settings.urls(setting):
             at_all_addresses = (
-                HostPort.of(url)._replace(host=ANY).url(url.partition(":")[0])
+                HostPort.of(url)._replace(host=ANY_ADDRESS).url(url.partition(":")[0])
             )
             if url not in new and at_all_addresses not in new:
                 yield (
@@ -177,10 +179,10 @@ def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
                 )
 
 
-def _unit(config: Config, member: RunningMember) -> Iterator[Pair]:
+def _unit_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
     for section, key, value in unit_lines(member.unit_text):
-        is_replaced = REPLACED.fullmatch(f"{section} {key}")
-        if is_replaced or (key, value) in OWN_LIMITS or not value:
+        is_replaced = REPLACED_UNIT_KEYS.fullmatch(f"{section} {key}")
+        if is_replaced or (key, value) in BUILTIN_LIMITS or not value:
             continue
         given = config.cluster.unit.get(section, {}).get(key)
         wanted = list(map(as_flag, given if isinstance(given, list) else [given]))
@@ -191,7 +193,7 @@ def _unit(config: Config, member: RunningMember) -> Iterator[Pair]:
             yield f"{key}={value} of its unit", why
 
 
-def _variables(config: Config, member: RunningMember) -> Iterator[Pair]:
+def _variable_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
     """Variables of its process, by name only: their values may be secrets."""
     own = NOT_SETTINGS & member.environ.keys()
     environment = config.cluster.unit.get("Service", {}).get("Environment", "")
@@ -214,7 +216,7 @@ def _warnings(
             f"{bug}: set cluster.version to a newer {cluster.minor} release, also"
             " before the first deploy",
         )
-    if v2 := api_v2.not_in_backups(cluster.settings):
+    if v2 := api_v2.v2_backup_warning(cluster.settings):
         yield v2.message, v2.hint
     if len(members) == 1:
         yield (
@@ -238,7 +240,7 @@ def _warnings(
             f"user {member.user}",
             f"will be replaced by user {paths.USER}, who will own the data",
         )
-    for address in sorted(member.unnamed):
+    for address in sorted(member.uncertified_addresses):
         yield (
             f"address {address}",
             "clients cannot use it any more: the certificate lacks it, and the CA's key"

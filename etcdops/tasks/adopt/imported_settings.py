@@ -16,16 +16,16 @@ from etcdops.tasks.adopt import inferred_config
 from etcdops.tasks.adopt.running_etcd import (
     RunningMember,
     host_of,
-    is_address_of_one_host,
+    is_routable_address,
 )
 
 # Settings of a unit that mean the same in the unit of etcdops
-LIMITS = re.compile(
+LIMIT_KEYS = re.compile(
     "(Memory|CPU|IO|Allowed|Startup|Tasks|NUMA)[A-Za-z]+"
     "|Nice|Slice|Limit[A-Z]+|OOMScoreAdjust|OOMPolicy"
 )
 # Why these settings, as NAME=VALUE, cannot stay
-DROPPED = {
+DROP_REASONS = {
     "(log-rotation-config-json|enable-log-rotation)=": (
         "is for log files, and etcd will log to the journal"
     ),
@@ -37,7 +37,7 @@ DROPPED = {
     "strict-reconfig-check=(?i:false)$": "is not safe",
     "unsafe-no-fsync=": "is not safe: a power cut would lose acknowledged writes",
 }
-OWN_LIMITS = {("LimitNOFILE", "65536")}  # the unit of etcdops has them already
+BUILTIN_LIMITS = {("LimitNOFILE", "65536")}  # the unit of etcdops has them already
 
 
 def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
@@ -48,15 +48,15 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
         name: value
         for name in names
         if not MANAGED_SETTINGS.fullmatch(name)
-        and (value := most_common(members, name))
-        and not why_dropped(name, value, members[0].version)
+        and (value := most_common_value(members, name))
+        and not drop_reason(name, value, members[0].version)
         and not (
             members[0].is_ours and inferred_config.is_default(members[0], name, value)
         )
     }
 
 
-def for_release(
+def translate_for_release(
     settings: Mapping[str, FlagValue], version: str
 ) -> dict[str, FlagValue]:
     """The settings as this release wants them: feature gates for the flags that have
@@ -69,7 +69,7 @@ def for_release(
     }
 
 
-def for_all_members(member: RunningMember, name: str) -> str:
+def templated_value(member: RunningMember, name: str) -> str:
     """Its value of a setting, with placeholders such as {address} for what is its own.
 
     A URL on any other address of its host is left out: no other host has that.
@@ -77,22 +77,25 @@ def for_all_members(member: RunningMember, name: str) -> str:
     value = member.settings.get(name)
     if name not in LISTEN_SETTINGS:
         return value
-    urls = [_url_for_all(member, url) for url in member.settings.urls(name)]
+    urls = [_templated_url(member, url) for url in member.settings.urls(name)]
     return ",".join(filter(None, urls))
 
 
-def _url_for_all(member: RunningMember, url: str) -> str:
+def _templated_url(member: RunningMember, url: str) -> str:
     host = host_of(url)
-    if not is_address_of_one_host(host):
+    if not is_routable_address(host):
         return url
-    words = {member.address: "{peer_address}", member.client_address: "{address}"}
-    own = f"[{host}]" if ":" in host else host
-    return url.replace(own, words[host]) if host in words else ""
+    placeholders = {
+        member.address: "{peer_address}",
+        member.client_address: "{address}",
+    }
+    url_host = f"[{host}]" if ":" in host else host
+    return url.replace(url_host, placeholders[host]) if host in placeholders else ""
 
 
-def most_common(members: Sequence[RunningMember], name: str) -> str:
+def most_common_value(members: Sequence[RunningMember], name: str) -> str:
     """The value of a setting that suits most members; of two such values the first."""
-    values = [for_all_members(member, name) for member in members]
+    values = [templated_value(member, name) for member in members]
     with_name = {
         value.replace(member.name, "{name}")
         for member, value in zip(members, values, strict=True)
@@ -118,22 +121,22 @@ def _limits(member: RunningMember) -> dict[str, list[str]]:
     for section, key, value in unit_lines(member.unit_text):
         if (
             section == "Service"
-            and LIMITS.fullmatch(key)
-            and (key, value) not in OWN_LIMITS
+            and LIMIT_KEYS.fullmatch(key)
+            and (key, value) not in BUILTIN_LIMITS
             and value
         ):
             limits.setdefault(key, []).append(value)
     return limits
 
 
-def why_dropped(name: str, value: str, version: str) -> str:
+def drop_reason(name: str, value: str, version: str) -> str:
     """Why a setting cannot stay, '' if it can."""
     if name == "log-outputs" and not set(value.split(",")) <= LOG_STREAMS:
         return (
             "will be replaced by the journal, because etcd may then write only to its"
             " data directory"
         )
-    for setting, why in DROPPED.items():
+    for setting, why in DROP_REASONS.items():
         if re.match(setting, f"{name}={value}"):
             return why
     if is_unknown(name, version):

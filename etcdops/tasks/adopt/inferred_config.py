@@ -14,7 +14,9 @@ from etcdops.tasks.adopt.running_etcd import RunningMember
 
 FILES = (paths.IDENTITY, paths.MOUNT)  # that must be read on the host
 # In etcd.service, the lines of cluster.unit end each section.
-OWN_LINES = re.compile(r"(?ms)^(\[\w+\]\n)(?:(?!^\[).)*?^# From config.yaml\n(.*?)^$")
+CUSTOM_UNIT_LINES = re.compile(
+    r"(?ms)^(\[\w+\]\n)(?:(?!^\[).)*?^# From config.yaml\n(.*?)^$"
+)
 
 
 def cluster_name(member: RunningMember) -> str:
@@ -24,16 +26,16 @@ def cluster_name(member: RunningMember) -> str:
     return ""
 
 
-def data_folder(member: RunningMember) -> str:
+def data_path(member: RunningMember) -> str:
     """The folder that a unit of etcdops mounts at /var/lib/etcd, or else that one."""
     unit = member.files.get(paths.MOUNT, b"").decode(errors="replace")
     mounted = re.match(r"(?s)# Written by etcdops.*\nWhat=([^\n]+)", unit)
     return mounted[1] if mounted else paths.STATE_DIR
 
 
-def log_folder(member: RunningMember) -> str:
+def wal_path(member: RunningMember) -> str:
     """/disks/log if the WAL is a link to /disks/log/etcd-20261220T143102Z/wal."""
-    target = member.links.get(member.usual_wal_dir)
+    target = member.links.get(member.default_wal_dir)
     return str(PurePosixPath(target).parent.parent) if target else ""
 
 
@@ -44,7 +46,7 @@ def is_default(member: RunningMember, name: str, value: str) -> bool:
 
 def unit(member: RunningMember) -> dict[str, dict[str, str | list[str]]]:
     """``cluster.unit``, such as ``{"Service": {"MemoryMax": "2G"}}``."""
-    text = "".join(map("".join, OWN_LINES.findall(f"{member.unit_text}\n\n")))
+    text = "".join(map("".join, CUSTOM_UNIT_LINES.findall(f"{member.unit_text}\n\n")))
     sections: dict[str, dict[str, list[str]]] = {}
     for section, key, value in unit_lines(text):
         sections.setdefault(section, {}).setdefault(key, []).append(value)

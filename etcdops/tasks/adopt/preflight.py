@@ -11,7 +11,7 @@ from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import (
-    different_clusters,
+    cluster_id_mismatch,
     member_list_differences,
 )
 from etcdops.formats.etcd.quorum_and_leader import member_list
@@ -23,7 +23,7 @@ from etcdops.tasks.adopt.running_etcd import (
     CERTIFICATE_SETTINGS,
     EtcdHost,
     RunningMember,
-    is_address_of_one_host,
+    is_routable_address,
 )
 
 SAFE_IN_SHELL = re.compile(r"[A-Za-z0-9/._@:+,=\[\]-]*")
@@ -39,30 +39,30 @@ OTHER_TOOLS = {
 }
 
 
-def of_host(host: EtcdHost) -> list[Refused]:
+def host_refusals(host: EtcdHost) -> list[Refused]:
     """Why the etcd on a host cannot be asked about itself."""
-    return _on_host(host.address, _host(host))
+    return _with_host(host.address, _check_host(host))
 
 
-def of_member(member: RunningMember) -> list[Refused]:
+def member_refusals(member: RunningMember) -> list[Refused]:
     """Why deploy could not continue with a member."""
-    return _on_host(member.name, _member(member))
+    return _with_host(member.name, _check_member(member))
 
 
-def _on_host(name: str, reasons: Iterator[Refused]) -> list[Refused]:
+def _with_host(name: str, reasons: Iterator[Refused]) -> list[Refused]:
     return [
         Refused(reason.message, host=name, hint=reason.hint, kind=reason.kind)
         for reason in reasons
     ]
 
 
-def _of_other_tool(host: EtcdHost) -> Iterator[Refused]:
-    signs = " ".join(process.executable for process in host.processes)
+def _check_other_tools(host: EtcdHost) -> Iterator[Refused]:
+    markers = " ".join(process.executable for process in host.processes)
     # k3s has etcd inside its own process; elsewhere, such files may be old
     if all(process.manager for process in host.processes):
-        signs += host.files
+        markers += host.files
     for path, commands in OTHER_TOOLS.items():
-        if path in signs:
+        if path in markers:
             tool = path.strip("/")
             yield Refused(
                 f"{tool} runs an etcd of its own here, which only {tool} can manage",
@@ -71,8 +71,8 @@ def _of_other_tool(host: EtcdHost) -> Iterator[Refused]:
             )
 
 
-def _host(host: EtcdHost) -> Iterator[Refused]:
-    if reasons := list(_of_other_tool(host)):
+def _check_host(host: EtcdHost) -> Iterator[Refused]:
+    if reasons := list(_check_other_tools(host)):
         yield from reasons
         return
     if not host.processes:
@@ -94,7 +94,7 @@ def _host(host: EtcdHost) -> Iterator[Refused]:
         )
         return
     (etcd,) = host.processes
-    if not etcd.has_lasting_data:
+    if not etcd.has_persistent_data:
         yield Refused(
             f"its data, {etcd.data_dir}, is in its container, and is lost with that",
             hint=(
@@ -161,7 +161,7 @@ def _host(host: EtcdHost) -> Iterator[Refused]:
         )
 
 
-def _member(member: RunningMember) -> Iterator[Refused]:
+def _check_member(member: RunningMember) -> Iterator[Refused]:
     view = member.view
     if not view.healthy or view.status is None or member.listed is None:
         why = view.error or "it does not report its status and members"
@@ -177,7 +177,7 @@ def _member(member: RunningMember) -> Iterator[Refused]:
             hint=f"only {', '.join(SUPPORTED_MINORS)} are supported",
             kind="unsupported-release",
         )
-    yield from _defaults_of_one_host(member)
+    yield from _check_single_host_defaults(member)
     if member.manager:  # deploy will not touch it
         return
     if member.settings.is_true("force-new-cluster"):
@@ -202,19 +202,19 @@ def _member(member: RunningMember) -> Iterator[Refused]:
                 ),
                 kind="allowed-names",
             )
-    yield from _urls(member)
-    yield from _certificates(member)
+    yield from _check_urls(member)
+    yield from _check_certificates(member)
     if not member.is_ours:  # the links to a log in wal_dir are ours, too
-        yield from _data(member)
-    yield from _drop_ins(member)
+        yield from _check_data_dir(member)
+    yield from _check_drop_ins(member)
 
 
-def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
+def _check_single_host_defaults(member: RunningMember) -> Iterator[Refused]:
     """A single member may run with a name and a peer URL that no cluster can use."""
     assert member.listed is not None
     if member.name == "default":
-        folder = "" if member.settings.get("data-dir") else member.data_dir
-        also = folder and f", and data-dir to {folder}"
+        directory = "" if member.settings.get("data-dir") else member.data_dir
+        also = directory and f", and data-dir to {directory}"
         yield Refused(
             "has the name 'default', which etcd gives to every member without a name",
             hint=(
@@ -224,8 +224,8 @@ def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
             kind="default-name",
         )
     if member.address in {LOOPBACK, "localhost", "::1"}:
-        known = filter(is_address_of_one_host, (member.client_address, member.host))
-        at = member.for_peers._replace(host=next(known, "ADDRESS"))
+        known = filter(is_routable_address, (member.client_address, member.host))
+        at = member.peer_endpoint._replace(host=next(known, "ADDRESS"))
         url = at.url(urlsplit(member.listed.peer_urls[0]).scheme)
         etcdctl = f"etcdctl --endpoints={member.client_url} {member.tls_flags}".strip()
         yield Refused(
@@ -239,7 +239,7 @@ def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
         )
 
 
-def _urls(member: RunningMember) -> Iterator[Refused]:
+def _check_urls(member: RunningMember) -> Iterator[Refused]:
     listed = member.listed
     client_url = member.client_url
     assert listed is not None
@@ -329,19 +329,19 @@ def _urls(member: RunningMember) -> Iterator[Refused]:
         )
     port = HostPort.of(client_url).port
     urls = member.settings.urls("listen-client-urls")
-    listens = [HostPort.of(url).port for url in urls]
-    if listens and port not in listens:
+    listen_ports = [HostPort.of(url).port for url in urls]
+    if listen_ports and port not in listen_ports:
         yield Refused(
             (
                 f"advertises port {port} to clients, but listens on"
-                f" {', '.join(map(str, listens))}"
+                f" {', '.join(map(str, listen_ports))}"
             ),
             hint="make it listen on the port that it advertises, and restart it",
             kind="advertises-other-port",
         )
 
 
-def _certificates(member: RunningMember) -> Iterator[Refused]:
+def _check_certificates(member: RunningMember) -> Iterator[Refused]:
     if not member.uses_tls:
         return
     settings = member.settings
@@ -369,10 +369,10 @@ def _certificates(member: RunningMember) -> Iterator[Refused]:
                 kind="no-client-cert-auth",
             )
         else:
-            yield from _certificate_files(member, prefix)
+            yield from _check_certificate_files(member, prefix)
 
 
-def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
+def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
     """Files that are missing, or a certificate that the trusted CA has not signed."""
     trusted = f"{prefix}trusted-ca-file"
     certificate, key = CERTIFICATE_SETTINGS["peer" if prefix else "server"]
@@ -401,13 +401,13 @@ def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
         )
 
 
-def _data(member: RunningMember) -> Iterator[Refused]:
+def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     """Data that cannot be moved to the data directory of etcdops by a rename."""
     old = member.data_dir
     new = paths.DATA_DIR
-    here = member.data_folders[old]
-    there = member.data_folders[new]
-    if not here.has_data:
+    source = member.data_folders[old]
+    target_dir = member.data_folders[new]
+    if not source.has_data:
         yield Refused(
             f"{old} has no member's data",
             hint="check data-dir: it may have changed since etcd was started",
@@ -416,8 +416,8 @@ def _data(member: RunningMember) -> Iterator[Refused]:
         return
     # deploy changes the owner of the data, and follows no symlink: etcd could not read
     # what is behind one.
-    folders = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
-    links = {path: member.links[path] for path in folders if path in member.links}
+    directories = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
+    links = {path: member.links[path] for path in directories if path in member.links}
     for path, target in links.items():
         yield Refused(
             f"{path} is a symlink to {target}",
@@ -426,19 +426,19 @@ def _data(member: RunningMember) -> Iterator[Refused]:
         )
     if links:
         return
-    log = member.wal_dir
+    wal_path = member.wal_dir
     # deploy would not find it after the rename
-    if member.has_wal_elsewhere and log.startswith(f"{old}/member/"):
+    if member.has_separate_wal and wal_path.startswith(f"{old}/member/"):
         yield Refused(
-            f"its write-ahead log is in {log}, inside of {old}/member",
+            f"its write-ahead log is in {wal_path}, inside of {old}/member",
             hint=(
-                f"stop this member; `mv {log} {old}/wal`; set wal-dir to {old}/wal;"
+                f"stop this member; `mv {wal_path} {old}/wal`; set wal-dir to {old}/wal;"
                 " start it"
             ),
             kind="wal-inside-member",
         )
     # two paths with the same inode are one folder
-    if there.has_data and here.inode != there.inode:
+    if target_dir.has_data and source.inode != target_dir.inode:
         yield Refused(
             f"its data is in {old}, but {new} has data, too",
             hint=f"`mv {new} {new}.old`",
@@ -446,7 +446,7 @@ def _data(member: RunningMember) -> Iterator[Refused]:
         )
 
 
-def _drop_ins(member: RunningMember) -> Iterator[Refused]:
+def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
     """Drop-ins of a package, which would change the unit that deploy writes."""
     for path in member.unit.get("DropInPaths", "").split():
         if f"/{paths.SERVICE}.d/" in path and not path.startswith(
@@ -462,10 +462,10 @@ def _drop_ins(member: RunningMember) -> Iterator[Refused]:
             )
 
 
-def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
+def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
     """Members that are not one whole cluster, or do not run alike."""
     views = {member.name: member.view for member in members}
-    if shown := different_clusters(views):
+    if shown := cluster_id_mismatch(views):
         yield Refused(
             f"the hosts are in different clusters ({shown})",
             hint="name the hosts of one cluster only",

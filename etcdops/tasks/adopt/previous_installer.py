@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from etcdops.tasks.adopt.running_etcd import RunningMember
 
 # By its sign in the unit or in etcd's configuration file. The first that fits counts.
-SWITCH_OFF = {
+ADVICE_BY_MARKER = {
     r"EnvironmentFile=-?/etc/etcd\.env": (
         "in Kubespray, add --skip-tags=etcd to every run of cluster.yml and"
         " upgrade-cluster.yml; in KubeKey, set etcd.type to external"
@@ -17,7 +17,7 @@ SWITCH_OFF = {
     "(?i)puppet": "in Puppet, remove the class for etcd from these hosts",
     "(?i)ansible": "in Ansible, no longer apply the role for etcd to these hosts",
 }
-UNKNOWN = (
+GENERIC_ADVICE = (
     "if Ansible, Puppet or the like has set it up, remove etcd from what it manages on"
     " these hosts"
 )
@@ -26,8 +26,10 @@ UNKNOWN = (
 def advice(members: Sequence[RunningMember]) -> str:
     """One sentence for the operator."""
     texts = "\n".join(member.unit_text + (member.config or "") for member in members)
-    ways = (way for sign, way in SWITCH_OFF.items() if re.search(sign, texts))
+    matches = (
+        text for marker, text in ADVICE_BY_MARKER.items() if re.search(marker, texts)
+    )
     return (
         "no other tool may write the files of etcd or restart it after the first"
-        f" deploy: {next(ways, UNKNOWN)}"
+        f" deploy: {next(matches, GENERIC_ADVICE)}"
     )

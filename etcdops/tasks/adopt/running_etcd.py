@@ -13,7 +13,12 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from etcdops import paths
-from etcdops.config.types import ANY, LOOPBACK6, SHARED, HostPort
+from etcdops.config.types import (
+    ANY_ADDRESS,
+    GENERIC_LISTEN_ADDRESSES,
+    LOOPBACK6,
+    HostPort,
+)
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View, parse_view
 from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.remote.hosts import effective_settings
@@ -64,7 +69,7 @@ class EtcdProcess:
         return f"/proc/{self.pid}/root" if self.manager else ""
 
     @property
-    def has_lasting_data(self) -> bool:
+    def has_persistent_data(self) -> bool:
         """Whether its data stays when its container is removed."""
         return not self.manager or any(
             f"{self.data_dir}/".startswith(f"{mount}/")
@@ -102,18 +107,23 @@ class EtcdProcess:
 
     @property
     def wal_dir(self) -> str:
-        return self.file("wal-dir") or self.usual_wal_dir
+        return self.file("wal-dir") or self.default_wal_dir
 
     @property
-    def usual_wal_dir(self) -> str:
+    def default_wal_dir(self) -> str:
         """Where etcd has its write-ahead log without the setting wal-dir."""
         return f"{self.data_dir}/member/wal"
 
     @property
-    def folders_to_look_at(self) -> list[str]:
+    def dirs_to_inspect(self) -> list[str]:
         """Every folder where it has data, and the one where deploy will put it."""
-        folders = [self.data_dir, paths.DATA_DIR, self.wal_dir, self.usual_wal_dir]
-        return list(dict.fromkeys(folders))
+        directories = [
+            self.data_dir,
+            paths.DATA_DIR,
+            self.wal_dir,
+            self.default_wal_dir,
+        ]
+        return list(dict.fromkeys(directories))
 
     @property
     def client_url(self) -> str:
@@ -160,7 +170,7 @@ class EtcdHost:
 
 
 @dataclass(frozen=True)
-class FolderOnDisk:
+class DirectoryInfo:
     """``inode`` and ``device`` are those of the parent folder if there is no such
     folder yet."""
 
@@ -180,11 +190,11 @@ class RunningMember(EtcdProcess):
     view: View
     etcdctl: str = ""
     files: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    data_folders: Mapping[str, FolderOnDisk] = field(default_factory=dict)
+    data_folders: Mapping[str, DirectoryInfo] = field(default_factory=dict)
     links: Mapping[str, str] = field(default_factory=dict)
     keys: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     # addresses that deploy will not use, because its certificate lacks them
-    unnamed: frozenset[str] = frozenset()
+    uncertified_addresses: frozenset[str] = frozenset()
 
     @property
     def listed(self) -> ClusterMember | None:
@@ -211,66 +221,71 @@ class RunningMember(EtcdProcess):
     @property
     def address(self) -> str:
         """The host in its peer URL."""
-        return self.for_peers.host
+        return self.peer_endpoint.host
 
     @property
     def client_address(self) -> str:
         """Where clients reach it: the address that it advertises to them, or that of
         its peer URL."""
         host = host_of(self.client_url)
-        return host if is_address_of_one_host(host) else self.address
+        return host if is_routable_address(host) else self.address
 
     @property
-    def listens_on(self) -> list[str]:
-        """The other addresses on which it serves clients, or only ``ANY``."""
+    def listen_addresses(self) -> list[str]:
+        """The other addresses on which it serves clients, or only ``ANY_ADDRESS``."""
         urls = self.settings.urls("listen-client-urls")
         hosts = dict.fromkeys(map(host_of, urls))
-        if hosts.keys() & {ANY, "::"}:
-            return [ANY]
-        unused = {self.client_address, *self.unnamed}
+        if hosts.keys() & {ANY_ADDRESS, "::"}:
+            return [ANY_ADDRESS]
+        unused = {self.client_address, *self.uncertified_addresses}
         return [
             host
             for host in hosts
-            if (is_address_of_one_host(host) or host == LOOPBACK6)
-            and host not in unused
+            if (is_routable_address(host) or host == LOOPBACK6) and host not in unused
         ]
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
         """The addresses that deploy wants in both of its certificates."""
-        addresses = dict.fromkeys((self.client_address, self.address, *self.listens_on))
-        return tuple(address for address in addresses if address not in SHARED)
+        addresses = dict.fromkeys(
+            (self.client_address, self.address, *self.listen_addresses)
+        )
+        return tuple(
+            address for address in addresses if address not in GENERIC_LISTEN_ADDRESSES
+        )
 
     @property
-    def for_peers(self) -> HostPort:
+    def peer_endpoint(self) -> HostPort:
         return HostPort.of(self.listed.peer_urls[0]) if self.listed else HostPort("", 0)
 
     @property
-    def data_folder(self) -> str:
+    def data_path(self) -> str:
         """``data_dir`` for config.yaml: the disk that has its data keeps it."""
         old = self.data_dir
         return old if self._differ("device", old, paths.DATA_DIR) else paths.STATE_DIR
 
     @property
-    def has_wal_elsewhere(self) -> bool:
+    def has_separate_wal(self) -> bool:
         """Whether its write-ahead log is not in its data directory."""
-        return self._differ("inode", self.wal_dir, self.usual_wal_dir)
+        return self._differ("inode", self.wal_dir, self.default_wal_dir)
 
     @property
-    def log_folder(self) -> str:
+    def wal_path(self) -> str:
         """``wal_dir`` for config.yaml: a WAL that is on another disk than the data
         stays there."""
-        log = self.wal_dir
-        is_apart = self.has_wal_elsewhere and self._differ("device", log, self.data_dir)
-        return log if is_apart else ""
+        wal_path = self.wal_dir
+        is_on_other_device = self.has_separate_wal and self._differ(
+            "device", wal_path, self.data_dir
+        )
+        return wal_path if is_on_other_device else ""
 
-    def _differ(self, what: Literal["device", "inode"], *folders: str) -> bool:
+    def _differ(self, what: Literal["device", "inode"], *directories: str) -> bool:
         """Whether two folders, if both are known, are on two devices, or are two
         folders."""
         known = {
-            getattr(self.data_folders[folder], what)
-            for folder in folders
-            if folder in self.data_folders
+            getattr(self.data_folders[directory], what)
+            for directory in directories
+            if directory in self.data_folders
         }
         return len(known) > 1
 
@@ -279,7 +294,7 @@ class RunningMember(EtcdProcess):
         return self.files.get(self.file(setting), b"")
 
 
-def is_address_of_one_host(text: str) -> bool:
+def is_routable_address(text: str) -> bool:
     """Whether it is an IP address that other hosts can reach."""
     try:
         address = ipaddress.ip_address(text)
@@ -310,10 +325,12 @@ def parse_host(address: str, text: str) -> EtcdHost:
 def _parse_process(fields: Sequence[str], report: Report, files: str) -> EtcdProcess:
     """``files``: signs of tools that run etcd themselves."""
     pid, executable, user, cwd, service = fields
-    own = {row[0]: row[2] for row in report.rows if len(row) == 3 and row[1] == pid}
+    process_fields = {
+        row[0]: row[2] for row in report.rows if len(row) == 3 and row[1] == pid
+    }
 
     def text(kind: str) -> str:
-        return decode(own.get(kind, ""))
+        return decode(process_fields.get(kind, ""))
 
     variables = text("environ").split("\n")
     return EtcdProcess(
@@ -331,17 +348,19 @@ def _parse_process(fields: Sequence[str], report: Report, files: str) -> EtcdPro
         other_variables=tuple(
             line for line in variables if line and not line.startswith("ETCD")
         ),
-        config=text("config") if "config" in own else None,
+        config=text("config") if "config" in process_fields else None,
         unit={row[2]: row[3] for row in report.rows if row[:2] == ["unit", pid]},
         unit_text=text("text"),
-        manager=_manager(files + own["cgroup"]) if "cgroup" in own else "",
-        mounts=tuple(own.get("mounts", "").split()),
+        manager=_manager(files + process_fields["cgroup"])
+        if "cgroup" in process_fields
+        else "",
+        mounts=tuple(process_fields.get("mounts", "").split()),
     )
 
 
-def _manager(signs: str) -> str:
-    for sign, name in MANAGERS.items():
-        if sign in signs:
+def _manager(markers: str) -> str:
+    for marker, name in MANAGERS.items():
+        if marker in markers:
             return name
     return "containerd"
 
@@ -350,17 +369,17 @@ def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMemb
     """Parse the report of inspect-etcd.sh and etcd-status.sh."""
     report = Report(text)
     devices = dict(report.of_kind("member"))
-    folders = {}
+    directories = {}
     for path, content, inode in report.of_kind("data"):
         device = devices.get(path, inode.partition(":")[0])
-        folders[path] = FolderOnDisk(content == "member", inode, device)
+        directories[path] = DirectoryInfo(content == "member", inode, device)
     return RunningMember(
         **vars(process),
         host=host.address,
         view=parse_view(report.texts("answer"), report.texts("complaint")),
         etcdctl=host.etcdctl,
         files=_contents(report, "file"),
-        data_folders=folders,
+        data_folders=directories,
         links=dict(report.of_kind("link")),
         keys=host.keys,
     )

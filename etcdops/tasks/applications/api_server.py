@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from cryptography import x509
 
 from etcdops import host_scripts
-from etcdops.pki.read_certificate import UNREADABLE, signed_by
+from etcdops.pki.read_certificate import PARSE_ERRORS, signed_by
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 
-RENEW_IN_POD = "on that host: `kubeadm certs renew apiserver-etcd-client`"
-RENEW = (
+RENEW_IN_POD_HINT = "on that host: `kubeadm certs renew apiserver-etcd-client`"
+RENEW_HINT = (
     "to make a new one: `inv client.add kubernetes`; its kubeadm.yaml says where to"
     " copy it"
 )
@@ -33,16 +33,16 @@ class ApiServer:
     has_read_ca: bool = True
 
     def trusts(self, ca: x509.Certificate) -> bool:
-        return ca in _read(self.cas)
+        return ca in _load_certificates(self.cas)
 
     def is_signed_by(self, ca: x509.Certificate) -> bool:
-        return any(signed_by(own, ca) for own in _read(self.certificate))
+        return any(signed_by(leaf, ca) for leaf in _load_certificates(self.certificate))
 
 
-def _read(pem: bytes) -> list[x509.Certificate]:
+def _load_certificates(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
-    except UNREADABLE:
+    except PARSE_ERRORS:
         return []
 
 
@@ -66,11 +66,11 @@ def parse(report: Report) -> ApiServer | None:
 API_SERVER = Probe(parse, host_scripts.API_SERVER_LOGIN)
 
 
-def on_hosts(run: Run) -> dict[str, ApiServer]:
+def find_on_hosts(run: Run) -> dict[str, ApiServer]:
     """Those on the hosts that answer; a warning names the other hosts."""
-    answers = run.fleet.try_all(
+    responses = run.fleet.try_all(
         lambda host: parse(Report(host.run(host_scripts.API_SERVER_LOGIN).stdout))
     )
-    for error in answers.errors.values():
+    for error in responses.errors.values():
         run.ui.warn(f"{error}; an API server there is left out")
-    return {name: server for name, server in answers.items() if server}
+    return {name: server for name, server in responses.items() if server}

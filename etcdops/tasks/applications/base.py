@@ -14,11 +14,11 @@ from etcdops.remote.runs.run import Run
 
 KeysByName = Mapping[str, KeyValue]
 T = TypeVar("T")
-POLL = 1.0  # seconds
+POLL_INTERVAL = 1.0  # seconds
 
 
 @dataclass(frozen=True)
-class Recovered:
+class RecoveryStatus:
     """How an application is after a change. ``to_do`` is for the operator, in order."""
 
     works: bool
@@ -31,10 +31,10 @@ class KnownApplication(Protocol):
     def find(cls, keys: KeysByName) -> Self | None:
         """Are you in this cluster, or in this backup?"""
 
-    def harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
+    def assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         """What would this do to you? Each ``Reason`` is a warning."""
 
-    def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
+    def wait(self, run: Run, seconds: float | None = None) -> Iterator[RecoveryStatus]:
         """Do you work again? It waits for so many ``seconds``, or else for as long as
         the application may need."""
 
@@ -48,5 +48,10 @@ def wait_at_most(
     """Call ``look`` until nothing is ``missing`` or the time is up, and return its last
     result. An application that does not come is no failure of the task."""
     return health_gate.wait_until(
-        run, look, missing, seconds=seconds, enough=lambda _: True, pause=lambda: POLL
+        run,
+        look,
+        missing,
+        seconds=seconds,
+        accept_on_timeout=lambda _: True,
+        interval=lambda: POLL_INTERVAL,
     )

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from etcdops.remote.runs.client_impact import Effect, KeyEdit
 
-FOLDERS = (b"/service/", b"/registry/")
-LOCK = b"/leader"  # of Patroni, in whatever folder
+KNOWN_PREFIXES = (b"/service/", b"/registry/")
+LEADER_KEY_SUFFIX = b"/leader"  # of Patroni, in whatever folder
 
 
 def may_concern_application(effect: Effect) -> bool:
     if not isinstance(effect, KeyEdit) or effect.is_prefix:
         return True
-    return effect.key.startswith(FOLDERS) or effect.key.endswith(LOCK)
+    return effect.key.startswith(KNOWN_PREFIXES) or effect.key.endswith(
+        LEADER_KEY_SUFFIX
+    )

@@ -18,18 +18,21 @@ from etcdops.errors import Reason, Refused
 from etcdops.output import printable
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS
-from etcdops.remote.runs.client_impact import Effect, KeyEdit, OnClients, Revoked
+from etcdops.remote.runs.client_impact import ClientImpact, Effect, KeyEdit, Revoked
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.adopt.migrate_from_kubeadm import USUAL_PKI, command_for_kubeadm
+from etcdops.tasks.adopt.migrate_from_kubeadm import (
+    DEFAULT_KUBEADM_PKI,
+    external_etcd_command,
+)
 from etcdops.tasks.applications import api_server, state_keys
 from etcdops.tasks.applications.api_server import ApiServer
-from etcdops.tasks.applications.base import KeysByName, Recovered, wait_at_most
+from etcdops.tasks.applications.base import KeysByName, RecoveryStatus, wait_at_most
 
-LONGEST_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
-ITS_NAMESPACE = "namespaces/kube-system"
+MAX_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
+SYSTEM_NAMESPACE_KEY = "namespaces/kube-system"
 # It comes into a command for the shell, so only a plain path counts.
 CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
-NEW_FILES = (
+NEW_FILES_HINT = (
     "`inv client.add kubernetes`; copy its three files as its kubeadm.yaml says, and"
     " restart each API server"
 )
@@ -38,43 +41,47 @@ NEW_FILES = (
 @dataclass(frozen=True)
 class Kubernetes:
     """``prefix``: such as /registry/. ``servers``: the addresses of the API servers.
-    ``kubeadm_has_etcd``: its configuration says that it runs etcd itself.
+    ``kubeadm_manages_etcd``: its configuration says that it runs etcd itself.
     ``pki``: the certificatesDir of that configuration."""
 
     prefix: str
     servers: Collection[str]
-    kubeadm_has_etcd: bool = False
-    pki: str = USUAL_PKI
-    any_will_do: bool = False  # the servers are those of a snapshot, and may be gone
+    kubeadm_manages_etcd: bool = False
+    pki: str = DEFAULT_KUBEADM_PKI
+    accepts_any_server: bool = (
+        False  # the servers are those of a snapshot, and may be gone
+    )
 
     @classmethod
     def find(cls, keys: KeysByName) -> Self | None:
-        marks = [name for name in keys if name.endswith(f"/{ITS_NAMESPACE}")]
-        if not marks:
+        namespace_keys = [
+            name for name in keys if name.endswith(f"/{SYSTEM_NAMESPACE_KEY}")
+        ]
+        if not namespace_keys:
             return None
-        prefix = min(marks, key=len).removesuffix(ITS_NAMESPACE)
+        prefix = min(namespace_keys, key=len).removesuffix(SYSTEM_NAMESPACE_KEY)
         config = keys.get(f"{prefix}configmaps/kube-system/kubeadm-config")
         text = config.value.decode(errors="replace") if config else ""
         has_etcd = "\netcd:\n  local:" in text
-        pki = next(iter(CERTIFICATES_DIR.findall(text)), USUAL_PKI)
-        return cls(prefix, _written_after(0, prefix, keys), has_etcd, pki)
+        pki = next(iter(CERTIFICATES_DIR.findall(text)), DEFAULT_KUBEADM_PKI)
+        return cls(prefix, _servers_renewed_since(0, prefix, keys), has_etcd, pki)
 
     @classmethod
-    def after_restore_of(cls, restored: KeysByName, present: KeysByName) -> Self | None:
+    def after_restore_of(cls, restored: KeysByName, current: KeysByName) -> Self | None:
         """As a snapshot has it, but with the API servers that run now."""
-        then = cls.find(restored)
-        now = cls.find(present)
-        if then and now and now.servers:
-            return replace(then, servers=now.servers)
-        return then and replace(then, any_will_do=True)
+        from_snapshot = cls.find(restored)
+        running = cls.find(current)
+        if from_snapshot and running and running.servers:
+            return replace(from_snapshot, servers=running.servers)
+        return from_snapshot and replace(from_snapshot, accepts_any_server=True)
 
     def __str__(self) -> str:
         servers = printable(", ".join(self.servers))
         return f"Kubernetes (API servers: {servers})" if servers else "Kubernetes"
 
-    def harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
+    def assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         match effect:
-            case OnClients.OUTAGE:
+            case ClientImpact.OUTAGE:
                 yield Reason(f"{self} answers no request without etcd; pods go on")
             case Revoked(name, prefix) if self.prefix.startswith(prefix):
                 yield Reason(f"{self} stops if it logs in as {name}")
@@ -84,55 +91,63 @@ class Kubernetes:
                     " finalizers sees this change",
                     "kubectl changes them safely",
                 )
-            case OnClients.COMPACTION:
+            case ClientImpact.COMPACTION:
                 yield Reason(
                     f"{self} still needs the last minutes of the history: lists that"
                     " are under way may fail, and their clients begin again"
                 )
-            case OnClients.CLOSED_PORT | OnClients.CLOSED_HTTP | OnClients.CLOSED_HTTPS:
+            case (
+                ClientImpact.CLOSED_PORT
+                | ClientImpact.CLOSED_HTTP
+                | ClientImpact.CLOSED_HTTPS
+            ):
                 yield Reason(
                     f"{self} stops unless --etcd-servers has the new endpoints",
                     f"add {','.join(_new_endpoints(run, effect))} there first",
                 )
-            case OnClients.NEW_CA:
+            case ClientImpact.NEW_CA:
                 yield Reason(
                     f"{self} stops unless it gets new files before stages 2 and 3",
-                    NEW_FILES,
+                    NEW_FILES_HINT,
                 )
-            case OnClients.NEW_CA_SIGNS | OnClients.OLD_CA_ENDS:
+            case ClientImpact.NEW_CA_SIGNS | ClientImpact.OLD_CA_ENDS:
                 new_ca = CaRollover(run.keystore).new_issuer(run.now())
-                yield from not_ready(api_server.on_hosts(run), new_ca, effect)
+                yield from ca_rotation_refusals(
+                    api_server.find_on_hosts(run), new_ca, effect
+                )
 
-    def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
+    def wait(self, run: Run, seconds: float | None = None) -> Iterator[RecoveryStatus]:
         if not self.servers:
-            yield Recovered(False, "Kubernetes: etcd does not show any API server")
+            yield RecoveryStatus(False, "Kubernetes: etcd does not show any API server")
             return
-        first = 0
+        first_revision = 0
 
-        def ready() -> list[str]:
-            nonlocal first
-            reading = state_keys.below(run, [f"{self.prefix}masterleases/"])
+        def ready_servers() -> list[str]:
+            nonlocal first_revision
+            reading = state_keys.read_prefixes(run, [f"{self.prefix}masterleases/"])
             if not reading:
                 return []
-            first = first or reading.revision
-            return _written_after(first, self.prefix, reading.keys)
+            first_revision = first_revision or reading.revision
+            return _servers_renewed_since(first_revision, self.prefix, reading.keys)
 
-        def missing(servers: Collection[str]) -> list[Reason]:
-            if servers and self.any_will_do:
+        def blockers(servers: Collection[str]) -> list[Reason]:
+            if servers and self.accepts_any_server:
                 return []
-            silent = printable(", ".join(sorted({*self.servers} - {*servers})))
+            unready = printable(", ".join(sorted({*self.servers} - {*servers})))
             return (
-                [Reason(f"the API server at {silent} is not ready")] if silent else []
+                [Reason(f"the API server at {unready} is not ready")] if unready else []
             )
 
-        limit = LONGEST_WAIT if seconds is None else seconds
-        servers = wait_at_most(run, ready, missing, limit)
-        for reason in missing(servers):
-            look = Reason("Kubernetes: read the log of that API server, or restart it")
-            yield Recovered(False, f"Kubernetes: {reason.message}", [look])
+        timeout = MAX_WAIT if seconds is None else seconds
+        servers = wait_at_most(run, ready_servers, blockers, timeout)
+        for reason in blockers(servers):
+            advice = Reason(
+                "Kubernetes: read the log of that API server, or restart it"
+            )
+            yield RecoveryStatus(False, f"Kubernetes: {reason.message}", [advice])
             return
         names = printable(", ".join(servers))
-        yield Recovered(True, f"Kubernetes: the API servers are ready: {names}")
+        yield RecoveryStatus(True, f"Kubernetes: the API servers are ready: {names}")
 
     def left_to_do(self, run: Run, *, in_pods: bool) -> Iterator[Reason]:
         """After a restore. ``in_pods``: kubeadm runs the members, and the API servers
@@ -142,42 +157,42 @@ class Kubernetes:
             f"Kubernetes: pods may run that the snapshot does not have; on {nodes}",
             "`systemctl restart kubelet`",
         )
-        if self.kubeadm_has_etcd and not in_pods:
+        if self.kubeadm_manages_etcd and not in_pods:
             yield Reason(
                 "kubeadm takes etcd for its own again, so its next upgrade would fail",
-                f"`{command_for_kubeadm(run.config.client_urls, self.pki)}`",
+                f"`{external_etcd_command(run.config.client_urls, self.pki)}`",
             )
 
 
 def _new_endpoints(run: Run, effect: Effect) -> list[str]:
     """If one run goes the whole way to TLS or back, config.yaml has the old scheme."""
-    if effect is OnClients.CLOSED_PORT:
+    if effect is ClientImpact.CLOSED_PORT:
         return run.config.client_urls
-    scheme = HTTPS if effect is OnClients.CLOSED_HTTP else HTTP
-    return [member.for_clients.url(scheme) for member in run.config.members]
+    scheme = HTTPS if effect is ClientImpact.CLOSED_HTTP else HTTP
+    return [member.client_endpoint.url(scheme) for member in run.config.members]
 
 
-def _written_after(revision: int, prefix: str, keys: KeysByName) -> list[str]:
+def _servers_renewed_since(revision: int, prefix: str, keys: KeysByName) -> list[str]:
     """The API servers that have written their key since then."""
-    folder = f"{prefix}masterleases/"
+    directory = f"{prefix}masterleases/"
     return sorted(
-        name.removeprefix(folder)
+        name.removeprefix(directory)
         for name, key in keys.items()
-        if name.startswith(folder) and key.changed > revision
+        if name.startswith(directory) and key.changed > revision
     )
 
 
-def not_ready(
+def ca_rotation_refusals(
     servers: Mapping[str, ApiServer], new_ca: x509.Certificate, stage: Effect
 ) -> Iterator[Refused]:
     """The API servers, by their hosts, that this stage of rotate-ca would shut out."""
     for host, server in servers.items():
-        hint = NEW_FILES
+        hint = NEW_FILES_HINT
         if not server.trusts(new_ca):
             why = f"{server.ca_file} does not have the new CA"
-        elif stage is OnClients.OLD_CA_ENDS and not server.is_signed_by(new_ca):
+        elif stage is ClientImpact.OLD_CA_ENDS and not server.is_signed_by(new_ca):
             why = f"{server.certificate_file} is from the old CA"
-        elif stage is OnClients.NEW_CA_SIGNS and not server.has_read_ca:
+        elif stage is ClientImpact.NEW_CA_SIGNS and not server.has_read_ca:
             why = f"it has not read {server.ca_file} yet"
             hint = f"restart it: `inv ssh {host} kill {server.pid}`"
         else:

@@ -23,11 +23,11 @@ from etcdops.tasks.clients import application
 
 T = TypeVar("T")
 # The last parts of these keys. A snapshot may have millions of others.
-DESCRIBES = re.compile(
+STATE_KEY_PATTERN = re.compile(
     rb"/(initialize|config|leader|members/[^/]+"
     rb"|masterleases/[^/]+|namespaces/kube-system|kube-system/kubeadm-config)\Z"
 )
-OF_KUBERNETES = ("masterleases/", "namespaces/kube-system")
+KUBERNETES_KEYS = ("masterleases/", "namespaces/kube-system")
 # Patroni may use any namespace, and a cluster that is only for it has few keys. So this
 # looks at the first keys of all, and at those below $1, one on each line.
 FIND_SCOPES = r"""
@@ -44,7 +44,7 @@ while IFS= read -r scope; do [ -z "$scope" ] || set -- "$@" "$scope"; done <<END
 $scopes
 END
 """
-READ = r"""
+READ_PREFIXES = r"""
 for prefix; do
     keys=$(client --command-timeout=5s get --write-out=json --prefix --limit=2000 \
         -- "$prefix" </dev/null) || exit
@@ -54,68 +54,78 @@ done
 
 
 @dataclass(frozen=True)
-class Reading:
+class KeyReading:
     """Keys of the cluster, and the revision that it had then."""
 
     keys: KeysByName
     revision: int
 
 
-def in_cluster(run: Run, *folders: str) -> Reading | None:
-    """Those of all applications, and those below ``folders``. None if no member
+def read_from_cluster(run: Run, *directories: str) -> KeyReading | None:
+    """Those of all applications, and those below ``directories``. None if no member
     answers: without a quorum, none knows whether its keys are the newest."""
     namespaces = "\n".join(prefixes_of(run, "patroni"))
-    of_kubernetes = [
+    kubernetes_prefixes = [
         f"{prefix}{rest}"
         for prefix in prefixes_of(run, "kubernetes")
-        for rest in OF_KUBERNETES
+        for rest in KUBERNETES_KEYS
     ]
-    return _read(run, FIND_SCOPES + READ, namespaces, *of_kubernetes, *folders)
-
-
-def below(run: Run, folders: Iterable[str]) -> Reading | None:
-    """Only the keys below these folders, as with ``in_cluster``."""
-    return _read(run, READ, *folders)
-
-
-def _read(run: Run, script: str, *words: str) -> Reading | None:
-    return ask_any(run, lambda host: parse(run_client(host, script, *words)))
-
-
-def ask_any(run: Run, ask: Callable[[Host], T]) -> T | None:
-    """The first answer of any member."""
-    with suppress(OpsError):  # whoever changes something finds that out again
-        answers = run.fleet.try_all(
-            ask, enough=lambda result: not isinstance(result, BaseException)
-        )
-        return next(iter(answers.values()), None)
-    return None
-
-
-def parse(report: str) -> Reading:
-    answers = [parse_object(text) for (text,) in Report(report).of_kind("keys")]
-    keys = [parse_key_value(one) for answer in answers for one in answer.get("kvs", ())]
-    revisions = (answer.get("header", {}).get("revision", 0) for answer in answers)
-    return Reading(
-        {name_of(key.key): key for key in keys}, int(max(revisions, default=0))
+    return _read(
+        run, FIND_SCOPES + READ_PREFIXES, namespaces, *kubernetes_prefixes, *directories
     )
 
 
-def in_snapshot(path: Path) -> KeysByName:
-    last = {change.key: change for change in read_changes(path, DESCRIBES.search)}
-    return {name_of(key): change for key, change in last.items() if change.version}
+def read_prefixes(run: Run, directories: Iterable[str]) -> KeyReading | None:
+    """Only the keys below these folders, as with ``read_from_cluster``."""
+    return _read(run, READ_PREFIXES, *directories)
 
 
-def name_of(key: bytes) -> str:
+def _read(run: Run, script: str, *args: str) -> KeyReading | None:
+    return query_any_member(run, lambda host: parse(run_client(host, script, *args)))
+
+
+def query_any_member(run: Run, query: Callable[[Host], T]) -> T | None:
+    """The first answer of any member."""
+    with suppress(OpsError):  # whoever changes something finds that out again
+        responses = run.fleet.try_all(
+            query, stop_when=lambda result: not isinstance(result, BaseException)
+        )
+        return next(iter(responses.values()), None)
+    return None
+
+
+def parse(report: str) -> KeyReading:
+    responses = [parse_object(text) for (text,) in Report(report).of_kind("keys")]
+    keys = [
+        parse_key_value(item)
+        for response in responses
+        for item in response.get("kvs", ())
+    ]
+    revisions = (
+        response.get("header", {}).get("revision", 0) for response in responses
+    )
+    return KeyReading(
+        {decode_key(key.key): key for key in keys}, int(max(revisions, default=0))
+    )
+
+
+def read_from_snapshot(path: Path) -> KeysByName:
+    last = {
+        change.key: change for change in read_changes(path, STATE_KEY_PATTERN.search)
+    }
+    return {decode_key(key): change for key, change in last.items() if change.version}
+
+
+def decode_key(key: bytes) -> str:
     return key.decode(errors="replace")
 
 
 def prefixes_of(run: Run, program: str) -> list[str]:
     """How its keys usually begin, and how client.add was told that they do."""
-    usual = application.PROGRAMS[program].prefix
+    default_prefix = application.PROGRAMS[program].prefix
     recorded = [
         client.prefix
         for client in application.read_all(run.keystore)
         if client.program == program
     ]
-    return list(dict.fromkeys([usual, *recorded]))
+    return list(dict.fromkeys([default_prefix, *recorded]))

@@ -8,34 +8,34 @@ from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import (
-    NeedsCare,
+    NeedsAttention,
     OpsError,
     UsageError,
 )
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.formats.etcd.releases import too_new
+from etcdops.formats.etcd.releases import unsupported_release_reason
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
-from etcdops.recovery.repository.expire import expire, retention_here
+from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.recovery.repository.store_health import unchosen
+from etcdops.recovery.repository.store_health import unchosen_reason
 from etcdops.recovery.repository.timeline_switch import (
     choose_timeline,
     require_chosen,
     send_records,
 )
 from etcdops.recovery.snapshots.create import require_one_cluster
-from etcdops.recovery.snapshots.record_metrics import exporting, record
+from etcdops.recovery.snapshots.record_metrics import exporting_members, record
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.save import StoreAttempt, save
 
 
-class NotStored(NeedsCare):
+class NotStored(NeedsAttention):
     """The backup is complete, but only on the control machine."""
 
 
@@ -59,10 +59,10 @@ def backup(
     Raises:
         NotStored: The store failed, and the backup was saved locally.
     """
-    copy = _new_file(run, file) if file else None
-    began = time.monotonic()
-    run.announce_look()
-    views = ask_members(run, also=rollback.PROBES)
+    copy = _resolve_output_path(run, file) if file else None
+    started = time.monotonic()
+    run.announce_inspection()
+    views = query_members(run, also=rollback.PROBES)
     require_one_cluster(views)
     id_ = quorum_and_leader.cluster_id_of(views)
     attempt = StoreAttempt(is_required=not (copy or for_repair))
@@ -82,21 +82,21 @@ def backup(
         if attempt.error:
             assert local
             document = {"file": str(local), "store": "", "stored": False, "pruned": []}
-            _report(run, views, manifest, document, f"saved as {local}", began)
-            raise _not_stored(attempt.error, local)
+            _report(run, views, manifest, document, f"saved as {local}", started)
+            raise _not_stored_error(attempt.error, local)
         try:
             if new_timeline:
                 choose_timeline(repository, manifest.cluster_id)
             if new_store:
                 repository.forget_window()
-            _finish(repository, views, manifest, copy, began)
+            _finish(repository, views, manifest, copy, started)
         except OpsError as error:
             if not for_repair:
                 raise
             run.ui.warn(f"{error}; the repair continues, because its backup is stored")
 
 
-def _not_stored(error: OpsError, local: Path) -> NotStored:
+def _not_stored_error(error: OpsError, local: Path) -> NotStored:
     cause = str(error).removeprefix("no backup was made: ")
     retry = "when the store works again: `inv backup`"
     return NotStored(
@@ -110,7 +110,7 @@ def _finish(
     views: Views,
     manifest: Manifest,
     copy: Path | None,
-    began: float,
+    started: float,
 ) -> None:
     """Delete expired backups, and report the new one, which is stored."""
     run = repository.run
@@ -120,7 +120,7 @@ def _finish(
     deleted: list[str] = []
     prune_error = None
     if not catalog.history.accepts(manifest.cluster_id):
-        reason = running_restore(views) or unchosen(catalog, repository.id_)
+        reason = running_restore(views) or unchosen_reason(catalog, repository.id_)
         run.ui.warn(
             f"this backup does not become the latest, because nobody has chosen"
             f" its timeline; {reason.hint}"
@@ -131,25 +131,25 @@ def _finish(
         )
     else:
         try:
-            retention = retention_here(run.config, health, run.config.backup.keep)
+            retention = effective_retention(run.config, health, run.config.backup.keep)
             for name in expire(repository, retention, manifest.name):
                 # one by one, to report what was deleted before an error
                 deleted.append(name)
                 run.ui.line(f"{name} deleted, as backup.keep says")
         except OpsError as error:
             prune_error = error
-    record(run, "backup", manifest.taken, names=exporting(views))
+    record(run, "backup", manifest.taken, names=exporting_members(views))
     if catalog.history.chosen == [manifest.cluster_id]:
-        record_recovery_point(run, manifest.taken, exporting(views))
+        record_recovery_point(run, manifest.taken, exporting_members(views))
     store = repository.store.where
     document = {"store": store, "stored": True, "pruned": deleted}
     where = f"{store} and {copy}" if copy else store
-    _report(run, views, manifest, document, f"stored in {where}", began)
+    _report(run, views, manifest, document, f"stored in {where}", started)
     keys = catalog.listing.keys
-    if keys.misfit and manifest.name in keys.for_other_keys:
+    if keys.mismatch and manifest.name in keys.undecryptable_backups:
         raise OpsError(
             "the backup is stored, but backup.age.identity cannot read it",
-            hint=keys.misfit.hint,
+            hint=keys.mismatch.hint,
         )
     if prune_error:
         raise OpsError(
@@ -164,10 +164,10 @@ def _report(
     manifest: Manifest,
     document: Mapping[str, object],
     outcome: str,
-    began: float,
+    started: float,
 ) -> None:
-    seconds = time.monotonic() - began
-    if reason := too_new(manifest.etcd_version):
+    seconds = time.monotonic() - started
+    if reason := unsupported_release_reason(manifest.etcd_version):
         run.ui.warn(reason.text)
     for failure in views.errors.values():
         run.ui.warn(f"{failure} (the backup is complete without this member)")
@@ -178,7 +178,7 @@ def _report(
     )
 
 
-def _new_file(run: Run, name: str) -> Path:
+def _resolve_output_path(run: Run, name: str) -> Path:
     """The path of a file to write, in a folder if ``name`` is one; ``UsageError`` if it
     exists, or has no folder."""
     if "://" in name:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from etcdops.errors import HostsFailed, OpsError, raise_local
+from etcdops.errors import HostsFailed, OpsError, raise_local_error
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.repository.last_seen import (
     LastBackup,
@@ -34,7 +34,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                 try:
                     path, _ = backups_on_hosts.copy(run, name, manifest, work)
                 except HostsFailed as error:
-                    raise_local(error.reasons)
+                    raise_local_error(error.reasons)
                     failed += error.reasons
                     continue
                 added = {

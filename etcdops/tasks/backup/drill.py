@@ -9,14 +9,14 @@ from typing import Any
 
 from etcdops.errors import Unhealthy
 from etcdops.formats.etcd.releases import (
-    NEWEST,
+    LATEST_PATCHES,
     SUPPORTED_MINORS,
     is_newer_minor,
     minor,
-    too_new,
+    unsupported_release_reason,
 )
-from etcdops.host_results import Answers
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.host_results import HostResults
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import etcd_replayer
 from etcdops.recovery.snapshots.record_metrics import record
 from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
@@ -24,23 +24,23 @@ from etcdops.recovery.store.archive.segments import RELEASE
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
 
-def drill(sites: Sites, snapshot: Snapshot, keys: int) -> dict[str, Any]:
+def drill(locator: EtcdLocator, snapshot: Snapshot, keys: int) -> dict[str, Any]:
     """Restore the snapshot, which has so many ``keys``, and compare it. Returns the
     findings for --json; ``OpsError`` if anything differs."""
-    run = sites.run
+    run = locator.run
     manifest = snapshot.manifest
     run.ui.step("Restore it into a temporary etcd")
     configured = run.config.cluster.version if run.has_config else ""
     release = release_for(snapshot, configured)
-    with etcd_replayer(sites, snapshot, release) as etcd:
+    with etcd_replayer(locator, snapshot, release) as etcd:
         restored = MemberData(etcd.revision, keys, etcd.hash(), etcd.compacted)
-    where = sites.find(release).machine
-    by_place = Answers({where: _counted_as(restored, manifest)})
-    is_same = check_restored_data(by_place, manifest, snapshot.info.revision)
+    where = locator.find(release).machine
+    by_machine = HostResults({where: _normalize_compact_revision(restored, manifest)})
+    is_same = check_restored_data(by_machine, manifest, snapshot.info.revision)
     result = {
         "on": where,
         "revision": restored.revision,
@@ -54,7 +54,7 @@ def drill(sites: Sites, snapshot: Snapshot, keys: int) -> dict[str, Any]:
         result["hash_as_in_cluster"] = _check_cluster(run, restored, manifest)
         if manifest.cluster == run.config.cluster.name:
             record(run, "drill", datetime.now(UTC))
-    if reason := too_new(release):
+    if reason := unsupported_release_reason(release):
         run.ui.warn(reason.text)
     return result
 
@@ -66,11 +66,13 @@ def release_for(snapshot: Snapshot, configured: str) -> str:
     if snapshot.manifest and RELEASE.fullmatch(version):
         return version
     if version and (not configured or is_newer_minor(version, configured)):
-        return NEWEST.get(minor(version), version)
-    return configured or NEWEST[SUPPORTED_MINORS[-1]]
+        return LATEST_PATCHES.get(minor(version), version)
+    return configured or LATEST_PATCHES[SUPPORTED_MINORS[-1]]
 
 
-def _counted_as(data: MemberData, other: Manifest | MemberData | None) -> MemberData:
+def _normalize_compact_revision(
+    data: MemberData, other: Manifest | MemberData | None
+) -> MemberData:
     """Before the first compaction, the metrics say 0 where a HashKV says -1."""
     if other and other.compact_revision == -1 and data.compact_revision == 0:
         return replace(data, compact_revision=-1)
@@ -82,17 +84,20 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
     it cannot be compared."""
     names = [
         name
-        for name, view in ask_members(run).items()
+        for name, view in query_members(run).items()
         if view.healthy and view.status
         if f"{view.status.cluster_id:x}" == manifest.cluster_id
     ]
-    answers = run.fleet.try_all(
-        lambda host: compare_data.ask(host, manifest.revision, manifest.size), names[:1]
+    results = run.fleet.try_all(
+        lambda host: compare_data.query_member_data(
+            host, manifest.revision, manifest.size
+        ),
+        names[:1],
     )
-    for error in answers.errors.values():
+    for error in results.errors.values():
         run.ui.warn(f"the test restore is not compared with the cluster: {error}")
-    for name, live in answers.items():
-        compacted = _counted_as(restored, live).compact_revision
+    for name, live in results.items():
+        compacted = _normalize_compact_revision(restored, live).compact_revision
         if None in (live.hash, restored.hash) or live.compact_revision != compacted:
             return False
         if live.hash != restored.hash:
@@ -104,4 +109,4 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
                     " `inv check-data`"
                 ),
             )
-    return bool(answers)
+    return bool(results)

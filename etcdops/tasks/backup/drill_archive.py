@@ -14,8 +14,8 @@ from etcdops.recovery.replay.etcd_replayer import EtcdReplayer
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.scrub import check_files
-from etcdops.recovery.repository.store_health import REPAIR
-from etcdops.recovery.repository.unreadable_files import bases_for_present_key
+from etcdops.recovery.repository.store_health import REPAIR_HINT
+from etcdops.recovery.repository.unreadable_files import bases_for_current_key
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.archive.file_names import STOP, ranges_of
@@ -37,9 +37,9 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     damaged = check_files(backups.repository, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
     # Status names the backups for an earlier key. Only the present key is tested.
-    bases = bases_for_present_key(executor.catalog, timeline.id)
-    until_it = [base for base in bases if base.taken <= manifest.taken]
-    ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]
+    bases = bases_for_current_key(executor.catalog, timeline.id)
+    eligible_bases = [base for base in bases if base.taken <= manifest.taken]
+    ranges = [wal for wal in ranges_of(segments, eligible_bases) if wal.bases]
     if not ranges:
         return None
     *earlier, later = ranges[-1].bases[-2:]
@@ -50,23 +50,23 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
         replay = PlanReplay(executor, plan, second)
 
         def work(wal: WalReplay[EtcdReplayer]) -> None:
-            replay.go_to_end(wal)
+            replay.advance_to_end(wal)
             result["from"] = wal.origin
             if second and wal.compare(second):
                 result["same_keys_as"] = later.name
 
-        replay.by_etcd(work)
+        replay.replay_with_etcd(work)
 
-    def to_end(plan: Plan) -> None:
+    def replay_to_end(plan: Plan) -> None:
         replay = PlanReplay(executor, plan)
 
         def work(wal: WalReplay[EtcdReplayer]) -> int:
-            replay.go_to_end(wal)
+            replay.advance_to_end(wal)
             replay.confirm(wal)
             return wal.revision
 
         if plan.replays:
-            result["revision"] = replay.by_etcd(work)
+            result["revision"] = replay.replay_with_etcd(work)
 
     only_later = replace(timeline, backups=[later])
     if earlier:
@@ -74,15 +74,15 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
         target = AtPoint(replace(timeline, backups=earlier), point)
         with executor.attempt():
             compare(executor.plan(target))
-        _refuse_detour(executor)
-    if until_it == bases:
+        _refuse_skipped_files(executor)
+    if eligible_bases == bases:
         with executor.attempt():
-            to_end(executor.plan(Latest(timeline.id)))
-        _refuse_detour(executor)
+            replay_to_end(executor.plan(Latest(timeline.id)))
+        _refuse_skipped_files(executor)
     return result
 
 
-def _refuse_detour(executor: Executor) -> None:
+def _refuse_skipped_files(executor: Executor) -> None:
     """A restore goes on without a file that it cannot read. A test restore must not."""
     if executor.damage.reasons and executor.no_access:
         raise executor.no_access
@@ -91,4 +91,6 @@ def _refuse_detour(executor: Executor) -> None:
 
 def _refuse_damage(reasons: list[str]) -> None:
     if reasons:
-        raise Refused("; ".join(reasons[:3]), hint=REPAIR, kind="stored-log-broken")
+        raise Refused(
+            "; ".join(reasons[:3]), hint=REPAIR_HINT, kind="stored-log-broken"
+        )

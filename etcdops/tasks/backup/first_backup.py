@@ -7,7 +7,7 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.hosts.backup_units import longest_run
+from etcdops.remote.hosts.backup_units import backup_timeout
 from etcdops.remote.hosts.facts import Facts, views_of
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
@@ -30,19 +30,23 @@ def first_backup(run: Run, facts: Facts) -> Step:
     if not id_:
         run.ui.warn("there is no quorum, so no backup can be made now; `inv status`")
     names = list(serving) if id_ and not _backup_on_hosts(run, id_) else []
-    return Step.on(names, CHANGE, lambda: _make(run, names, id_))
+    return Step.on(names, CHANGE, lambda: _take_first_backup(run, names, id_))
 
 
-def _make(run: Run, names: list[str], id_: str) -> None:
+def _take_first_backup(run: Run, names: list[str], id_: str) -> None:
     run.ui.step("Make the first backup")
-    limit = longest_run(run.config) + run.timeout
-    said = run.fleet.all(lambda host: host.run(START, timeout=limit).stdout, names)
+    timeout = backup_timeout(run.config) + run.timeout
+    failures = run.fleet.all(
+        lambda host: host.run(START, timeout=timeout).stdout, names
+    )
     backup = _backup_on_hosts(run, id_)
     if not backup:
-        reasons = [f"{name}: {why.strip()}" for name, why in said.items() if why]
-        why = "; ".join(reasons) or "no member has made it"
+        reasons = [
+            f"{name}: {reason.strip()}" for name, reason in failures.items() if reason
+        ]
+        reason = "; ".join(reasons) or "no member has made it"
         raise OpsError(
-            f"backups are scheduled, but the first one has failed: {why}",
+            f"backups are scheduled, but the first one has failed: {reason}",
             hint=(
                 "for the cause, on that host: `journalctl -u etcdops-backup`; then"
                 " `inv snapshot.schedule`"

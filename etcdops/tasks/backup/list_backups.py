@@ -11,20 +11,23 @@ from etcdops.output.markup import plain_document
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.plan.planner import MISSING, describe
+from etcdops.recovery.plan.planner import MISSING_STORE_HINT, describe_timeline
 from etcdops.recovery.plan.recovery_window import (
-    describe_begin,
+    describe_earliest_time,
     describe_window,
-    how_far_back,
+    earliest_restore_time,
     stored_window,
     window_document,
 )
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
+from etcdops.recovery.repository.unreadable_files import (
+    describe_cold_file,
+    undecryptable_backups,
+)
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import describe_age
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.time_args import show
 
@@ -37,10 +40,12 @@ def list_(run: Run) -> None:
         catalog = repository.catalog()
         damage = repository.damage(catalog)
     manifests = catalog.listing.backups
-    cold = [describe_cold(path, store.archived) for path in store.archived]
-    for what in (*store.damaged, *for_other_keys(catalog).values(), *cold):
-        run.ui.warn(what)
-    own_names = {one.name for timeline in catalog.followed for one in timeline.backups}
+    cold = [describe_cold_file(path, store.archived) for path in store.archived]
+    for warning in (*store.damaged, *undecryptable_backups(catalog).values(), *cold):
+        run.ui.warn(warning)
+    own_names = {
+        backup.name for timeline in catalog.followed for backup in timeline.backups
+    }
     window = stored_window(catalog, damage)
     backups = [
         {
@@ -56,7 +61,7 @@ def list_(run: Run) -> None:
             run.ui.result(line)
         if window or run.config.backup.continuous:
             run.ui.result(describe_window(window))
-    back_to = _back_to(run, catalog, damage)
+    back_to = _earliest_restore_time(run, catalog, damage)
     document = {
         "store": store.where,
         "backups": backups,
@@ -68,21 +73,23 @@ def list_(run: Run) -> None:
         ],
     }
 
-    def show_begin() -> None:
+    def show_earliest_time() -> None:
         if not window:
-            run.ui.line(describe_begin(back_to))
+            run.ui.line(describe_earliest_time(back_to))
 
-    run.emit(plain_document(document), show_begin)
+    run.emit(plain_document(document), show_earliest_time)
 
 
-def _back_to(run: Run, catalog: Catalog, damage: Damage) -> datetime | None:
+def _earliest_restore_time(
+    run: Run, catalog: Catalog, damage: Damage
+) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
     try:
-        views = ask_members(run, queries="status", also=(SCHEDULE, WALS))
+        views = query_members(run, queries="status", also=(SCHEDULE, WALS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
     catalog = with_hosts(catalog, views, [], known_loss(run.config), run.now())
-    return how_far_back(catalog, views, damage)
+    return earliest_restore_time(catalog, views, damage)
 
 
 def _show(
@@ -93,8 +100,8 @@ def _show(
 ) -> None:
     manifests = catalog.listing.backups
     if not manifests:
-        why = f", because the folder does not exist; {MISSING}"
-        missing = why if catalog.listing.is_missing else ""
+        explanation = f", because the folder does not exist; {MISSING_STORE_HINT}"
+        missing = explanation if catalog.listing.is_missing else ""
         run.ui.result(f"{catalog.listing.where}: no backup{missing}")
         return
     columns = [
@@ -152,4 +159,4 @@ def describe_timelines(catalog: Catalog) -> Iterator[str]:
                 f"; a {fork.cause} began it at {show(fork.began)}, from revision"
                 f" {fork.fork_revision} of {fork.parent}"
             )
-        yield f"timeline {describe(catalog.timeline(id_))}: {state}"
+        yield f"timeline {describe_timeline(catalog.timeline(id_))}: {state}"

@@ -10,14 +10,14 @@ from pathlib import Path
 from etcdops import atomic_file
 from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.data_dir.source import typed_path
+from etcdops.recovery.data_dir.source import parse_path_argument
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import temporary_folder
+from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 
 
 def new_snapshot_path(to: str) -> Path:
     """``UsageError`` if the file exists, or has no folder."""
-    target = typed_path(to, "--to")
+    target = parse_path_argument(to, "--to")
     if os.path.lexists(target):
         raise UsageError(f"{target} exists already", hint="name a new file with --to")
     if to == "-" or to.endswith("/"):
@@ -28,14 +28,14 @@ def new_snapshot_path(to: str) -> Path:
 
 
 def write_copy(snapshot: Snapshot, target: Path) -> None:
-    with temporary_folder(target.parent) as work:
+    with temporary_dir(target.parent) as work:
         copy = work / target.name
         with atomic_file.file_errors(target):
             shutil.copyfile(snapshot.path, copy)
-        put_in_place(copy, target, raw=snapshot.info.raw)
+        verify_and_move(copy, target, raw=snapshot.info.raw)
 
 
-def put_in_place(path: Path, target: Path, *, raw: bool = False) -> None:
+def verify_and_move(path: Path, target: Path, *, raw: bool = False) -> None:
     """Verify the snapshot in ``path``, and rename it. ``raw``: it has no SHA-256."""
     verify_snapshot(path, raw=raw)
     atomic_file.make_private(path)

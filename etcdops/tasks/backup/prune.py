@@ -6,10 +6,10 @@ from __future__ import annotations
 from etcdops.config.settings import KeepSection
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.repository.expire import expire, retention_here
+from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.retention import Retention
-from etcdops.recovery.store.manifest import Manifest, describe_other
+from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
 from etcdops.remote.runs.run import Run
 
 
@@ -26,26 +26,26 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
     with open_repository(run, id_) as repository:
         health = repository.health()
         catalog = health.catalog
-        retention = retention_here(run.config, health, rule, bool(keep))
+        retention = effective_retention(run.config, health, rule, bool(keep))
         deleted = []
         for name in expire(repository, retention):
             deleted.append(name)
             run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
-    for what in repository.store.damaged:
-        run.ui.warn(f"{what}; not deleted")
+    for problem in repository.store.damaged:
+        run.ui.warn(f"{problem}; not deleted")
     for backup in catalog.listing.backups:
         is_ours = (backup.cluster, backup.purpose) == (catalog.cluster, "backup")
         if is_ours and backup.name not in deleted:
             run.ui.result(
-                f"{backup.name}  kept: {_why_kept(backup, catalog, retention)}"
+                f"{backup.name}  kept: {_keep_reason(backup, catalog, retention)}"
             )
     if not deleted:
         run.ui.result("nothing to do")
 
 
-def _why_kept(backup: Manifest, catalog: Catalog, retention: Retention) -> str:
+def _keep_reason(backup: Manifest, catalog: Catalog, retention: Retention) -> str:
     if backup.cluster_id not in catalog.timelines or not catalog.history.is_ours:
-        return describe_other(backup)
-    if retention.doubt or backup in retention.expired_backups:
+        return describe_other_cluster(backup)
+    if retention.blocker or backup in retention.expired_backups:
         return "it is not certain that a restore can do without it"
     return retention.kept.get(backup.name, "it is not on the chosen timeline")

@@ -11,60 +11,66 @@ from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
 from etcdops.recovery.data_dir.files import member_directory
-from etcdops.recovery.data_dir.rebuild import Rebuilt, rebuild
+from etcdops.recovery.data_dir.rebuild import RebuildResult, rebuild
 from etcdops.recovery.data_dir.repeat_restore import restore_again
-from etcdops.recovery.data_dir.salvage import Salvaged, salvage
+from etcdops.recovery.data_dir.salvage import SalvageResult, salvage
 from etcdops.recovery.data_dir.source import (
-    FolderFlags,
-    FolderSource,
+    DataDirFlags,
+    DataDirSource,
     open_source,
-    typed_path,
+    parse_path_argument,
 )
-from etcdops.recovery.data_dir.wal_scan import FolderWal
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, ReplaySite
 from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import temporary_folder
+from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.output_file import new_snapshot_path, put_in_place
+from etcdops.tasks.backup.output_file import new_snapshot_path, verify_and_move
 
-KEEP_DATA = "keep the data directory until you have checked the restored cluster"
+KEEP_DATA_HINT = "keep the data directory until you have checked the restored cluster"
 
 
 def rebuild_snapshot(
     run: Run,
-    flags: FolderFlags,
+    flags: DataDirFlags,
     to: str,
     revision: str | None,
     *,
     allow_damage: bool = False,
 ) -> None:
     target = new_snapshot_path(to)
-    _check_target(target, typed_path(flags.data, "--data"))
-    wanted = _parse_revision(revision)
-    if wanted and allow_damage:
+    _check_target(target, parse_path_argument(flags.data, "--data"))
+    target_revision = _parse_revision(revision)
+    if target_revision and allow_damage:
         raise UsageError(
             "--allow-damage cannot stop at a revision",
             hint="omit --revision for a best-effort snapshot of the latest state",
         )
     # on the disk of the result, because $TMPDIR may be small
-    with temporary_folder(target.parent) as work:
+    with temporary_dir(target.parent) as work:
         with open_source(run, flags, work) as source:
-            result = _best_effort(source) if allow_damage else rebuild(source, wanted)
+            result = (
+                _best_effort(source)
+                if allow_damage
+                else rebuild(source, target_revision)
+            )
         saved = result.saved
-        site = source.sites.find(saved.release)
-        is_raised = bool(wanted) or _may_have_gone_back(result, source.wal)
-        put_in_place(_raise_revision(site, saved) if is_raised else saved.path, target)
-        tool = source.sites.restore_tool(site)
+        site = source.locator.find(saved.release)
+        is_bumped = bool(target_revision) or _may_be_behind_clients(result, source.wal)
+        verify_and_move(
+            _bump_revision(site, saved) if is_bumped else saved.path, target
+        )
+        tool = source.locator.restore_tool(site)
     ui = run.ui
-    if isinstance(result, Salvaged):
+    if isinstance(result, SalvageResult):
         _show_salvaged(ui, to, result)
     else:
-        _show_rebuilt(ui, to, result, source.wal, wanted)
-    if len(source.wal.members) > 1 and not wanted:
+        _show_rebuilt(ui, to, result, source.wal, target_revision)
+    if len(source.wal.members) > 1 and not target_revision:
         ui.warn("the cluster had other members, and these may have later writes")
     _show_alarms(ui, target)
-    if is_raised:
+    if is_bumped:
         ui.result(
             f"the file's revision is raised to {saved.info.revision + BUMP} and its"
             " history is marked as compacted, so that clients read everything again"
@@ -94,12 +100,12 @@ def _parse_revision(text: str | None) -> int | None:
     return int(text) if text else None
 
 
-def _best_effort(source: FolderSource) -> Rebuilt | Salvaged:
+def _best_effort(source: DataDirSource) -> RebuildResult | SalvageResult:
     """Prefer an exact replay, unless it omits writes that are still readable."""
     try:
         result = rebuild(source, None)
     except Refused as refusal:
-        source.sites.run.ui.warn(refusal.message)
+        source.locator.run.ui.warn(refusal.message)
         return salvage(source, None if refusal.kind == "data-differs" else source.base)
     if not _omits_readable_writes(result, source.wal):
         return result
@@ -109,34 +115,36 @@ def _best_effort(source: FolderSource) -> Rebuilt | Salvaged:
     return salvage(source, source.base if result.findings else earlier)
 
 
-def _omits_readable_writes(result: Rebuilt, wal: FolderWal) -> bool:
+def _omits_readable_writes(result: RebuildResult, wal: ScannedWal) -> bool:
     saved = result.saved
     is_behind_database = result.comparison.reached > saved.info.revision
     return is_behind_database or saved.last_entry < wal.last or bool(result.findings)
 
 
-def _may_have_gone_back(result: Rebuilt | Salvaged, wal: FolderWal) -> bool:
+def _may_be_behind_clients(
+    result: RebuildResult | SalvageResult, wal: ScannedWal
+) -> bool:
     """Return whether a client may have seen something that the result does not have."""
-    if isinstance(result, Salvaged):
+    if isinstance(result, SalvageResult):
         return True
     return bool(result.doubts or _lost_writes(result, wal)) or len(wal.members) > 1
 
 
-def _raise_revision(site: Site, saved: SavedData) -> Path:
+def _bump_revision(site: ReplaySite, saved: SavedData) -> Path:
     """Return a copy with a bumped revision. k3s, RKE2 and Talos restore without one."""
     info = saved.info
     expected = info.revision + BUMP
     snapshot = Snapshot("the result", saved.path, info, None)
-    raised = restore_again(site, snapshot, "raised.db", expected - info.stored_revision)
-    if (raised.info.revision, raised.info.compact_revision) != (expected, expected):
+    bumped = restore_again(site, snapshot, "raised.db", expected - info.stored_revision)
+    if (bumped.info.revision, bumped.info.compact_revision) != (expected, expected):
         raise EtcdFailed(
-            f"{site}: raised the revision to {raised.info.revision}, not {expected}",
+            f"{site}: raised the revision to {bumped.info.revision}, not {expected}",
             hint="pass a different release as --etcd",
         )
-    return raised.path
+    return bumped.path
 
 
-def _show_salvaged(ui: Reporter, to: str, result: Salvaged) -> None:
+def _show_salvaged(ui: Reporter, to: str, result: SalvageResult) -> None:
     saved = result.saved
     ui.result(
         f"{to}: revision {saved.info.revision}, {count(saved.keys, 'key')}, from the"
@@ -144,14 +152,18 @@ def _show_salvaged(ui: Reporter, to: str, result: Salvaged) -> None:
     )
     ui.warn(
         "the result is incomplete: it combines what could be read, and the cluster may"
-        f" never have been in exactly this state; {KEEP_DATA}"
+        f" never have been in exactly this state; {KEEP_DATA_HINT}"
     )
     for loss in result.losses:
         ui.warn(loss)
 
 
 def _show_rebuilt(
-    ui: Reporter, to: str, result: Rebuilt, wal: FolderWal, wanted: int | None
+    ui: Reporter,
+    to: str,
+    result: RebuildResult,
+    wal: ScannedWal,
+    target_revision: int | None,
 ) -> None:
     saved = result.saved
     label = " (unconfirmed)" if result.doubts else ""
@@ -161,8 +173,10 @@ def _show_rebuilt(
     )
     _show_confirmation(ui, result)
     _show_uncommitted(ui, result, wal)
-    if wanted:
-        ui.result(f"all writes after revision {wanted} are omitted, as requested")
+    if target_revision:
+        ui.result(
+            f"all writes after revision {target_revision} are omitted, as requested"
+        )
         return
     if lost := _lost_writes(result, wal):
         ui.warn(lost)
@@ -175,7 +189,7 @@ def _show_rebuilt(
         )
 
 
-def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
+def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
     comparison = result.comparison
     if result.disagreement:
         ui.warn(result.disagreement)
@@ -186,10 +200,12 @@ def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
             f" {comparison.first_different}"
         )
     if result.doubts:
-        ui.warn(f"the result is unconfirmed: {'; '.join(result.doubts)}; {KEEP_DATA}")
-    elif result.same_from:
+        ui.warn(
+            f"the result is unconfirmed: {'; '.join(result.doubts)}; {KEEP_DATA_HINT}"
+        )
+    elif result.confirming_start:
         ui.result(
-            f"confirmed: {result.same_from} leads to the same keys, leases, users and"
+            f"confirmed: {result.confirming_start} leads to the same keys, leases, users and"
             " roles"
         )
     elif comparison.equal:
@@ -203,7 +219,7 @@ def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
         )
 
 
-def _show_uncommitted(ui: Reporter, result: Rebuilt, wal: FolderWal) -> None:
+def _show_uncommitted(ui: Reporter, result: RebuildResult, wal: ScannedWal) -> None:
     revision = result.saved.info.revision
     if revision == result.committed:
         return
@@ -217,11 +233,11 @@ def _show_uncommitted(ui: Reporter, result: Rebuilt, wal: FolderWal) -> None:
     ui.warn(f"{text}; --revision={result.committed} leaves them out")
 
 
-def _lost_writes(result: Rebuilt, wal: FolderWal) -> str:
+def _lost_writes(result: RebuildResult, wal: ScannedWal) -> str:
     """Describe the writes that may be missing after the result, or return ''."""
     revision = result.saved.info.revision
     reached = result.comparison.reached
-    trouble = wal.trouble_after(result.saved.last_entry)
+    trouble = wal.problem_after(result.saved.last_entry)
     if reached > revision:
         return (
             f"the writes of revisions {revision + 1} to at least {reached} are lost:"

@@ -16,13 +16,13 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.recovery.repository.new_backup import add_backup, take_snapshot
-from etcdops.recovery.repository.repository import RESCUES, Repository, add_locally
+from etcdops.recovery.repository.repository import RESCUE_DIR, Repository, add_locally
 from etcdops.recovery.store import workspace
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import part_of
+from etcdops.recovery.store.store import part_path
 from etcdops.remote.runs.run import Run
 
-WITHOUT_STORE = "to back up without the store: `inv backup FILE`"
+WITHOUT_STORE_HINT = "to back up without the store: `inv backup FILE`"
 
 
 @dataclass
@@ -40,7 +40,7 @@ class StoreAttempt:
         except OpsError as error:
             self.error = error
             if self.is_required:
-                error.hint = "; ".join(filter(None, [error.hint, WITHOUT_STORE]))
+                error.hint = "; ".join(filter(None, [error.hint, WITHOUT_STORE_HINT]))
                 raise
 
 
@@ -53,7 +53,7 @@ def save(
         Its manifest, and its local path if the store did not get it.
     """
     run = repository.run
-    rescues = run.config.resolve(RESCUES)
+    rescues = run.config.resolve(RESCUE_DIR)
     where = str(copy or rescues) if attempt.error else repository.store.where
     with ExitStack() as stack:
         if attempt.is_required:
@@ -82,8 +82,8 @@ def _fallback_workspace(
     """Return a workspace that does not depend on the store's disk."""
     if attempt.error and not (config.backup.s3 or config.backup.sftp):
         # backup.dir may be an empty mount point, which must stay empty.
-        return workspace.workspace(config.resolve(workspace.BESIDE_CONFIG))
-    return workspace.roomiest_workspace(config)
+        return workspace.workspace(config.resolve(workspace.PROJECT_WORK_DIR))
+    return workspace.workspace_with_fallback(config)
 
 
 def _download_copy(repository: Repository, stored: Manifest, target: Path) -> bool:
@@ -107,7 +107,7 @@ def _write_copy(run: Run, snapshot: Path, manifest: Manifest, target: Path) -> M
 
 def _write(content: Iterable[bytes], target: Path) -> None:
     """Write the user's copy completely or not at all."""
-    part = part_of(target)
+    part = part_path(target)
     with file_errors(target):
         part.unlink(missing_ok=True)  # left by a killed run
         try:

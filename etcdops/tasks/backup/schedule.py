@@ -15,28 +15,28 @@ from etcdops.config import edit_config
 from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config, NotifySection
 from etcdops.errors import Refused
-from etcdops.formats.etcd.credentials import PASSWORD
+from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.output import format_duration
-from etcdops.recovery.snapshots.create import warn_of_v2_keys
+from etcdops.recovery.snapshots.create import warn_about_v2_keys
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.cluster import host_timers
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.cluster.host_timers import HostTimer
 from etcdops.remote.hosts import backup_units, preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.local_units import Units, is_installed
+from etcdops.remote.runs.local_units import LocalUnits, is_installed
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, lines_of
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
 from etcdops.tasks.backup.first_backup import first_backup
 
 # An empty one, as /srv often is, must not be given to the user etcd either.
-FOLDERS_OF_THE_SYSTEM = re.compile(
+SYSTEM_DIRS = re.compile(
     "/(bin|boot|dev|etc|lib[0-9]*|proc|run|sbin|sys|tmp|usr)(/.*)?|/(home|media|mnt|opt|root|srv|var)|/var/[a-z]+"
 )
 
 # That of busybox has no --version, nor a way to read the URL from its input, as
 # notify.sh wants it.
-FIND_CALLER = "command -v curl || wget --version 2>/dev/null || :"
+FIND_HTTP_CLIENT = "command -v curl || wget --version 2>/dev/null || :"
 
 
 def schedule(run: Run, given: Mapping[str, object]) -> None:
@@ -52,28 +52,30 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     if edit:
         run = run.with_config(edit.config)
     facts = _read_hosts(run)
-    preflight.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
-    preflight.refuse(_folders_of_others(run, facts))
-    warn_of_v2_keys(run)
+    preflight.refuse_hosts(facts, lambda fact: _readiness_refusals(run.config, fact))
+    preflight.refuse(_foreign_dir_refusals(run, facts))
+    warn_about_v2_keys(run)
     steps = [_install(run, facts), first_backup(run, facts)]
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
         steps.insert(0, Step([line], edit.write))
-    carry_out(run, steps, effects=())
+    execute_plan(run, steps, effects=())
     if run.dry_run:
         return
     if run.config.notify.url:
-        callers = run.fleet.all(lambda host: host.run(FIND_CALLER))
-        if silent := [name for name, result in callers.items() if not result.stdout]:
+        http_clients = run.fleet.all(lambda host: host.run(FIND_HTTP_CLIENT))
+        if without_client := [
+            name for name, result in http_clients.items() if not result.stdout
+        ]:
             run.ui.warn(
-                f"{', '.join(silent)}: without curl or GNU wget, no backup made there"
+                f"{', '.join(without_client)}: without curl or GNU wget, no backup made there"
                 " can call notify.url"
             )
     settings = run.config.backup.schedule
     offset = backup_units.backup_offset(run.config)
     due = backup_units.next_due(settings.every, offset, run.now())
     run.ui.result(
-        f"{'done' if lines_of(steps) else 'nothing to do'}: a backup every"
+        f"{'done' if plan_lines(steps) else 'nothing to do'}: a backup every"
         f" {format_duration(settings.every)}, the next at {due:%Y-%m-%d %H:%M} UTC;"
         f" each host keeps its newest {settings.keep} in {settings.dir}"
     )
@@ -85,16 +87,16 @@ def update(run: Run, hosts: Sequence[str]) -> Step:
     A machine that cannot read notify.url leaves the script with the URL as it is.
     """
     facts = _read_hosts(run, hosts)
-    preflight.refuse(_folders_of_others(run, facts))
+    preflight.refuse(_foreign_dir_refusals(run, facts))
     if why_unreadable(run.config):
-        some = {"notify": NotifySection(command=":")}
-        other = run.with_config(run.config.model_copy(update=some))
-        return _install(other, facts, staying=backup_units.NOTIFICATIONS)
+        placeholder = {"notify": NotifySection(command=":")}
+        other = run.with_config(run.config.model_copy(update=placeholder))
+        return _install(other, facts, preserved=backup_units.NOTIFICATIONS)
     return _install(run, facts)
 
 
 def _install(
-    run: Run, facts: Mapping[str, HostFacts], staying: Sequence[str] = ()
+    run: Run, facts: Mapping[str, HostFacts], preserved: Sequence[str] = ()
 ) -> Step:
     unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
     timers = {}
@@ -103,8 +105,8 @@ def _install(
         files = backup_units.resources(run.config, fact)
         timers[name] = HostTimer(
             fact,
-            [file for file in files if file.path not in staying],
-            runs=installed is not None and installed.timer_runs,
+            [file for file in files if file.path not in preserved],
+            runs=installed is not None and installed.is_timer_active,
             unwanted=[path for path in unwanted if path in fact.paths],
             writes_to=[run.config.backup.schedule.dir],
         )
@@ -129,20 +131,20 @@ def unschedule(run: Run) -> None:
         lines,
         lambda host: host.run(host_scripts.REMOVE_SCHEDULE, *installed[host.name]),
     )
-    carry_out(run, [step], effects=())
+    execute_plan(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
             "done: the hosts make no more backups, and keep the ones that they have"
             if step.lines
             else "nothing to do"
         )
-    if rest := what_goes_on(run.config):
-        run.ui.warn(rest)
+    if warning := remaining_writers_warning(run.config):
+        run.ui.warn(warning)
 
 
-def what_goes_on(config: Config) -> str:
+def remaining_writers_warning(config: Config) -> str:
     """What writes to the store without the timers of the hosts, and how to stop it."""
-    units = Units.of(config)
+    units = LocalUnits.of(config)
     if config.backup.continuous or is_installed(units.archiver):
         return (
             "the WAL archiver goes on where it runs; to stop it together with upkeep:"
@@ -159,15 +161,15 @@ def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostF
 
     ``Refused`` if one belongs to another cluster.
     """
-    folder = run.config.backup.schedule.dir
+    directory = run.config.backup.schedule.dir
     facts = run.fleet.all(
-        lambda host: read_facts(host, folder, also=(SCHEDULE,)), names
+        lambda host: read_facts(host, directory, also=(SCHEDULE,)), names
     )
     preflight.refuse_other_members(run.config, facts)
     return facts
 
 
-def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def _readiness_refusals(config: Config, facts: HostFacts) -> Iterator[Refused]:
     yield from preflight.host.nothing_to_start(config, facts)
     yield from preflight.host.missing_programs(facts)
     has_certificate = facts.runtime.in_container or paths.CLIENT in facts.paths
@@ -182,28 +184,31 @@ def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
             f"without TLS a backup needs the password of {config.auth.user}, and"
             " etcdops stores no password on a host",
             "instead, run the backup task from cron on the control machine, with the"
-            f" password in {PASSWORD}",
+            f" password in {PASSWORD_ENV_VAR}",
             kind="schedule-needs-password",
         )
 
 
-def _folders_of_others(run: Run, facts: Mapping[str, HostFacts]) -> Iterator[Refused]:
+def _foreign_dir_refusals(
+    run: Run, facts: Mapping[str, HostFacts]
+) -> Iterator[Refused]:
     """The folder for the backups is given to the user etcd and closed to others, so it
     must not have their files."""
-    folder = run.config.backup.schedule.dir
+    directory = run.config.backup.schedule.dir
     owners = {
-        name: fact.paths[folder].owner
+        name: fact.paths[directory].owner
         for name, fact in facts.items()
-        if folder in fact.paths and fact.paths[folder].owner != backup_units.owner(fact)
+        if directory in fact.paths
+        and fact.paths[directory].owner != backup_units.owner(fact)
     }
     find = 'find "$1" -mindepth 1 ! -name lost+found -print -quit'
-    files = run.fleet.all(lambda host: host.run(find, folder), list(owners))
-    for name, done in files.items():
-        content = done.stdout.strip()
-        if content or FOLDERS_OF_THE_SYSTEM.fullmatch(folder):
-            what = f" and has {content}" if content else ""
+    files = run.fleet.all(lambda host: host.run(find, directory), list(owners))
+    for name, result in files.items():
+        content = result.stdout.strip()
+        if content or SYSTEM_DIRS.fullmatch(directory):
+            detail = f" and has {content}" if content else ""
             yield facts[name].refused(
-                f"{folder} belongs to {owners[name]}{what}, and scheduled backups need"
+                f"{directory} belongs to {owners[name]}{detail}, and scheduled backups need"
                 " their own folder",
                 "set backup.schedule.dir in config.yaml to another one, such as"
                 " /var/backups/etcd",

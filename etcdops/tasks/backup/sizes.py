@@ -8,9 +8,9 @@ from itertools import islice
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import (
-    on_one_line,
     parse_key,
-    that_begins_with,
+    prefix_clause,
+    to_single_line,
     to_text,
 )
 from etcdops.formats.etcd_files.key_table import Usage, key_table
@@ -18,17 +18,17 @@ from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.kubernetes.object_names import (
     NO_KUBERNETES,
     has_objects,
-    place_in_any_cluster,
+    parse_any_object_key,
 )
 from etcdops.output import format_size
 from etcdops.output.json_stream import print_json
 from etcdops.recovery.execution.open_snapshot import open_snapshot
-from etcdops.recovery.snapshots.snapshot_ref import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.runs.run import Run
 
-ROWS = 20
+MAX_ROWS = 20
 # by what Kubernetes' objects can be counted, and the field of a ``Place`` that has it
-COUNTED_BY = {"namespace": "namespace", "kind": "resource"}
+GROUP_BY_FIELDS = {"namespace": "namespace", "kind": "resource"}
 
 
 def sizes(
@@ -41,22 +41,22 @@ def sizes(
     raw: bool = False,
 ) -> None:
     """Show what the keys that begin with ``prefix`` take, by the next part of their
-    names or ``by`` one of ``COUNTED_BY``, the largest first."""
-    if by is not None and by not in COUNTED_BY:
+    names or ``by`` one of ``GROUP_BY_FIELDS``, the largest first."""
+    if by is not None and by not in GROUP_BY_FIELDS:
         raise UsageError(f"--by is namespace or kind, not {by!r}")
     start = parse_key(prefix, in_hex)
     with key_table() as table:
-        with open_snapshot(run, parse_stored(which, raw=raw)) as snapshot:
+        with open_snapshot(run, parse_snapshot_ref(which, raw=raw)) as snapshot:
             changes = read_changes(snapshot.path)
             table.add(change for change in changes if change.key.startswith(start))
             if by and not has_objects(read_changes(snapshot.path)):
                 run.ui.warn(NO_KUBERNETES)
         common = table.common_prefix()
         if common is None:
-            what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
-            raise OpsError(what, hint="to list the current keys: `inv keys`")
+            message = f"{snapshot.name} has no key{prefix_clause(start, in_hex)}"
+            raise OpsError(message, hint="to list the current keys: `inv keys`")
         if by:
-            groups = table.usage(partial(_part_of_place, by))
+            groups = table.usage(partial(_kubernetes_group, by))
         else:
             # One row would say nothing, so look into the folder that has all keys.
             depth = max(len(start), common.rfind(b"/") + 1)
@@ -70,9 +70,9 @@ def sizes(
             run.ui.table(columns, list(_rows(groups, in_hex)))
 
 
-def _part_of_place(by: str, key: bytes) -> bytes:
-    place = place_in_any_cluster(key)
-    return getattr(place, COUNTED_BY[by]).encode() if place else b""
+def _kubernetes_group(by: str, key: bytes) -> bytes:
+    place = parse_any_object_key(key)
+    return getattr(place, GROUP_BY_FIELDS[by]).encode() if place else b""
 
 
 def _up_to_slash(start: int, key: bytes) -> bytes:
@@ -90,15 +90,15 @@ def _fields(group: Usage, title: str, in_hex: bool) -> dict[str, object]:
 
 
 def _rows(groups: Iterator[Usage], in_hex: bool) -> Iterator[tuple[str, ...]]:
-    for group in islice(groups, ROWS):
-        cells, _ = _sums([group])
-        yield *cells, on_one_line(group.name, in_hex) or "(none)"
-    cells, others = _sums(groups)
+    for group in islice(groups, MAX_ROWS):
+        cells, _ = _totals([group])
+        yield *cells, to_single_line(group.name, in_hex) or "(none)"
+    cells, others = _totals(groups)
     if others:
         yield *cells, f"{others} others"
 
 
-def _sums(groups: Iterable[Usage]) -> tuple[list[str], int]:
+def _totals(groups: Iterable[Usage]) -> tuple[list[str], int]:
     """The cells for what these groups take together, and how many they are."""
     size = keys = revisions = number = 0
     for group in groups:

@@ -9,21 +9,21 @@ from typing import Any
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
-from etcdops.recovery.data_dir.local_etcd import LocalSites
+from etcdops.recovery.data_dir.local_etcd import LocalEtcdLocator
 from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.execution.open_snapshot import open_snapshot
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import Tolerates, temporary_folder
-from etcdops.recovery.snapshots.snapshot_ref import parse_stored
+from etcdops.recovery.snapshots.snapshot_file import Tolerance, temporary_dir
+from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.drill import drill
 from etcdops.tasks.backup.drill_archive import drill_archive
 from etcdops.tasks.backup.output_file import new_snapshot_path, write_copy
 
-WITH_CONFIG = (
+CONFIG_HINT = (
     "release.archive in a config.yaml can name an etcd; to write one: `inv init`"
 )
 
@@ -37,32 +37,34 @@ def verify(
     raw: bool = False,
     to: str | None = None,
 ) -> None:
-    """Verify the snapshot ``which``, as ``parse_stored`` reads it; ``with_drill`` also
+    """Verify the snapshot ``which``, as ``parse_snapshot_ref`` reads it; ``with_drill`` also
     by a restore.
 
     ``id_`` is the id of this cluster, if known. ``to``: a new file for the plain
     snapshot.
     """
-    stored = parse_stored(which, raw=raw)
+    stored = parse_snapshot_ref(which, raw=raw)
     target = None if to is None else new_snapshot_path(to)
-    drilled = None
+    drill_result = None
     if with_drill and run.has_config:
         with find.open_backups(run, id_) as backups:
             snapshot = find_snapshot(backups, stored)
             keys = _count_keys(snapshot)
-            drilled = drill(Sites(run, backups.work), snapshot, keys)
+            drill_result = drill(EtcdLocator(run, backups.work), snapshot, keys)
             replayed = drill_archive(backups, snapshot)
             if replayed or run.config.backup.continuous:
-                drilled["log"] = replayed
+                drill_result["log"] = replayed
             if target:
                 write_copy(snapshot, target)
     else:
-        with open_snapshot(run, stored, Tolerates.NOTHING, id_) as snapshot:
+        with open_snapshot(run, stored, Tolerance.NOTHING, id_) as snapshot:
             keys = _count_keys(snapshot)
             if with_drill:
-                with temporary_folder() as work:
-                    drilled = drill(
-                        LocalSites(run, work, way_out=WITH_CONFIG), snapshot, keys
+                with temporary_dir() as work:
+                    drill_result = drill(
+                        LocalEtcdLocator(run, work, unavailable_hint=CONFIG_HINT),
+                        snapshot,
+                        keys,
                     )
             if target:
                 write_copy(snapshot, target)
@@ -76,14 +78,14 @@ def verify(
         **asdict(snapshot.info),
         "manifest": manifest.fields() if manifest else None,
         "keys": keys,
-        "drill": drilled,
+        "drill": drill_result,
     }
-    run.emit(document, lambda: run.ui.result(_summary(snapshot, keys, drilled)))
+    run.emit(document, lambda: run.ui.result(_summary(snapshot, keys, drill_result)))
     if target:
         run.ui.line(f"written to {target}, which is not encrypted")
 
 
-def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> str:
+def _summary(snapshot: Snapshot, keys: int, drill_result: dict[str, Any] | None) -> str:
     info = snapshot.info
     manifest = snapshot.manifest
     text = (
@@ -95,15 +97,15 @@ def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> s
     if manifest:
         age = describe_age(datetime.now(UTC) - manifest.taken)
         text += f", {age}, from {manifest.member}"
-    if drilled:
+    if drill_result:
         hashes = {
             "hash_as_in_manifest": "its manifest",
             "hash_as_in_cluster": "the cluster",
         }
-        text += f"; a test restore on {drilled['on']} works"
-        if same := [what for key, what in hashes.items() if drilled.get(key)]:
+        text += f"; a test restore on {drill_result['on']} works"
+        if same := [label for key, label in hashes.items() if drill_result.get(key)]:
             text += f", with the same data as {' and '.join(same)}"
-        if replayed := drilled.get("log"):
+        if replayed := drill_result.get("log"):
             text += f"; the WAL archive leads from {replayed['from']}"
             if replayed["same_keys_as"]:
                 text += f" to the keys of {replayed['same_keys_as']}, and"

@@ -14,15 +14,17 @@ from etcdops.errors import UsageError
 from etcdops.output import count
 from etcdops.pki import revocation
 from etcdops.pki.layout import CLIENT_CA, OLD
-from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
-from etcdops.pki.read_certificate import UNREADABLE, inspect, to_pem
+from etcdops.pki.pem_file import CERTIFICATE, explain, format_hint, normalize_pem
+from etcdops.pki.read_certificate import PARSE_ERRORS, inspect, to_pem
 from etcdops.remote.cluster import certificates
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import api_server
 from etcdops.tasks.clients import application
 
 KUBEADM_CA = "etcd-ca"  # Kubespray gives its CA the same name
-MARK = b"BEGIN CERTIFICATE-"  # also in a file with a key, but not in a revocation list
+PEM_MARKER = (
+    b"BEGIN CERTIFICATE-"  # also in a file with a key, but not in a revocation list
+)
 
 
 def certs(run: Run, days: int = 0) -> None:
@@ -32,14 +34,18 @@ def certs(run: Run, days: int = 0) -> None:
         days: Only show those that expire within this many days; 0 for all.
     """
     certificates.require_tls(run)
-    revoked = revocation.read(run.keystore.folder)
+    revoked = revocation.read(run.keystore.directory)
     rows: dict[x509.Certificate, dict[str, Any]] = {}
-    for file, path, content in chain(_in_pki(run), _of_api_servers(run)):
+    for file, path, content in chain(
+        _pki_certificates(run), _api_server_certificates(run)
+    ):
         try:
-            bundle = x509.load_pem_x509_certificates(readable(content))
-        except UNREADABLE:
+            bundle = x509.load_pem_x509_certificates(normalize_pem(content))
+        except PARSE_ERRORS:
             message, hint = explain(content, CERTIFICATE)
-            raise UsageError(f"{path}: {message}", hint=fill(hint, path)) from None
+            raise UsageError(
+                f"{path}: {message}", hint=format_hint(hint, path)
+            ) from None
         for certificate in bundle:
             info = inspect(to_pem([certificate]))
             row = {
@@ -63,23 +69,23 @@ def _show(run: Run, rows: Sequence[Mapping[str, Any]]) -> None:
         run.ui.line(f"not shown: {count(omitted, 'revoked certificate')}")
 
 
-def _in_pki(run: Run) -> Iterator[tuple[str, Path, bytes]]:
+def _pki_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
     """Each file as the table names it, its path, and its content."""
-    folder = run.keystore.folder
-    for path in sorted(folder.rglob("*.pem")):
-        file = path.relative_to(folder)
+    directory = run.keystore.directory
+    for path in sorted(directory.rglob("*.pem")):
+        file = path.relative_to(directory)
         content = path.read_bytes()
-        if OLD not in file.parts and MARK in content:
+        if OLD not in file.parts and PEM_MARKER in content:
             yield str(file), path, content
 
 
-def _of_api_servers(run: Run) -> Iterator[tuple[str, Path, bytes]]:
+def _api_server_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
     """Those with which API servers on the members' hosts log in. Other clusters are
     not asked, so that this task needs no host there."""
     ca = run.keystore.read(run.keystore.certificate(CLIENT_CA)) or b""
-    is_from_kubernetes = MARK in ca and inspect(ca).common_name == KUBEADM_CA
+    is_from_kubernetes = PEM_MARKER in ca and inspect(ca).common_name == KUBEADM_CA
     programs = [client.program for client in application.read_all(run.keystore)]
     if is_from_kubernetes or "kubernetes" in programs:
-        for host, server in api_server.on_hosts(run).items():
+        for host, server in api_server.find_on_hosts(run).items():
             file = server.certificate_file
             yield f"{host}:{file}", Path(file), server.certificate

@@ -9,7 +9,7 @@ from etcdops.atomic_file import file_errors
 from etcdops.errors import Refused, UsageError
 from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CaRollover
-from etcdops.pki.pem_file import fill
+from etcdops.pki.pem_file import format_hint
 from etcdops.pki.read_certificate import PemError
 from etcdops.remote.runs.run import Run
 
@@ -29,34 +29,38 @@ def read(run: Run, certificate: str, key: str) -> CA | None:
         "key": Path(key).expanduser(),
     }
     try:
-        ca = CA.load(_content(paths["certificate"]), _content(paths["key"]))
+        ca = CA.load(_read_file(paths["certificate"]), _read_file(paths["key"]))
         for request in run.keystore.requests(run.config.members).values():
             if request.role != "peer":
                 ca.issuer_for(request, run.now())
     except PemError as error:
         path = paths[error.part]
         raise UsageError(
-            f"{path}: {error.message}", hint=fill(error.hint, path)
+            f"{path}: {error.message}", hint=format_hint(error.hint, path)
         ) from None
     return ca
 
 
-def _content(path: Path) -> bytes:
+def _read_file(path: Path) -> bytes:
     with file_errors(path, "read"):
         return path.read_bytes()
 
 
-def reasons_against(run: Run, files: CaRollover, given: CA) -> Iterator[Refused]:
+def rotation_refusals(
+    run: Run, files: CaRollover, external_ca: CA
+) -> Iterator[Refused]:
     if files.stage:
-        if files.new_issuer(run.now()) not in given.issuers:
+        if files.new_issuer(run.now()) not in external_ca.issuers:
             yield Refused(
                 "a rotation to another CA is under way",
                 hint="finish it without --ca-cert and --ca-key, then begin this one",
                 kind="rotation-under-way",
             )
         return
-    present = [one for _, ca in run.keystore.cas() if ca for one in ca.bundle]
-    for shared in {*present} & {*given.bundle}:
+    trusted = [
+        certificate for _, ca in run.keystore.cas() if ca for certificate in ca.bundle
+    ]
+    for shared in {*trusted} & {*external_ca.bundle}:
         yield Refused(
             f"the members trust {shared.subject.rfc4514_string()} already, so the old"
             " certificates would stay valid",

@@ -16,10 +16,10 @@ from etcdops.remote.runs.run import Run
 def gen_ca(run: Run) -> None:
     """Make a CA for clients and one for peers, unless there are valid ones."""
     require_tls(run)
-    _show_results(run, _make_ca(run))
+    _show_results(run, _generate_cas(run))
 
 
-def _make_ca(run: Run) -> list[FileAction]:
+def _generate_cas(run: Run) -> list[FileAction]:
     cas = run.keystore.ca_stems(is_new=True)
     return run.keystore.update(run.now(), cas=cas, dry_run=run.dry_run)
 
@@ -30,19 +30,19 @@ def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
     keystore = run.keystore
     require_tls(run)
     if only_requests:
-        _refuse_needless_requests(run)
-    made: list[FileAction] = []
-    if keystore.needs_ca_for_members:
-        made = [item for item in _make_ca(run) if item.action == "make"]
-        _show_results(run, made)
+        _require_external_ca(run)
+    created: list[FileAction] = []
+    if keystore.needs_peer_ca:
+        created = [item for item in _generate_cas(run) if item.action == "make"]
+        _show_results(run, created)
     if only_requests:
-        _write_requests(run, signs_for_members=bool(made))
+        _write_requests(run, signs_for_members=bool(created))
         return
     leaves = keystore.requests(run.config.members)
     _show_results(run, keystore.update(run.now(), leaves, dry_run=run.dry_run))
 
 
-def _refuse_needless_requests(run: Run) -> None:
+def _require_external_ca(run: Run) -> None:
     if None in [ca for _, ca in run.keystore.cas()]:
         raise UsageError(
             f"{run.config.pki.dir}: there is no CA yet",

@@ -23,7 +23,7 @@ from etcdops.pki.ca_rollover import (
     STAGES,
     CaRollover,
     RolloverStage,
-    is_made_here,
+    is_generated_ca,
 )
 from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.cluster import (
@@ -40,15 +40,15 @@ from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.hosts import connected_clients, desired, preflight
 from etcdops.remote.hosts.facts import Facts, fingerprints, read_facts, views_of
 from etcdops.remote.hosts.resources import File, diff
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.certificates import external_ca
-from etcdops.tasks.certificates.rotate_certs import look_at_cluster, send_certificates
+from etcdops.tasks.certificates.rotate_certs import inspect_cluster, send_certificates
 from etcdops.tasks.deploy import deploy
 
-RENEW = "for the applications of client.add: `inv client.renew`"
-ASK_FIRST = (
+RENEW_HINT = "for the applications of client.add: `inv client.renew`"
+INTERACTIVE_HINT = (
     "run it in a terminal, where it waits before each stage; --yes waits for no client,"
     " and shuts out all that are not ready"
 )
@@ -64,7 +64,7 @@ LOCAL_CHANGES: Mapping[RolloverStage, str] = {
     "retire": "take the old CA out of {pki}/{stem}.pem",
 }
 # what clients need from then on
-CLIENTS_NEED: Mapping[RolloverStage, str] = {
+CLIENT_REQUIREMENTS: Mapping[RolloverStage, str] = {
     "leaves": (
         "from now on every client must trust both CAs: give it {pki}/ca.pem, which has"
         " both; {renew}"
@@ -85,16 +85,16 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     first by that in the files ``ca_cert`` and ``ca_key``, if they are named."""
     certificates.require_tls(run)
     rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
-    facts = look_at_cluster(run)
+    facts = inspect_cluster(run)
     rotation.check(facts)
-    by_hand = host_changes.made_by_hand(run, facts)
-    host_changes.warn_of_hand_edits(run, {}, by_hand)
-    host_changes.confirm_lock_out(run, by_hand)
-    seconds = carry_out(
+    by_hand = host_changes.find_unmanaged_files(run, facts)
+    host_changes.warn_of_drift(run, {}, by_hand)
+    host_changes.confirm_lockout(run, by_hand)
+    seconds = execute_plan(
         run,
         rotation.steps(facts),
         rotation.ask,
-        effects=[OnClients.NEW_CA, OnClients.RESTARTS],
+        effects=[ClientImpact.NEW_CA, ClientImpact.RESTARTS],
         document={"stage": rotation.files.stage},
     )
     if seconds is None:
@@ -115,9 +115,9 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     )
 
 
-def _warn_of_own_ca(run: Run) -> None:
+def _warn_of_external_ca(run: Run) -> None:
     ca = run.keystore.cas()[0].ca
-    if ca and not is_made_here(ca.issuers[0]):
+    if ca and not is_generated_ca(ca.issuers[0]):
         name = printable(ca.issuers[0].subject.rfc4514_string())
         run.ui.warn(
             f"your CA {name} is replaced by one that etcdops makes; to bring a new one"
@@ -134,7 +134,7 @@ class Rotation:
     """
 
     run: Run
-    given: CA | None = None  # for clients, instead of one that is made here
+    external: CA | None = None  # for clients, instead of one that is made here
     done: list[dict[str, Any]] = field(default_factory=list)
     expired: bool = False
     retired: Path = Path()  # where the old CAs are kept in the end
@@ -146,19 +146,21 @@ class Rotation:
     def check(self, facts: Facts) -> None:
         """``Refused`` with every reason not to change anything."""
         run = self.run
-        if self.given:
-            preflight.refuse(external_ca.reasons_against(run, self.files, self.given))
+        if self.external:
+            preflight.refuse(
+                external_ca.rotation_refusals(run, self.files, self.external)
+            )
         elif not self.files.stage:
-            _warn_of_own_ca(run)
-        written = (paths.SERVER, paths.UNPACKING)
+            _warn_of_external_ca(run)
+        written = (paths.SERVER, paths.UNPACK_DIR)
         preflight.refuse_hosts(
-            facts, lambda fact: preflight.host.read_only_folders(fact, written)
+            facts, lambda fact: preflight.host.read_only_dirs(fact, written)
         )
         preflight.refuse(preflight.restart_safety.unsafe_restart(facts, run.names))
         self.expired = self._is_expired(facts)
         if self.expired:
             return
-        deploy.refuse_unfit_pki_folder(host_changes.desired_states(run, facts))
+        deploy.require_matching_pki_dir(host_changes.desired_states(run, facts))
         if not any(fact.is_running for fact in facts.values()):
             # This is so after inv stop, which a cluster of two members needs for a
             # restart: one member alone has no quorum.
@@ -181,10 +183,10 @@ class Rotation:
         stage = self.files.stage
         if stage == "retire" or not self.files.old_ca_expired(self.run.now()):
             return False
-        return stage != "leaves" or bool(self._find_missing(facts))
+        return stage != "leaves" or bool(self._find_pending(facts))
 
-    def _find_missing(self, facts: Facts) -> dict[str, str]:
-        return find_missing(host_changes.desired_states(self.run, facts))
+    def _find_pending(self, facts: Facts) -> dict[str, str]:
+        return find_pending(host_changes.desired_states(self.run, facts))
 
     def ask(self) -> None:
         run = self.run
@@ -199,74 +201,74 @@ class Rotation:
                 f"cluster {cluster} gets new CAs: its members restart twice, one at a"
                 " time; every client needs the new ca.pem before the second stage, and"
                 " a certificate of the new CA before the third",
-                hint=ASK_FIRST,
+                hint=INTERACTIVE_HINT,
             )
 
     def steps(self, facts: Facts) -> list[Step]:
         """Every stage that is not finished yet."""
         pki = self.run.config.pki.dir
-        begun = self.files.stage
+        current_stage = self.files.stage
         steps = []
         if self.expired:
             changes = f"{CAS}, {CERTIFICATES}; {RESTART}"
             lines = [f"here  replace the CAs and all certificates in {pki}"]
             lines += [f"{name}  {changes}" for name in facts]
-            steps.append(Step(lines, self._replace_at_once))
-            begun = "retire"
-        for stage in STAGES[STAGES.index(begun or "trust") :]:
-            lines = [f"stage {describe(stage)}"]
+            steps.append(Step(lines, self._replace_expired_cas))
+            current_stage = "retire"
+        for stage in STAGES[STAGES.index(current_stage or "trust") :]:
+            lines = [f"stage {describe_stage(stage)}"]
             due = list(facts)
-            if stage != begun:
+            if stage != current_stage:
                 change = f"here  {LOCAL_CHANGES[stage]}"
-                of_cas = (change.format(pki=pki, stem=stem) for stem in CA_STEMS)
-                lines += dict.fromkeys(of_cas)  # some have one line for both CAs
-                if self.given and stage == "trust":
+                per_ca = (change.format(pki=pki, stem=stem) for stem in CA_STEMS)
+                lines += dict.fromkeys(per_ca)  # some have one line for both CAs
+                if self.external and stage == "trust":
                     lines[-1] = (
                         f"here  copy your CA to {pki}/next, and add it to ca.pem"
                     )
             elif not self.expired:
-                due = list(self._find_missing(facts))
+                due = list(self._find_pending(facts))
             what = CERTIFICATES if stage == "leaves" else f"{CAS}; {RESTART}"
             lines += [f"{name}  {what}" for name in leader_last(due, views_of(facts))]
-            steps.append(Step(lines, partial(self._do_stage, stage)))
+            steps.append(Step(lines, partial(self._run_stage, stage)))
         return [*steps, Step([f"here  set the old CAs aside in {pki}"], self._retire)]
 
-    def _do_stage(self, stage: RolloverStage) -> None:
+    def _run_stage(self, stage: RolloverStage) -> None:
         """Do one stage while a canary writes; without a canary if no member runs."""
         run = self.run
         if stage != "trust" and self.files.stage != stage:
-            self._begin(stage)
-        began = time.monotonic()
-        run.ui.step(f"Stage {describe(stage)}")
+            self._start_stage(stage)
+        started = time.monotonic()
+        run.ui.step(f"Stage {describe_stage(stage)}")
         is_running = any(fact.is_running for fact in run.fleet.all(read_facts).values())
         with running_canary(run) if is_running else nullcontext():
             if stage == "trust":
                 self._trust_both()
             elif stage == "leaves":
-                facts, _, changes = self._look_again()
+                facts, _, changes = self._refresh_changes()
                 send_certificates(run, facts, changes)
             else:
                 self._trust_new_only()
         self.done.append(
             {
                 "stage": stage,
-                "seconds": round(time.monotonic() - began, 1),
+                "seconds": round(time.monotonic() - started, 1),
                 "canary": run.canary_report,
             }
         )
 
-    def _begin(self, stage: RolloverStage) -> None:
+    def _start_stage(self, stage: RolloverStage) -> None:
         """Ask first, because clients that are not ready for it are locked out."""
-        pki = shlex.quote(str(self.run.keystore.folder))
-        need = CLIENTS_NEED[stage].format(pki=pki, renew=RENEW)
+        pki = shlex.quote(str(self.run.keystore.directory))
+        need = CLIENT_REQUIREMENTS[stage].format(pki=pki, renew=RENEW_HINT)
         self._confirm_stage(
             stage, f"{connected_clients.describe(self.run.fleet)}; {need}"
         )
         if stage == "leaves":
-            self.run.announce(OnClients.NEW_CA_SIGNS)
+            self.run.announce(ClientImpact.NEW_CA_SIGNS)
             self.files.issue_with_new_cas()
         else:
-            self.run.announce(OnClients.OLD_CA_ENDS)
+            self.run.announce(ClientImpact.OLD_CA_ENDS)
             self.files.trust_only_new_cas()
 
     def _retire(self) -> None:
@@ -283,20 +285,20 @@ class Rotation:
                 f"stage {STAGES.index(stage)} of {len(STAGES)} is done; continue with:"
                 f" `{run.command}`"
             ),
-            hint=ASK_FIRST,
+            hint=INTERACTIVE_HINT,
         )
         # The answer may have taken hours, in which the hosts may have changed.
-        self._check_stage()
+        self._require_stage_complete()
 
-    def _check_stage(self) -> None:
+    def _require_stage_complete(self) -> None:
         """``HostError`` if a member still lacks something that this stage brings."""
-        if missing := self._find_missing(self.run.fleet.all(read_facts)):
+        if missing := self._find_pending(self.run.fleet.all(read_facts)):
             raise HostError(
                 "; ".join(f"{name}: {what}" for name, what in missing.items()),
                 hint=health_gate.resume_hint(self.run),
             )
 
-    def _replace_at_once(self) -> None:
+    def _replace_expired_cas(self) -> None:
         """Restart all members together with new CAs: the old ones have expired, so no
         member accepts another."""
         run = self.run
@@ -304,7 +306,9 @@ class Rotation:
             f"Make new CAs for {', '.join(run.names)}, because the old ones have"
             " expired"
         )
-        certificates.show_progress(run, self.files.add_new_cas(run.now(), self.given))
+        certificates.show_progress(
+            run, self.files.add_new_cas(run.now(), self.external)
+        )
         self.files.issue_with_new_cas()
         self._restart_with_new_files("new CAs")
         self.expired = False
@@ -313,8 +317,8 @@ class Rotation:
         self.files.trust_only_new_cas()
 
     def _trust_both(self) -> None:
-        made = self.files.add_new_cas(self.run.now(), self.given)
-        certificates.show_progress(self.run, made)
+        created = self.files.add_new_cas(self.run.now(), self.external)
+        certificates.show_progress(self.run, created)
         self._restart_with_new_files("both CAs")
         new = self.files.new_cas
         tls_checks.wait_until_correct(
@@ -328,7 +332,7 @@ class Rotation:
         tls_checks.wait_until_correct(
             self.run, lambda host: tls_checks.old_ca_errors(self.run, host, old)
         )
-        compare_data.check_same(self.run, health_gate.wait_healthy(self.run))
+        compare_data.require_same_data(self.run, health_gate.wait_healthy(self.run))
 
     def _restart_with_new_files(self, what: str) -> None:
         """Send the CA files of pki.dir, then restart the members: etcd reads them only
@@ -337,7 +341,7 @@ class Rotation:
         One by one, unless they do not accept each other any more.
         """
         run = self.run
-        facts, missing, changes = self._look_again()
+        facts, missing, changes = self._refresh_changes()
         together = {
             name: "restart" if fact.is_running else "start"
             for name, fact in facts.items()
@@ -349,9 +353,9 @@ class Rotation:
             start_members(run, together, together)
         running = [name for name in missing if name not in together]
         restart_all(run, dict.fromkeys(running, what), changes)
-        self._check_stage()
+        self._require_stage_complete()
 
-    def _look_again(self) -> tuple[Facts, dict[str, str], Changes]:
+    def _refresh_changes(self) -> tuple[Facts, dict[str, str], Changes]:
         """Issue what is due.
 
         Returns the facts of the hosts, what each lacks, and the changes that bring it.
@@ -360,7 +364,7 @@ class Rotation:
         certificates.issue(self.run, facts)
         wanted = host_changes.desired_states(self.run, facts)
         changes = host_changes.changes_for(wanted, desired.distribute)
-        return facts, find_missing(wanted), changes
+        return facts, find_pending(wanted), changes
 
 
 @dataclass(frozen=True)
@@ -384,34 +388,37 @@ class CaRotation:
 
     def __str__(self) -> str:
         missing = ", ".join(f"{name}: {what}" for name, what in self.missing.items())
-        return (
-            f"rotation of the CAs, stage {describe(self.stage)} ({missing or 'all do'})"
-        )
+        return f"rotation of the CAs, stage {describe_stage(self.stage)} ({missing or 'all do'})"
 
 
-def describe(stage: RolloverStage) -> str:
+def describe_stage(stage: RolloverStage) -> str:
     return f"{STAGES.index(stage) + 1} of {len(STAGES)}: {STAGE_GOALS[stage]}"
 
 
-def find_missing(wanted: Mapping[str, desired.DesiredHost]) -> dict[str, str]:
+def find_pending(wanted: Mapping[str, desired.DesiredHost]) -> dict[str, str]:
     """For each host that lacks certificates of pki.dir, or whose member has not read
     them yet: what is missing."""
     return {
-        name: missing for name, want in wanted.items() if (missing := _missing_on(want))
+        name: missing
+        for name, host_state in wanted.items()
+        if (missing := _pending_on_host(host_state))
     }
 
 
-def _missing_on(want: desired.DesiredHost) -> str:
+def _pending_on_host(host_state: desired.DesiredHost) -> str:
     names = [
         change.resource.path.removeprefix(f"{paths.SSL_DIR}/")
-        for change in diff(desired.distribute(want), want.facts)
+        for change in diff(desired.distribute(host_state), host_state.facts)
         if isinstance(change.resource, File) and change.resource.path.endswith(".pem")
     ]
     if names:
         return f"{' '.join(names)} not copied yet"
-    if want.pki and want.facts.is_running:
-        bundles = {paths.CLIENT_CA: want.pki.client_ca, paths.PEER_CA: want.pki.peer_ca}
+    if host_state.pki and host_state.facts.is_running:
+        bundles = {
+            paths.CLIENT_CA: host_state.pki.client_ca,
+            paths.PEER_CA: host_state.pki.peer_ca,
+        }
         for path, pem in bundles.items():
-            if want.facts.loaded_cas(path) != fingerprints((pem or b"").decode()):
+            if host_state.facts.loaded_cas(path) != fingerprints((pem or b"").decode()):
                 return "not restarted yet"
     return ""

@@ -20,7 +20,7 @@ from etcdops.remote.cluster import (
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, views_of
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy, trust_changes
 
@@ -32,44 +32,46 @@ def rotate_certs(run: Run) -> None:
     Until then a file in pki.dir says that a rotation is unfinished. The next run
     continues it, and issues no certificate twice.
     """
-    began = time.monotonic()
-    facts = look_at_cluster(run)
+    started = time.monotonic()
+    facts = inspect_cluster(run)
     now = run.now()
     keystore = run.keystore.for_rotation(now)
     run.keystore = keystore
     plan = _plan(run, facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
-    run.announce(OnClients.INTERRUPTION)
+    run.announce(ClientImpact.INTERRUPTION)
     deploy.record_plan(run, plan)
     if run.dry_run:
         return
-    keystore.begin_rotation(now)
+    keystore.start_rotation(now)
     certificates.issue(run, facts)
     send_certificates(run, facts, _plan(run, facts).changes)
-    keystore.end_rotation()
-    excluded_hosts.remind(run)
-    seconds = time.monotonic() - began
+    keystore.finish_rotation()
+    excluded_hosts.report_excluded(run)
+    seconds = time.monotonic() - started
     run.ui.result(
         f"done in {seconds:.1f} s: the certificates of the members and yours are new,"
         f" and both ports of {count(len(facts), 'member')} use theirs"
     )
-    if any((keystore.folder / CLIENTS).glob("*")):
+    if any((keystore.directory / CLIENTS).glob("*")):
         run.ui.line("applications keep theirs: `inv client.renew`")
 
 
 def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
     """A directory that may be stale replaces certificates, but not the trusted CAs."""
-    plan = deploy.decide(run, facts, desired.distribute)
-    is_in_doubt = run.sync.stale or (run.sync.is_unverified and not run.can_confirm)
-    hosts = trust_changes.hosts_with(plan.changes, facts) if is_in_doubt else []
-    return replace(plan, changes=trust_changes.without(plan.changes, hosts))
+    plan = deploy.plan_deploy(run, facts, desired.distribute)
+    may_be_stale = run.sync.stale or (run.sync.is_unverified and not run.can_confirm)
+    hosts = trust_changes.affected_hosts(plan.changes, facts) if may_be_stale else []
+    return replace(
+        plan, changes=trust_changes.without_trust_changes(plan.changes, hosts)
+    )
 
 
-def look_at_cluster(run: Run) -> Facts:
+def inspect_cluster(run: Run) -> Facts:
     """The facts of every host; ``Refused`` if there is no cluster whose certificates
     and CAs can be replaced."""
     certificates.require_tls(run)
-    facts = deploy.look_and_check(run)
+    facts = deploy.inspect_and_check(run)
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             "there is no cluster here yet",
@@ -106,5 +108,5 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
                     f" `{run.command}`"
                 ),
             )
-        health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
+        health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
         tls_checks.wait_for_certificates(run, *names)

@@ -16,7 +16,7 @@ from etcdops.config import edit_config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.remote.cluster import (
     auth_state,
@@ -38,9 +38,15 @@ from etcdops.remote.hosts import desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change, diff
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, do_all, host_lines, lines_of
+from etcdops.remote.runs.steps import (
+    Step,
+    execute_plan,
+    host_lines,
+    plan_lines,
+    run_steps,
+)
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.members import member_list
 
@@ -52,13 +58,13 @@ def enable_tls(run: Run, *, close_http: bool) -> None:
     if close_http and change.is_due:
         is_plain = TlsStage.PLAIN in change.stages.values()
         who = " (all clients use it so far)" if is_plain else ""
-        run.announce(OnClients.CLOSED_HTTP)
+        run.announce(ClientImpact.CLOSED_HTTP)
         run.confirm(
             f"The members stop serving plain http{who}, one after the other: clients"
             " then need https",
             change.facts,
         )
-    _change(change)
+    _apply_change(change)
 
 
 def disable_tls(run: Run, *, close_https: bool) -> None:
@@ -66,11 +72,11 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
     longer serve https."""
     change = plan(run, TlsStage.PLAIN if close_https else TlsStage.BOTH)
     if auth_state.is_on(run):
-        preflight.refuse(lockout_checks.cut_off_without_tls(run, change.facts))
+        preflight.refuse(lockout_checks.lockouts_without_tls(run, change.facts))
     if change.is_due:
         if close_https:
-            run.announce(OnClients.CLOSED_HTTPS)
-        away = (
+            run.announce(ClientImpact.CLOSED_HTTPS)
+        https_warning = (
             "; the members stop serving https, one after the other: clients then need"
             " http"
             if close_https
@@ -78,20 +84,20 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
         )
         run.confirm(
             "Without TLS, others on the network can read the data of cluster"
-            f" {run.config.cluster.name}, and change it without a certificate{away}",
+            f" {run.config.cluster.name}, and change it without a certificate{https_warning}",
             change.facts,
         )
-    _change(change)
+    _apply_change(change)
 
 
 def plan(run: Run, goal: TlsStage) -> TlsChange:
     """Look at every host; ``Refused`` with every reason against the change."""
-    run.announce_look()
+    run.announce_inspection()
     facts = run.fleet.all(read_facts)
     preflight.refuse(preflight.for_tls_change(run.config, facts))
-    change = TlsChange(run, goal, facts, _find_failed(run, facts))
-    preflight.refuse(_reasons_against(change))
-    host_changes.warn_of_hand_edits(run, facts)
+    change = TlsChange(run, goal, facts, _find_failed_member(run, facts))
+    preflight.refuse(_refusals(change))
+    host_changes.warn_of_drift(run, facts)
     if run.config.cluster.tls != change.tls:
         # not written yet: it raises now if it cannot be written later
         edit_config.change_settings(run.config, {"cluster.tls": change.tls})
@@ -107,7 +113,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
     return change
 
 
-def _find_failed(run: Run, facts: Answers[HostFacts]) -> dict[str, TlsStage]:
+def _find_failed_member(run: Run, facts: HostResults[HostFacts]) -> dict[str, TlsStage]:
     """The member that an interrupted change has left down, if there is one, with the
     stage that it had before.
 
@@ -130,7 +136,7 @@ def _find_failed(run: Run, facts: Answers[HostFacts]) -> dict[str, TlsStage]:
     )
 
 
-def _reasons_against(change: TlsChange) -> Iterator[Refused]:
+def _refusals(change: TlsChange) -> Iterator[Refused]:
     config = change.run.config
     version = config.cluster.version
     serves_both = change.due(TlsStage.BOTH) or change.due(TlsStage.PEERS)
@@ -151,35 +157,39 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
             hint="to finish it: `inv rotate-ca`",
             kind="rotation-under-way",
         )
-    wants = [change.desired_host(name, stage) for name, stage in change.stages.items()]
+    host_states = [
+        change.desired_host(name, stage) for name, stage in change.stages.items()
+    ]
     # a restart must bring nothing else, because that could not be taken back
-    for want in wants:
-        if not want.facts.is_running:
+    for host_state in host_states:
+        if not host_state.facts.is_running:
             continue
-        if why := desired.restart_reason(want, sends_cas=change.tls):
-            yield want.facts.refused(
+        if why := desired.restart_reason(host_state, sends_cas=change.tls):
+            yield host_state.facts.refused(
                 f"a restart would change more than TLS: {why}",
                 "first run `inv deploy`",
                 kind="other-changes",
             )
-    for want in wants:
+    for host_state in host_states:
         # unused certificates on members without TLS are replaced
-        if change.tls and want.stage and want.pki:
-            yield from preflight.trusted_cas.unfit(want.facts, want.pki)
+        if change.tls and host_state.stage and host_state.pki:
+            yield from preflight.trusted_cas.pki_mismatch(
+                host_state.facts, host_state.pki
+            )
 
 
-def _change(change: TlsChange) -> None:
+def _apply_change(change: TlsChange) -> None:
     """Make all changes, and say what clients need now."""
     is_done = change.is_done
-    effects = [OnClients.RESTARTS] if change.is_due else []
-    seconds = carry_out(change.run, change.steps(), effects=effects)
+    effects = [ClientImpact.RESTARTS] if change.is_due else []
+    seconds = execute_plan(change.run, change.steps(), effects=effects)
     if seconds is None:
         return
     config = change.run.config
     ui = change.run.ui
     tls = config.cluster.tls
-    rest = tls_stage.unfinished_change(change.stages, tls)
-    done = "nothing to do" if is_done else f"done in {seconds:.1f} s"
+    unfinished = tls_stage.unfinished_change(change.stages, tls)
+    outcome = "nothing to do" if is_done else f"done in {seconds:.1f} s"
     document = {
         "transport": {
             name: stage.name.lower() for name, stage in change.stages.items()
@@ -190,19 +200,23 @@ def _change(change: TlsChange) -> None:
     }
 
     def show() -> None:
-        if rest is None:
-            ui.result(f"{done}: {len(config.names)} members use {tls_stage.final(tls)}")
+        if unfinished is None:
+            ui.result(
+                f"{outcome}: {len(config.names)} members use {tls_stage.final(tls)}"
+            )
             return
-        ui.result(f"{done}: {rest.message}")
+        ui.result(f"{outcome}: {unfinished.message}")
         if tls:
-            urls = ",".join(member.for_clients.url(HTTPS) for member in config.members)
+            urls = ",".join(
+                member.client_endpoint.url(HTTPS) for member in config.members
+            )
             ui.result(f"a client needs  endpoints    {urls}")
             ui.result(f"                CA           {config.pki.dir}/ca.pem")
             ui.result(
                 "                certificate  of its own; to issue one:"
                 " `inv client.add NAME`"
             )
-        ui.result(rest.hint)
+        ui.result(unfinished.hint)
 
     change.run.emit(document, show)
 
@@ -217,7 +231,7 @@ class TlsChange:
 
     run: Run
     goal: TlsStage
-    facts: Answers[HostFacts]
+    facts: HostResults[HostFacts]
     failed: Mapping[str, TlsStage] = field(default_factory=dict)
     restarts: int = 0
     canary: Canary | None = None
@@ -247,7 +261,7 @@ class TlsChange:
         return leader_last(names, views_of(self.facts))
 
     def peer_url(self, name: str, stage: TlsStage) -> str:
-        return self.run.config.member(name).for_peers.url(stage.peers)
+        return self.run.config.member(name).peer_endpoint.url(stage.peers)
 
     def desired_host(self, name: str, stage: TlsStage) -> desired.DesiredHost:
         run = host_changes.with_tls(self.run) if stage or self.tls else self.run
@@ -291,22 +305,22 @@ class TlsChange:
         restarts = self._restarts()
         return [
             *steps,
-            Step(lines_of(restarts), lambda: self._do_with_canary(restarts)),
+            Step(plan_lines(restarts), lambda: self._run_with_canary(restarts)),
         ]
 
     def _restarts(self) -> list[Step]:
         """All members change to serving both schemes, then clients, then all members to
         the goal."""
-        now = self.stages
+        current_stages = self.stages
         steps = []
         for stage in dict.fromkeys((TlsStage.BOTH, self.goal)):
             lines = []
             for name in self.due(stage):
-                if stage.peers != now[name].peers:
+                if stage.peers != current_stages[name].peers:
                     lines.append(self._update_line(name, stage))
                 lines.append(f"{name}  {paths.CONF}  ({stage})")
                 lines.append(f"{name}  systemctl restart etcd")
-                now[name] = stage
+                current_stages[name] = stage
             steps.append(Step(lines, partial(self._restart_all, stage)))
             if stage is TlsStage.BOTH:
                 steps.append(self._switch_clients())
@@ -316,7 +330,7 @@ class TlsChange:
         url = self.peer_url(name, stage)
         return f"{name}  etcdctl member update --peer-urls={url}"
 
-    def _look_again(self) -> None:
+    def _refresh_facts(self) -> None:
         self.facts = self.run.fleet.all(read_facts)
 
     def _restore_failed(self, name: str, old: TlsStage) -> None:
@@ -325,8 +339,8 @@ class TlsChange:
         self.run.ui.step(
             f"{name} is down since an interrupted change: return it to {old}"
         )
-        self._put_back(name, old)
-        self._look_again()
+        self._roll_back(name, old)
+        self._refresh_facts()
 
     def _repair_interrupted(self) -> Step:
         """Where a change ended before a restart, correct the peer URL and etcd.conf to
@@ -349,29 +363,29 @@ class TlsChange:
                 self._set_peer_url(name, stage)
             host_changes.push(self.run, settings)
             if urls or settings:
-                self._look_again()
+                self._refresh_facts()
 
         lines = [self._update_line(name, stage) for name, stage in urls.items()]
         return Step([*lines, *host_lines(settings)], repair)
 
-    def _do_with_canary(self, restarts: Sequence[Step]) -> None:
+    def _run_with_canary(self, restarts: Sequence[Step]) -> None:
         run = self.run
         new = HTTPS if self.tls else HTTP
         old = HTTP if self.tls else HTTPS
         serve_new = all(new in stage.clients for stage in self.stages.values())
         with running_canary(run, (new if serve_new else old, new)) as canary:
             self.canary = canary
-            do_all(restarts)
-            compare_data.check_same(run, health_gate.wait_healthy(run))
+            run_steps(restarts)
+            compare_data.require_same_data(run, health_gate.wait_healthy(run))
 
     def _restart_all(self, stage: TlsStage) -> None:
         """Restart the members that are due, one by one, and test their ports."""
-        self._look_again()
+        self._refresh_facts()
         order = self.due(stage)
         for name, rest in one_by_one(self.run, order, f"changed to {stage}"):
             self._restart(name, stage, rest)
         if order or stage is self.goal:
-            self._look_again()
+            self._refresh_facts()
             _test_ports(self.run, self.stages)
         self.restarts += len(order)
 
@@ -408,8 +422,8 @@ class TlsChange:
         rollback = Rollback(
             new=str(stage),
             old=str(old),
-            serves_new=lambda: self._can_commit(name, stage),
-            undo=lambda: self._put_back(name, old),
+            is_serving_new=lambda: self._can_commit(name, stage),
+            undo=lambda: self._roll_back(name, old),
         )
         self.run.ui.step(f"Restart {name} ({stage})")
         restart_member(self.run, name, rest, prepare, rollback)
@@ -419,12 +433,12 @@ class TlsChange:
         fact = self.run.fleet.try_all(read_facts, [name]).get(name)
         return bool(fact and fact.view.can_commit and tls_stage.of_host(fact) is stage)
 
-    def _put_back(self, name: str, stage: TlsStage) -> None:
+    def _roll_back(self, name: str, stage: TlsStage) -> None:
         run = self.run
         alone = len(run.names) == 1
         if not alone:
             self._set_peer_url(name, stage)
-        self.facts = Answers({**self.facts, name: run.fleet.on(name, read_facts)})
+        self.facts = HostResults({**self.facts, name: run.fleet.on(name, read_facts)})
         host_changes.push(run, {name: self.config_changes(name, stage)})
         if not self._can_commit(name, stage):  # if it can, it was not restarted yet
             restart_and_wait(run, name)

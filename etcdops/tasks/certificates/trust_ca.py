@@ -17,26 +17,30 @@ from etcdops.remote.cluster import certificates
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 
 # by the folder in pki.dir
-Cas = dict[str, list[x509.Certificate]]
+CasByDirectory = dict[str, list[x509.Certificate]]
 
 
 def trust_ca(run: Run, source: str) -> None:
     certificates.require_tls(run)
     keystore = run.keystore
-    cas = _of_member(run, source) if source in run.names else _of_file(Path(source))
-    own = [ca for _, files in keystore.cas() if files for ca in files.bundle]
+    cas = (
+        _cas_from_member(run, source)
+        if source in run.names
+        else _cas_from_file(Path(source))
+    )
+    pki_cas = [ca for _, files in keystore.cas() if files for ca in files.bundle]
     steps = []
-    for folder, for_folder in cas.items():
-        trusted = [*own, *extra_cas.read_all(keystore, folder)]
-        for ca in dict.fromkeys(for_folder):
+    for directory, candidates in cas.items():
+        trusted = [*pki_cas, *extra_cas.read_all(keystore, directory)]
+        for ca in dict.fromkeys(candidates):
             if ca not in trusted:
-                name = f"{folder}/{extra_cas.file_name(ca)}"
+                name = f"{directory}/{extra_cas.file_name(ca)}"
                 line = f"here  write {run.config.pki.dir}/{name}"
-                steps.append(Step([line], partial(_write, run, name, ca)))
-    if carry_out(run, steps, effects=()) is None:
+                steps.append(Step([line], partial(_write_ca, run, name, ca)))
+    if execute_plan(run, steps, effects=()) is None:
         return
     if steps:
         run.ui.result("to restart the members with it, one at a time: `inv deploy`")
@@ -49,7 +53,7 @@ def trust_ca(run: Run, source: str) -> None:
             )
 
 
-def _of_file(path: Path) -> Cas:
+def _cas_from_file(path: Path) -> CasByDirectory:
     with atomic_file.file_errors(path, "read"):
         is_file = path.is_file()
     if not is_file:
@@ -69,29 +73,29 @@ def _of_file(path: Path) -> Cas:
     return {FOR_CLIENTS: cas}
 
 
-def _of_member(run: Run, name: str) -> Cas:
+def _cas_from_member(run: Run, name: str) -> CasByDirectory:
     """The CAs in its files, and those that its etcd has read before they were
     replaced."""
     facts = run.fleet.on(name, read_facts)
     pki = run.keystore.member_files(run.config.member(name), run.now())
-    preflight.refuse(preflight.trusted_cas.unfit(facts, pki))
+    preflight.refuse(preflight.trusted_cas.pki_mismatch(facts, pki))
     rotated_out = certificates_in(pki.replaced_cas)
-    folders = {FOR_CLIENTS: paths.CLIENT_CA, FOR_PEERS: paths.PEER_CA}
+    directories = {FOR_CLIENTS: paths.CLIENT_CA, FOR_PEERS: paths.PEER_CA}
     return {
-        folder: [
+        directory: [
             ca
             for ca in certificates_in(facts.trusted_pem(path).encode())
             if ca not in rotated_out
         ]
-        for folder, path in folders.items()
+        for directory, path in directories.items()
     }
 
 
-def _write(run: Run, name: str, ca: x509.Certificate) -> None:
-    folder = run.keystore.folder
-    atomic_file.secret_folder(folder)
-    with atomic_file.locked(folder):
-        atomic_file.write([NewFile(folder / name, to_pem([ca]), 0o644)])
+def _write_ca(run: Run, name: str, ca: x509.Certificate) -> None:
+    directory = run.keystore.directory
+    atomic_file.create_secret_dir(directory)
+    with atomic_file.locked(directory):
+        atomic_file.write([NewFile(directory / name, to_pem([ca]), 0o644)])
     run.ui.result(
         f"{run.config.pki.dir}/{name} has the CA {ca.subject.rfc4514_string()}"
     )

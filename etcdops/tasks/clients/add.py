@@ -15,7 +15,7 @@ from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.clients import application, certificate, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.deploy import deploy
@@ -38,39 +38,41 @@ def add(
     """
     _require_ca(run)
     keystore = run.keystore
-    known = application.read(keystore, name)
-    wanted = application.choose(run.config, name, prefix, program, known, read_only)
+    existing = application.read(keystore, name)
+    wanted = application.from_options(
+        run.config, name, prefix, program, existing, read_only
+    )
     if read_only and wanted.program:
         raise UsageError(
             f"--read-only does not fit {wanted.program}", hint="leave it out"
         )
-    folder = application.folder_of(keystore, name)
-    request = _read_request(csr, folder) if csr else b""
-    member, present = users_and_roles.read(run, [name])
-    _refuse_unfit_pki_folder(run, member)
+    directory = application.client_dir(keystore, name)
+    request = _read_request(csr, directory) if csr else b""
+    member, access = users_and_roles.read(run, [name])
+    _require_matching_pki_dir(run, member)
     now = run.now()
     planned = certificate.plan(keystore, wanted, now, request)
-    if not known:
-        preflight.refuse(users_and_roles.reasons_against(wanted, present))
+    if not existing:
+        preflight.refuse(users_and_roles.conflict_refusals(wanted, access))
 
-    password, is_new = _password(run, wanted, known)
-    commands = users_and_roles.plan(wanted, present, known, new_password=is_new)
-    contents = application.files(run.config, folder, wanted, password, present.on)
-    history = passwords.history(keystore.folder, name)
+    password, is_new = _choose_password(run, wanted, existing)
+    commands = users_and_roles.plan(wanted, access, existing, new_password=is_new)
+    contents = application.files(run.config, directory, wanted, password, access.on)
+    history = passwords.history(keystore.directory, name)
     if is_new and history.data:  # it was revoked, and its old folder may be deleted
         contents.insert(0, history)
     if request:
-        contents.append(NewFile(folder / certificate.REQUEST, request, 0o644))
+        contents.append(NewFile(directory / certificate.CSR_FILE, request, 0o644))
     files = atomic_file.outdated(contents)
 
-    record = [file for file in files if known and file.path.name == APPLICATION]
+    record = [file for file in files if existing and file.path.name == APPLICATION]
 
     def write_files() -> None:
         application.write(run.keystore, [file for file in files if file not in record])
         certificate.issue(keystore, wanted, now)
 
-    pki = run.config.shown(run.config.pki.dir)
-    shown = application.shown_folder(run.config, name)
+    pki = run.config.display_path(run.config.pki.dir)
+    shown = application.display_dir(run.config, name)
     lines = [f"{item.action}  {pki}/{item.path}  ({item.why})" for item in planned]
     lines += [f"write  {shown}/{file.path.name}" for file in files]
     steps = [
@@ -80,13 +82,13 @@ def add(
     ]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
-    if carry_out(run, steps, effects=()) is None:
+    if execute_plan(run, steps, effects=()) is None:
         return
 
     section = wanted.kind.section
     what = f"; {section} says where to copy them" if section else ""
     run.ui.result(f"the files that {name} needs are in {shown}{what}")
-    run.ui.result(wanted.describe(present.on))
+    run.ui.result(wanted.describe(access.on))
 
 
 def _require_ca(run: Run) -> None:
@@ -101,28 +103,28 @@ def _require_ca(run: Run) -> None:
         )
 
 
-def _refuse_unfit_pki_folder(run: Run, member: str) -> None:
+def _require_matching_pki_dir(run: Run, member: str) -> None:
     """``Refused`` if pki.dir is an older copy, or that of another cluster: ``member``
     would not accept a certificate from there."""
     facts = {member: run.fleet.on(member, read_facts)}
     wanted = host_changes.desired_states(run, facts)
-    deploy.refuse_unfit_pki_folder(wanted, restarts=True)
+    deploy.require_matching_pki_dir(wanted, restarts=True)
 
 
-def _password(
-    run: Run, wanted: Application, known: Application | None
+def _choose_password(
+    run: Run, wanted: Application, existing: Application | None
 ) -> tuple[str, bool]:
     """Its password, '' if it needs none; and whether etcd must be told it."""
     if not wanted.kind.uses_gateway:
         return "", False
-    kept = application.password_of(run.keystore, wanted.name)
-    if not kept:
-        return application.make_password(), True
+    stored = application.read_password(run.keystore, wanted.name)
+    if not stored:
+        return application.generate_password(), True
     # A run that was killed may have written the file, and not told etcd.
-    return kept, known is not None and not known.kind.uses_gateway
+    return stored, existing is not None and not existing.kind.uses_gateway
 
 
-def _read_request(name: str, folder: Path) -> bytes:
+def _read_request(name: str, directory: Path) -> bytes:
     """The application's own signing request; ``UsageError`` if it cannot be used."""
     path = Path(name).expanduser()
     try:
@@ -133,7 +135,7 @@ def _read_request(name: str, folder: Path) -> bytes:
             hint="name the file with the request",
         ) from None
     read_key(request, str(path))
-    key = folder / "client-key.pem"
+    key = directory / "client-key.pem"
     if key.exists():
         raise UsageError(
             f"{key}: this application already has a key from here",

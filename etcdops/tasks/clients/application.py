@@ -25,7 +25,7 @@ from etcdops.remote.hosts.render import render
 
 ENDPOINTS = "endpoints"
 
-Rights = Literal["read", "readwrite", "root"]
+AccessLevel = Literal["read", "readwrite", "root"]
 
 
 @dataclass(frozen=True)
@@ -34,31 +34,31 @@ class Program:
 
     ``section``: the file with its configuration; templates/clients has a template for
     it. ``prefix``: how its keys usually begin. ``uses_gateway``: it speaks JSON with
-    etcd's gateway, which takes only users with a password. ``other_prefixes``: whether
-    it can be told to use other keys. ``also_reads``: a single key elsewhere.
-    ``also_writes``: how the keys begin that it has elsewhere, and that no setting
+    etcd's gateway, which takes only users with a password. ``allows_custom_prefix``: whether
+    it can be told to use other keys. ``extra_read_key``: a single key elsewhere.
+    ``extra_write_prefix``: how the keys begin that it has elsewhere, and that no setting
     moves.
     """
 
     section: str = ""
     prefix: str = ""
-    rights: Rights = "readwrite"
+    rights: AccessLevel = "readwrite"
     uses_gateway: bool = False
-    other_prefixes: bool = True
-    also_reads: str = ""
-    also_writes: str = ""
+    allows_custom_prefix: bool = True
+    extra_read_key: str = ""
+    extra_write_prefix: str = ""
 
     @property
     def prefixes(self) -> tuple[str, ...]:
         """How all keys begin that it usually writes."""
-        return tuple(filter(None, (self.prefix, self.also_writes)))
+        return tuple(filter(None, (self.prefix, self.extra_write_prefix)))
 
 
-ANY = Program()
+GENERIC_PROGRAM = Program()
 PROGRAMS = {
     # it reads all keys that begin so, without a slash
     "apisix": Program("apisix.yaml", "/apisix", uses_gateway=True),
-    "calico": Program("calico.env", "/calico/", other_prefixes=False),
+    "calico": Program("calico.env", "/calico/", allows_custom_prefix=False),
     "coredns": Program("Corefile", "/skydns/", "read"),
     "env": Program("etcd.env"),
     # it compacts, and etcd lets only root do that
@@ -66,7 +66,10 @@ PROGRAMS = {
     # It reads `health` at its start, to see that etcd answers. Woodpecker is its
     # message queue from 2.6 on.
     "milvus": Program(
-        "milvus.yaml", "by-dev/", also_reads="health", also_writes="woodpecker/"
+        "milvus.yaml",
+        "by-dev/",
+        extra_read_key="health",
+        extra_write_prefix="woodpecker/",
     ),
     "patroni": Program("patroni.yaml", "/service/", uses_gateway=True),
     "traefik": Program("traefik.yaml", "traefik", "read"),  # without a slash, as apisix
@@ -85,10 +88,10 @@ class Application(BaseModel):
 
     @property
     def kind(self) -> Program:
-        return PROGRAMS.get(self.program, ANY)
+        return PROGRAMS.get(self.program, GENERIC_PROGRAM)
 
     @property
-    def rights(self) -> Rights:
+    def rights(self) -> AccessLevel:
         """What it may do with its keys; ``root``: everything."""
         return "read" if self.read_only else self.kind.rights
 
@@ -105,10 +108,10 @@ class Application(BaseModel):
             )
         verb = "read" if self.rights == "read" else "read and write"
         keys = self.prefix
-        if self.kind.also_writes:
-            keys += f" or {self.kind.also_writes}"
-        if self.kind.also_reads:
-            keys += f", and read the key {self.kind.also_reads}"
+        if self.kind.extra_write_prefix:
+            keys += f" or {self.kind.extra_write_prefix}"
+        if self.kind.extra_read_key:
+            keys += f", and read the key {self.kind.extra_read_key}"
         limited = f"{verb} the keys that begin with {keys}, and no others"
         if auth_is_on:
             return f"{self.name} can {limited}"
@@ -129,12 +132,12 @@ class Application(BaseModel):
         )
 
 
-def choose(
+def from_options(
     config: Config,
     name: str,
     prefix: str,
     program: str,
-    known: Application | None,
+    existing: Application | None,
     read_only: bool | None = None,
 ) -> Application:
     """The application that the operator asks for.
@@ -147,9 +150,9 @@ def choose(
             hint="to write its certificate, rules and dashboard: `inv monitoring`",
         )
     if read_only is None:
-        read_only = known is not None and known.read_only
-    if not program and known:
-        program = known.program
+        read_only = existing is not None and existing.read_only
+    if not program and existing:
+        program = existing.program
     elif not program and name in PROGRAMS:
         program = name
     if program and program not in PROGRAMS:
@@ -157,31 +160,35 @@ def choose(
             f"--for={program}: unknown program",
             hint=f"one of {', '.join(PROGRAMS)}; or leave --for out",
         )
-    kind = PROGRAMS.get(program, ANY)
+    profile = PROGRAMS.get(program, GENERIC_PROGRAM)
     if not prefix:
-        prefix = known.prefix if known and known.program == program else kind.prefix
+        prefix = (
+            existing.prefix
+            if existing and existing.program == program
+            else profile.prefix
+        )
     # the program reads its keys with a slash at the end, or without one
-    if kind.prefix:
-        prefix = prefix.rstrip("/") + ("/" if kind.prefix.endswith("/") else "")
+    if profile.prefix:
+        prefix = prefix.rstrip("/") + ("/" if profile.prefix.endswith("/") else "")
     if not prefix:
         raise UsageError(
             "--prefix is missing",
             hint=f"pass how the keys of {name} begin: --prefix=PREFIX",
         )
-    if why := why_unfit(kind, prefix):
+    if why := prefix_error(profile, prefix):
         raise UsageError(f"--prefix={prefix} does not fit {program}", hint=why)
     try:
         wanted = Application(
             name=name, prefix=prefix, program=program, read_only=read_only
         )
     except ValidationError as error:
-        wrong = error.errors()[0]
+        first_error = error.errors()[0]
         raise UsageError(
-            f"{wrong['input']!r} cannot be the {wrong['loc'][0]} of an application",
-            hint=wrong["msg"].removeprefix("Value error, "),
+            f"{first_error['input']!r} cannot be the {first_error['loc'][0]} of an application",
+            hint=first_error["msg"].removeprefix("Value error, "),
         ) from None
-    ours = {ROOT, config.auth.user, *config.names}
-    if name in ours or name.startswith("etcdops"):
+    reserved = {ROOT, config.auth.user, *config.names}
+    if name in reserved or name.startswith("etcdops"):
         raise UsageError(
             f"{name} is the name of a member or of a user of etcdops",
             hint="choose another name",
@@ -189,44 +196,46 @@ def choose(
     return wanted
 
 
-def why_unfit(program: Program, prefix: str) -> str:
+def prefix_error(program: Program, prefix: str) -> str:
     """Why the program would not find its keys below ``prefix``, or ''."""
-    usual = program.prefix
-    if not usual or prefix == usual:
+    default_prefix = program.prefix
+    if not default_prefix or prefix == default_prefix:
         return ""
-    if not program.other_prefixes:
-        return f"its keys always begin with {usual}"
-    if prefix.startswith("/") is not usual.startswith("/"):
-        return f"its keys begin as in {usual}: look at the slash"
+    if not program.allows_custom_prefix:
+        return f"its keys always begin with {default_prefix}"
+    if prefix.startswith("/") is not default_prefix.startswith("/"):
+        return f"its keys begin as in {default_prefix}: look at the slash"
     return ""
 
 
-def folder_of(keystore: Keystore, name: str) -> Path:
-    return keystore.folder / CLIENTS / name
+def client_dir(keystore: Keystore, name: str) -> Path:
+    return keystore.directory / CLIENTS / name
 
 
-def shown_folder(config: Config, name: str) -> str:
+def display_dir(config: Config, name: str) -> str:
     """The same folder in a message: as it is reached from the current one."""
-    return f"{config.shown(config.pki.dir)}/{CLIENTS}/{name}"
+    return f"{config.display_path(config.pki.dir)}/{CLIENTS}/{name}"
 
 
-def make_password() -> str:
+def generate_password() -> str:
     return secrets.token_urlsafe(24)
 
 
-def password_of(keystore: Keystore, name: str) -> str:
+def read_password(keystore: Keystore, name: str) -> str:
     """'' if it has none."""
-    return (keystore.read(folder_of(keystore, name) / PASSWORD) or b"").decode().strip()
+    return (
+        (keystore.read(client_dir(keystore, name) / PASSWORD) or b"").decode().strip()
+    )
 
 
 def is_revoked(keystore: Keystore, name: str) -> bool:
     """An old copy of pki.dir still has the folder of such an application."""
-    certificate = keystore.read(folder_of(keystore, name) / "client.pem")
-    return revocation.is_revoked(keystore.folder, certificate or b"")
+    certificate = keystore.read(client_dir(keystore, name) / "client.pem")
+    return revocation.is_revoked(keystore.directory, certificate or b"")
 
 
 def read(keystore: Keystore, name: str) -> Application | None:
-    path = folder_of(keystore, name) / APPLICATION
+    path = client_dir(keystore, name) / APPLICATION
     record = keystore.read(path)
     if record is None:
         return None
@@ -249,14 +258,14 @@ def read(keystore: Keystore, name: str) -> Application | None:
 
 
 def write(keystore: Keystore, files: Sequence[NewFile]) -> None:
-    with atomic_file.locked(keystore.folder):
+    with atomic_file.locked(keystore.directory):
         atomic_file.write(files)
 
 
 def read_all(keystore: Keystore) -> list[Application]:
     names = sorted(
         path.parent.name
-        for path in (keystore.folder / CLIENTS).glob(f"*/{APPLICATION}")
+        for path in (keystore.directory / CLIENTS).glob(f"*/{APPLICATION}")
     )
     return [application for name in names if (application := read(keystore, name))]
 
@@ -279,12 +288,12 @@ def _endpoints(config: Config, application: Application) -> list[str]:
     return config.gateway_urls if application.kind.uses_gateway else config.client_urls
 
 
-def with_old_addresses(config: Config, keystore: Keystore) -> list[str]:
+def with_stale_endpoints(config: Config, keystore: Keystore) -> list[str]:
     """The applications whose files name other members than the present ones."""
     return [
         application.name
         for application in read_all(keystore)
-        if keystore.read(folder_of(keystore, application.name) / ENDPOINTS)
+        if keystore.read(client_dir(keystore, application.name) / ENDPOINTS)
         != _as_line(_endpoints(config, application))
     ]
 
@@ -295,26 +304,26 @@ def _as_line(urls: Sequence[str]) -> bytes:
 
 def files(
     config: Config,
-    folder: Path,
+    directory: Path,
     application: Application,
     password: str,
     auth_is_on: bool,
 ) -> list[NewFile]:
-    """What its ``folder`` has besides the certificates.
+    """What its ``directory`` has besides the certificates.
 
     The section has the password only while authentication is on: Patroni 3.0 cannot
     start with one before.
     """
     urls = _endpoints(config, application)
     # as earlier releases write it, if they can
-    left_out = None if application.read_only else {"read_only"}
-    record = f"{application.model_dump_json(indent=2, exclude=left_out)}\n"
+    excluded = None if application.read_only else {"read_only"}
+    record = f"{application.model_dump_json(indent=2, exclude=excluded)}\n"
     contents = [
-        NewFile(folder / APPLICATION, record.encode(), 0o644),
-        NewFile(folder / ENDPOINTS, _as_line(urls), 0o644),
+        NewFile(directory / APPLICATION, record.encode(), 0o644),
+        NewFile(directory / ENDPOINTS, _as_line(urls), 0o644),
     ]
     if password:
-        contents.append(NewFile(folder / PASSWORD, f"{password}\n".encode(), 0o600))
+        contents.append(NewFile(directory / PASSWORD, f"{password}\n".encode(), 0o600))
     if section := application.kind.section:
         text = render(
             f"clients/{section}.j2",
@@ -325,5 +334,5 @@ def files(
             password=password if auth_is_on else "",
         )
         mode = 0o600 if password else 0o644
-        contents.append(NewFile(folder / section, text, mode))
+        contents.append(NewFile(directory / section, text, mode))
     return contents

@@ -19,11 +19,11 @@ from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.clients import application
-from etcdops.tasks.clients.application import Application, folder_of
+from etcdops.tasks.clients.application import Application, client_dir
 
-REQUEST = "client.csr"
+CSR_FILE = "client.csr"
 
 
 def renew(run: Run, name: str = "") -> None:
@@ -36,12 +36,12 @@ def renew(run: Run, name: str = "") -> None:
         keystore = replace(keystore, since=now)  # whatever the age of its certificate
     else:
         clients = application.read_all(keystore)
-    pki = run.config.shown(run.config.pki.dir)
+    pki = run.config.display_path(run.config.pki.dir)
 
     def renew_one(client: Application) -> None:
         issue(keystore, client, now)
-        folder = application.shown_folder(run.config, client.name)
-        run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
+        directory = application.display_dir(run.config, client.name)
+        run.ui.result(f"renewed {client.name}: copy {directory}/*.pem to its host")
         if client.kind.uses_gateway:
             run.ui.line(
                 "its password stays; for a new one:"
@@ -62,7 +62,7 @@ def renew(run: Run, name: str = "") -> None:
         elif items := plan(keystore, client, now):
             lines = [f"{item.action}  {pki}/{item.path}" for item in items]
             steps.append(Step(lines, partial(renew_one, client)))
-    if carry_out(run, steps, effects=()) is not None and not steps:
+    if execute_plan(run, steps, effects=()) is not None and not steps:
         run.ui.result("nothing to do: no certificate of an application expires soon")
 
 
@@ -70,12 +70,12 @@ def plan(
     keystore: Keystore, wanted: Application, now: datetime, csr: bytes = b""
 ) -> Sequence[FileAction]:
     """What ``issue`` would change."""
-    items = keystore.update(now, _request(keystore, wanted, csr), dry_run=True)
+    items = keystore.update(now, _leaf_request(keystore, wanted, csr), dry_run=True)
     path = f"{CLIENTS}/{wanted.name}/{CLIENT_CA}.pem"
-    present = keystore.read(path)
-    if present is None:
+    current = keystore.read(path)
+    if current is None:
         items.append(FileAction(path, "make", MISSING))
-    elif present != _ca_pem(keystore):
+    elif current != _ca_pem(keystore):
         items.append(FileAction(path, "renew", "the CA has changed"))
     return [item for item in items if item.action != "keep"]
 
@@ -93,13 +93,13 @@ def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
 
     A certificate that is good for long is kept.
     """
-    keystore.update(now, _request(keystore, wanted))
-    folder = folder_of(keystore, wanted.name)
-    with atomic_file.locked(keystore.folder):
+    keystore.update(now, _leaf_request(keystore, wanted))
+    directory = client_dir(keystore, wanted.name)
+    with atomic_file.locked(keystore.directory):
         # Now, because the next certificate may come from a CA elsewhere, and be put
         # there by hand.
-        revocation.note_serials(folder)
-        ca = NewFile(folder / f"{CLIENT_CA}.pem", _ca_pem(keystore), 0o644)
+        revocation.record_serials(directory)
+        ca = NewFile(directory / f"{CLIENT_CA}.pem", _ca_pem(keystore), 0o644)
         atomic_file.write([ca])
 
 
@@ -107,7 +107,7 @@ def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
     """How long the certificate is valid; None if there is none."""
     try:
         return inspect(
-            (folder_of(keystore, name) / "client.pem").read_bytes()
+            (client_dir(keystore, name) / "client.pem").read_bytes()
         ).days_left(now)
     except (OSError, PemError):
         return None
@@ -119,15 +119,15 @@ def _ca_pem(keystore: Keystore) -> bytes:
     return ca.certificate_pem if ca else b""
 
 
-def _request(
+def _leaf_request(
     keystore: Keystore, wanted: Application, csr: bytes = b""
 ) -> dict[str, LeafRequest]:
     """Its name becomes the CN, which is the user in etcd."""
     name = wanted.name
-    kept = folder_of(keystore, name) / REQUEST
-    csr = csr or keystore.read(kept) or b""
-    key = read_key(csr, str(kept)) if csr else None
+    csr_path = client_dir(keystore, name) / CSR_FILE
+    csr = csr or keystore.read(csr_path) or b""
+    key = read_key(csr, str(csr_path)) if csr else None
     request = LeafRequest(
-        "client", name, only_these=True, for_gateway=wanted.kind.uses_gateway, key=key
+        "client", name, exact_names=True, for_gateway=wanted.kind.uses_gateway, key=key
     )
     return {f"{CLIENTS}/{name}/client": request}

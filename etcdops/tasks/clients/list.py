@@ -19,14 +19,14 @@ def list_(run: Run) -> None:
     If the cluster does not answer, show what is known here, then raise its error.
     """
     clients = application.read_all(run.keystore)
-    known: Access | None = None
-    failed: OpsError | None = None
+    access: Access | None = None
+    query_error: OpsError | None = None
     try:
-        _, known = users_and_roles.read(run, ())
+        _, access = users_and_roles.read(run, ())
     except OpsError as error:
-        failed = error
-    others = users_and_roles.unknown_here(run, known) if known else []
-    rows = [_row(run.keystore, client, known, run.now()) for client in clients]
+        query_error = error
+    other_users = users_and_roles.unknown_users(run, access) if access else []
+    rows = [_row(run.keystore, client, access, run.now()) for client in clients]
 
     def show() -> None:
         if not rows:
@@ -41,39 +41,39 @@ def list_(run: Run) -> None:
                 client.prefix,
                 client.rights,
                 "no certificate" if row["days_left"] is None else str(row["days_left"]),
-                _agreement(client, row, known),
+                _sync_status(client, row, access),
             )
             for client, row in zip(clients, rows, strict=True)
         ]
         run.ui.table(("name", "prefix", "rights", "days left", "cluster"), lines)
-        if known and not known.on:
+        if access and not access.on:
             run.ui.warn(
                 "authentication is off, so each of them can do everything; to change"
                 " that: `inv auth-enable`"
             )
 
-    document = {"authentication": known.on if known else None, "clients": rows}
-    run.emit(document | {"other_users": others}, show)
-    if others:
+    document = {"authentication": access.on if access else None, "clients": rows}
+    run.emit(document | {"other_users": other_users}, show)
+    if other_users:
         run.ui.warn(
             f"etcd has users that {run.config.pki.dir} does not know:"
-            f" {', '.join(others)}; {users_and_roles.IF_ADDED_ELSEWHERE}"
+            f" {', '.join(other_users)}; {users_and_roles.ADDED_ELSEWHERE_HINT}"
         )
-    if failed and clients:
-        raise failed
-    if failed:
-        run.ui.warn(f"it is not known which users etcd has: {failed}")
+    if query_error and clients:
+        raise query_error
+    if query_error:
+        run.ui.warn(f"it is not known which users etcd has: {query_error}")
 
 
 def _row(
-    keystore: Keystore, client: Application, known: Access | None, now: datetime
+    keystore: Keystore, client: Application, access: Access | None, now: datetime
 ) -> dict[str, Any]:
     due = [
         item.why
         for item in certificate.plan(keystore, client, now)
         if item.action == "renew"
     ]
-    difference = users_and_roles.difference(client, known) if known else ""
+    difference = users_and_roles.difference(client, access) if access else ""
     return {
         "name": client.name,
         "program": client.program,
@@ -81,23 +81,25 @@ def _row(
         "rights": client.rights,
         "days_left": certificate.days_left(keystore, client.name, now),
         "renew": due[0] if due else "",
-        "agrees": not difference if known else None,
+        "agrees": not difference if access else None,
         "difference": difference,
     }
 
 
-def _agreement(client: Application, row: dict[str, Any], known: Access | None) -> str:
+def _sync_status(
+    client: Application, row: dict[str, Any], access: Access | None
+) -> str:
     if row["renew"]:
         return (
             f"needs a new certificate ({row['renew']});"
             f" `inv client.renew {client.name}`"
         )
-    if known is None:
+    if access is None:
         return "unknown"
     # client.add helps only if something is missing: it takes no rights away.
     advice = (
         f"; `inv client.add {client.name}`"
-        if users_and_roles.plan(client, known)
+        if users_and_roles.plan(client, access)
         else ""
     )
     return f"{row['difference']}{advice}" if row["difference"] else "agrees"

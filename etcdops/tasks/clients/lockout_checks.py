@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.formats.etcd.credentials import PASSWORD, ROOT
+from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR, ROOT
 from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.hosts import backup_units, connected_clients
 from etcdops.remote.hosts.facts import Facts
@@ -20,7 +20,7 @@ from etcdops.tasks.clients import application
 from etcdops.tasks.clients.application import PROGRAMS, Application
 from etcdops.tasks.clients.users_and_roles import Access, Permission
 
-SCRIPT = r"""
+FIRST_KEYS_SCRIPT = r"""
 get() { client --command-timeout=10s get "$@"; }
 for prefix; do
     key=$(get --prefix --limit=1 --keys-only -- "$prefix") || exit
@@ -29,7 +29,7 @@ done
 """
 
 
-def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
+def lockouts_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
     """Why the tasks, or scheduled backups, would have no access without
     certificates."""
     if not run.config.auth.user:
@@ -38,7 +38,7 @@ def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
             " password to log in",
             hint=(
                 "set auth.user in config.yaml, for example to root; give its password"
-                f" in {PASSWORD}, or when asked"
+                f" in {PASSWORD_ENV_VAR}, or when asked"
             ),
             kind="password-needed",
         )
@@ -52,7 +52,7 @@ def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
             )
 
 
-def tasks_cut_off(
+def task_lockouts(
     run: Run, facts: Facts, states: Mapping[str, AuthState]
 ) -> Iterator[Refused]:
     """Why the tasks, or scheduled backups, would have no access."""
@@ -60,8 +60,8 @@ def tasks_cut_off(
     tls = run.config.cluster.tls
     needs_certificate = tls and not user.user
     if not tls:
-        yield from cut_off_without_tls(run, facts)
-    if any(letter.isspace() for letter in user.password):
+        yield from lockouts_without_tls(run, facts)
+    if any(char.isspace() for char in user.password):
         yield Refused(
             "the password contains a space, and etcdctl only reads what is before it",
             hint="choose another",
@@ -93,7 +93,7 @@ def tasks_cut_off(
 
 
 @dataclass(frozen=True)
-class InUse:
+class ClusterUsage:
     """``keys``: the first one below each prefix of a program."""
 
     clients: Sequence[str] = ()  # addresses of other machines that are connected
@@ -101,23 +101,23 @@ class InUse:
     applications: Sequence[Application] = ()  # that have a certificate from here
 
 
-def look(run: Run, facts: Facts) -> InUse:
-    own = {"127.0.0.1", "::1"}
+def read_usage(run: Run, facts: Facts) -> ClusterUsage:
+    local_addresses = {"127.0.0.1", "::1"}
     for fact in facts.values():
-        own |= fact.addresses
+        local_addresses |= fact.addresses
     connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
     host = run.fleet[run.names[0]]
-    keys = Report(run_client(host, SCRIPT, *prefixes))
-    return InUse(
-        sorted(connected - own),
+    keys = Report(run_client(host, FIRST_KEYS_SCRIPT, *prefixes))
+    return ClusterUsage(
+        sorted(connected - local_addresses),
         [key for key in keys.values() if key],
         application.read_all(run.keystore) if run.config.cluster.tls else (),
     )
 
 
-def programs_cut_off(
-    used: InUse, known: Access, own_users: Collection[str] = ()
+def program_lockouts(
+    usage: ClusterUsage, access: Access, own_users: Collection[str] = ()
 ) -> Iterator[Refused]:
     """The programs that authentication would cut off, each with the order that works.
 
@@ -129,15 +129,15 @@ def programs_cut_off(
     """
     roles = {
         role
-        for user, granted in known.users.items()
+        for user, granted in access.users.items()
         if user not in {ROOT, *own_users}
         for role in granted
     }
     for name, program in PROGRAMS.items():
         refused = [
             key
-            for key in used.keys
-            if key.startswith(program.prefixes) and not _may_read(known, roles, key)
+            for key in usage.keys
+            if key.startswith(program.prefixes) and not _may_read(access, roles, key)
         ]
         if refused and not (program.rights == ROOT and ROOT in roles):
             yield Refused(
@@ -149,8 +149,8 @@ def programs_cut_off(
                 ),
                 kind="keys-without-role",
             )
-    for client in used.applications:
-        if client.name not in known.users:
+    for client in usage.applications:
+        if client.name not in access.users:
             yield Refused(
                 f"{client.name} would be refused: etcd has no user for it, as after the"
                 " restore of a backup from before it",
@@ -162,7 +162,7 @@ def programs_cut_off(
             )
 
 
-def _may_read(known: Access, roles: Collection[str], key: str) -> bool:
+def _may_read(access: Access, roles: Collection[str], key: str) -> bool:
     """Whether one of the roles is for this key.
 
     The role root is for none: its user is another program or a person.
@@ -171,7 +171,7 @@ def _may_read(known: Access, roles: Collection[str], key: str) -> bool:
         _covers(permission, key.encode())
         for role in roles
         if role != ROOT
-        for permission in known.roles.get(role, ())
+        for permission in access.roles.get(role, ())
     )
 
 

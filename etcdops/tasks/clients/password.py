@@ -10,7 +10,7 @@ from etcdops.pki import passwords
 from etcdops.remote.cluster import certificates
 from etcdops.remote.runs.client_impact import NewLogin
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.clients import application, users_and_roles
 
 
@@ -35,21 +35,21 @@ def renew_password(run: Run, name: str) -> None:
             hint=f"`inv client.add {name}`",
             kind="client-without-user",
         )
-    password = application.make_password()
-    folder = application.folder_of(run.keystore, name)
-    contents = application.files(run.config, folder, client, password, access.on)
+    password = application.generate_password()
+    directory = application.client_dir(run.keystore, name)
+    contents = application.files(run.config, directory, client, password, access.on)
     # so a restore can tell that the password in a backup is an older one
-    history = passwords.history(run.keystore.folder, name)
+    history = passwords.history(run.keystore.directory, name)
     files = atomic_file.outdated([history, *contents])
     write = partial(application.write, run.keystore, files)
-    shown = application.shown_folder(run.config, name)
+    shown = application.display_dir(run.config, name)
     command = users_and_roles.new_password(client)
     steps = [
         Step([f"write  {shown}/{file.path.name}" for file in files], write),
         users_and_roles.step(run, member, [command], password),
     ]
     effects = [NewLogin(client.prefix)] if access.on else []
-    if carry_out(run, steps, effects=effects) is not None:
+    if execute_plan(run, steps, effects=effects) is not None:
         when = "now: the old one" if access.on else "before auth-enable: the old one"
         run.ui.result(
             f"give {name} the password in {shown}/{passwords.PASSWORD} {when} no"

@@ -18,12 +18,12 @@ from etcdops.pki.layout import REVOKED
 from etcdops.remote.cluster import certificates, handshake, revoke_member, tls_checks
 from etcdops.remote.cluster.rolling_restart import require_third_member
 from etcdops.remote.hosts import preflight, revision_times
-from etcdops.remote.hosts.desired import CLIENTS_LIST, REVOCATION_SETTINGS
+from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, REVOCATION_SETTINGS
 from etcdops.remote.hosts.facts import views_of
-from etcdops.remote.hosts.resources import Reloaded
-from etcdops.remote.runs.client_impact import Effect, OnClients, Revoked
+from etcdops.remote.hosts.resources import DaemonReload
+from etcdops.remote.runs.client_impact import ClientImpact, Effect, Revoked
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host
 from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.deploy import deploy
@@ -33,45 +33,47 @@ def revoke(run: Run, name: str) -> None:
     """Each step can be repeated; the application's folder is moved away at the end."""
     certificates.require_tls(run)
     keystore = run.keystore
-    _refuse_user_of_other_copy(run, name)
+    _refuse_user_added_elsewhere(run, name)
     issued = run.sync.issued or {}
-    elsewhere = {serial for serial in issued if issued[serial] == name}
-    own = (_serials(keystore, name) | elsewhere) - revocation.in_use(keystore.folder)
-    for_members = keystore.members_let_clients_in
-    plan = deploy.decide(run, deploy.look_and_check(run))
+    issued_elsewhere = {serial for serial in issued if issued[serial] == name}
+    serials = (_serials(keystore, name) | issued_elsewhere) - revocation.in_use(
+        keystore.directory
+    )
+    for_members = keystore.peers_trust_client_ca
+    plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
     # An earlier run may have written the list, and this one sends the rest.
-    resumes = bool(own) and own <= revocation.read(keystore.folder)
-    preflight.refuse(_reasons_against(run, plan, resumes=resumes))
+    resumes = bool(serials) and serials <= revocation.read(keystore.directory)
+    preflight.refuse(_refusals(run, plan, resumes=resumes))
     restarts = dict(plan.restart)
-    if own:
-        without_list = _without_list(plan, for_members=for_members)
-        restarts |= dict.fromkeys(without_list, "revocation list")
+    if serials:
+        without_crl = _hosts_without_crl(plan, for_members=for_members)
+        restarts |= dict.fromkeys(without_crl, "revocation list")
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
     preflight.refuse(
         preflight.restart_safety.unsafe_restart(plan.facts, restarts, restarts)
     )
     require_third_member(run, views_of(plan.facts), [*restarts])
-    member, known_access = users_and_roles.read(run, [name])
+    member, access = users_and_roles.read(run, [name])
     commands: list[users_and_roles.Command] = []
-    if name in known_access.users:
+    if name in access.users:
         commands.append(("user", "delete", name))
-    if name in known_access.roles:
+    if name in access.roles:
         commands.append(("role", "delete", name))
-    on_hosts = [f"{host}  {paths.REVOKED}" for host in run.names]
+    host_lines = [f"{host}  {paths.REVOKED}" for host in run.names]
     for host, why in restarts.items():
-        on_hosts.append(f"{host}  systemctl restart etcd  ({why})")
+        host_lines.append(f"{host}  systemctl restart etcd  ({why})")
     steps = [
         users_and_roles.step(run, member, commands),
         Step(
             [f"here  write {run.config.pki.dir}/{REVOKED}"],
             lambda: revocation.add(
-                keystore.folder, own, run.now(), for_members=for_members
+                keystore.directory, serials, run.now(), for_members=for_members
             ),
         ),
-        Step(on_hosts, lambda: deploy.deploy(run)),
+        Step(host_lines, lambda: deploy.deploy(run)),
         Step.on(
             ["here"],
-            f"move {application.shown_folder(run.config, name)} to"
+            f"move {application.display_dir(run.config, name)} to"
             f" {run.config.pki.dir}/revoked",
             lambda: _finish(run, name),
         ),
@@ -80,16 +82,16 @@ def revoke(run: Run, name: str) -> None:
     if restarts:
         question += f"; {', '.join(restarts)} restart for that, one at a time"
     ask = partial(run.confirm, question)
-    effects: list[Effect] = [OnClients.RESTARTS] if restarts else []
+    effects: list[Effect] = [ClientImpact.RESTARTS] if restarts else []
     if client := application.read(keystore, name):
         effects.append(Revoked(name, client.prefix))
-    if carry_out(run, steps, ask, effects=effects) is None:
+    if execute_plan(run, steps, ask, effects=effects) is None:
         return
     if run.sync.issued is None:
         run.ui.result(
             f"if another copy of {run.config.pki.dir} has renewed its certificate, the"
             " new one is not revoked: run the same command there, too; if that copy is"
-            f" lost, {revoke_member.NEW_CAS}"
+            f" lost, {revoke_member.ROTATE_CA_HINT}"
         )
     if not restarts:
         run.ui.result(
@@ -98,18 +100,18 @@ def revoke(run: Run, name: str) -> None:
         )
 
 
-def _refuse_user_of_other_copy(run: Run, name: str) -> None:
+def _refuse_user_added_elsewhere(run: Run, name: str) -> None:
     """Only the copy of pki.dir that has issued a certificate can revoke it."""
-    if os.path.lexists(application.folder_of(run.keystore, name)):
+    if os.path.lexists(application.client_dir(run.keystore, name)):
         return
     with suppress(HostError, HostsFailed):  # then the name is reported as unknown
         _, access = users_and_roles.read(run, [name])
-        if name in users_and_roles.unknown_here(run, access):
+        if name in users_and_roles.unknown_users(run, access):
             raise UsageError(
                 f"etcd has a user {name}, but {run.config.pki.dir} does not have its"
                 " certificate",
                 hint=(
-                    f"{users_and_roles.IF_ADDED_ELSEWHERE}; to delete only the user:"
+                    f"{users_and_roles.ADDED_ELSEWHERE_HINT}; to delete only the user:"
                     f" `inv etcdctl user delete {shlex.quote(name)}`"
                 ),
             )
@@ -118,16 +120,16 @@ def _refuse_user_of_other_copy(run: Run, name: str) -> None:
 def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     """The serial numbers of the application's certificates. ``UsageError`` if there is
     no such application."""
-    folder = application.folder_of(keystore, name)
+    directory = application.client_dir(keystore, name)
     # Prometheus has only a certificate, and no record.
-    if name != PROMETHEUS or not revocation.serials_in(folder):
+    if name != PROMETHEUS or not revocation.serials_in(directory):
         application.find(keystore, name)
-    return revocation.serials_in(folder)
+    return revocation.serials_in(directory)
 
 
-def _without_list(plan: deploy.DeployPlan, *, for_members: bool) -> list[str]:
+def _hosts_without_crl(plan: deploy.DeployPlan, *, for_members: bool) -> list[str]:
     """The hosts whose etcd reads no revocation list yet: it must restart for that."""
-    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENTS_LIST}
+    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
     return [
         host for host, facts in plan.facts.items() if not facts.conf.keys() >= needed
     ]
@@ -139,22 +141,20 @@ def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
     What a newer etcdops changes may come with it: the record of times, and the programs
     of its timers. No member restarts for that.
     """
-    with_it = (*revision_times.resources(run.config), Reloaded())
+    tolerated = (*revision_times.resources(run.config), DaemonReload())
     return not (plan.restart or plan.certificates) and all(
-        change.resource in with_it or change.resource.path.startswith(paths.LIBRARY)
+        change.resource in tolerated or change.resource.path.startswith(paths.LIBRARY)
         for changes in plan.changes.values()
         for change in changes
     )
 
 
-def _reasons_against(
-    run: Run, plan: deploy.DeployPlan, *, resumes: bool
-) -> Iterator[Refused]:
+def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[Refused]:
     """Why the list must not be sent.
 
     ``resumes``: it was, to some of the members, by a run that was killed.
     """
-    if setting := revoke_member.setting_of_own_list(run):
+    if setting := revoke_member.custom_crl_setting(run):
         yield Refused(
             f"cluster.settings has a {setting} of your own",
             hint=(
@@ -182,25 +182,25 @@ def _reasons_against(
 def _finish(run: Run, name: str) -> None:
     """Once the members refuse the certificate, set the application's folder aside."""
     keystore = run.keystore
-    tested = _test(run, name)
+    tested = _verify_revoked(run, name)
     revoke_member.set_aside(
-        keystore.folder, application.folder_of(keystore, name), run.now()
+        keystore.directory, application.client_dir(keystore, name), run.now()
     )
     run.ui.result(f"{name} has no access any more{tested}")
 
 
-def _test(run: Run, name: str) -> str:
+def _verify_revoked(run: Run, name: str) -> str:
     """Connect to every member with the revoked certificate, and with a good one."""
-    folder = application.folder_of(run.keystore, name)
-    revoked = folder / "client"
-    good = run.keystore.folder / "client"
-    has_key = (folder / "client-key.pem").exists()
+    directory = application.client_dir(run.keystore, name)
+    revoked = directory / "client"
+    valid = run.keystore.directory / "client"
+    has_key = (directory / "client-key.pem").exists()
 
     def errors(host: Host) -> Iterator[str]:
-        at = host.member.for_clients
-        if has_key and not handshake.check_access(host, at, revoked).refusal:
+        endpoint = host.member.client_endpoint
+        if has_key and not handshake.check_access(host, endpoint, revoked).refusal:
             yield f"{host.name} still accepts the certificate of {name}"
-        if why := handshake.check_access(host, at, good).refusal:
+        if why := handshake.check_access(host, endpoint, valid).refusal:
             yield f"{host.name} refuses a good certificate, too: {why}"
 
     tls_checks.wait_until_correct(run, errors)

@@ -19,7 +19,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients.application import Application, read_all
 
-SCRIPT = r"""
+READ_ACCESS_SCRIPT = r"""
 ask() { client --command-timeout=10s "$@"; }
 users=$(ask user list) && roles=$(ask role list) || exit
 [ $# -gt 0 ] || { set -f && set -- $users $roles; }
@@ -28,7 +28,7 @@ for name; do
     report "role $name" "$(ask --write-out=json role get "$name" 2>/dev/null)"
 done
 """
-IF_ADDED_ELSEWHERE = (
+ADDED_ELSEWHERE_HINT = (
     "if client.add has run with another copy of it, get that: docs/install.md#a-team"
 )
 # as etcd numbers them
@@ -58,13 +58,13 @@ class Permission:
         return ("role", f"{verb}-permission", *flags, *role_and_kind, "--", key)
 
 
-def needed_by(application: Application) -> list[Permission]:
+def required_permissions(application: Application) -> list[Permission]:
     kind = READ if application.rights == "read" else READWRITE
     permissions = []
-    for prefix in (application.prefix, application.kind.also_writes):
+    for prefix in (application.prefix, application.kind.extra_write_prefix):
         if first := prefix.encode():
             permissions.append(Permission(kind, first, range_end(first)))
-    if key := application.kind.also_reads:
+    if key := application.kind.extra_read_key:
         permissions.append(Permission(READ, key.encode(), b""))
     return permissions
 
@@ -82,15 +82,15 @@ class Access:
 def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
     """What the cluster knows of these users, or of all, and the name of the first
     member that could tell."""
-    script = auth_state.IS_ON_SCRIPT + SCRIPT
-    answers = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
-    if not answers:
+    script = auth_state.IS_ON_SCRIPT + READ_ACCESS_SCRIPT
+    responses = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
+    if not responses:
         health_gate.require_quorum(run, HostError)
-        answers.raise_errors()
-    return next(iter(answers.items()))
+        responses.raise_errors()
+    return next(iter(responses.items()))
 
 
-def unknown_here(run: Run, access: Access) -> list[str]:
+def unknown_users(run: Run, access: Access) -> list[str]:
     """The users that neither etcdops needs itself, nor has added from this pki.dir."""
     own = {client.name for client in read_all(run.keystore)}
     return sorted(access.users.keys() - own - {ROOT, PROMETHEUS, run.config.auth.user})
@@ -100,23 +100,23 @@ def parse(report: str) -> Access:
     values = Report(report)
     users = {}
     roles = {}
-    for about, text in values.items():
-        kind, _, name = about.partition(" ")
+    for label, text in values.items():
+        kind, _, name = label.partition(" ")
         if kind == "user" and text:
             granted = json.loads(text).get("roles") or ()
             users[name] = tuple(granted)
         elif kind == "role" and text:
             permissions = json.loads(text).get("perm") or ()
-            roles[name] = tuple(map(_permission, permissions))
+            roles[name] = tuple(map(_parse_permission, permissions))
     return Access("on" in values, users, roles)
 
 
-def _permission(answer: Mapping[str, Any]) -> Permission:
+def _parse_permission(fields: Mapping[str, Any]) -> Permission:
     """Zero values are left out of etcdctl's JSON."""
     return Permission(
-        answer.get("permType", 0),
-        base64.b64decode(answer.get("key", "")),
-        base64.b64decode(answer.get("range_end", "")),
+        fields.get("permType", 0),
+        base64.b64decode(fields.get("key", "")),
+        base64.b64decode(fields.get("range_end", "")),
     )
 
 
@@ -135,7 +135,7 @@ def plan(
     """
     name = wanted.name
     role = wanted.role
-    needed = needed_by(wanted)
+    needed = required_permissions(wanted)
     granted = access.roles.get(name, ())
     roles = access.users.get(name, ())
 
@@ -160,7 +160,7 @@ def plan(
     if old.role != role and old.role in roles:
         commands.append(("user", "revoke-role", name, old.role))
     keys = {permission.key for permission in needed}
-    for permission in needed_by(old):
+    for permission in required_permissions(old):
         if permission in granted and permission.key not in keys:
             commands.append(permission.revoke(name))
     return commands
@@ -172,22 +172,22 @@ def new_password(application: Application) -> Command:
 
 def describe(command: Command) -> str:
     """The command without its flags."""
-    words = [word for word in command if not word.startswith("--")]
-    return f"etcdctl {' '.join(words)}"
+    args = [arg for arg in command if not arg.startswith("--")]
+    return f"etcdctl {' '.join(args)}"
 
 
-def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
+def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
     """Why a user or role that client.add has not made must not become that of the
     application."""
     name = wanted.name
     hint = "choose another name; or delete it first, if nobody uses it"
-    if others := _other_roles(wanted, access):
+    if others := _extra_roles(wanted, access):
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
             hint=f"{hint}: `inv etcdctl user delete {name}`",
             kind="user-exists",
         )
-    if wanted.role == name and _has_other_rights(wanted, access):
+    if wanted.role == name and _has_extra_permissions(wanted, access):
         yield Refused(
             f"etcd already has a role {name}, with other rights",
             hint=f"{hint}: `inv etcdctl role delete {name}`",
@@ -195,16 +195,16 @@ def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
         )
 
 
-def _other_roles(wanted: Application, access: Access) -> list[str]:
+def _extra_roles(wanted: Application, access: Access) -> list[str]:
     """The roles that the user with its name has, and does not need."""
     roles = access.users.get(wanted.name, ())
     return [role for role in roles if role != wanted.role]
 
 
-def _has_other_rights(wanted: Application, access: Access) -> bool:
+def _has_extra_permissions(wanted: Application, access: Access) -> bool:
     """Whether the role with its name may do something that it does not need."""
     granted = access.roles.get(wanted.name, ())
-    return not set(granted).issubset(needed_by(wanted))
+    return not set(granted).issubset(required_permissions(wanted))
 
 
 def difference(wanted: Application, access: Access) -> str:
@@ -212,24 +212,28 @@ def difference(wanted: Application, access: Access) -> str:
     if wanted.name not in access.users:
         return "has no user for it"
     granted = access.roles.get(wanted.name, ())
-    needed = needed_by(wanted)
+    needed = required_permissions(wanted)
     # who may read and write keys may read them
-    reads = [replace(right, kind=READ) for right in granted if right.kind == READWRITE]
+    reads = [
+        replace(permission, kind=READ)
+        for permission in granted
+        if permission.kind == READWRITE
+    ]
     if plan(wanted, replace(access, roles={wanted.name: [*granted, *reads]})):
         return "gives it fewer rights"
-    more = _other_roles(wanted, access)
-    for right in granted:
-        if right not in needed:
-            is_own = replace(right, kind=READ) in needed
-            more.append("the right to write" if is_own else "other keys")
-    return f"gives it more: {', '.join(dict.fromkeys(more))}" if more else ""
+    extras = _extra_roles(wanted, access)
+    for permission in granted:
+        if permission not in needed:
+            is_own = replace(permission, kind=READ) in needed
+            extras.append("the right to write" if is_own else "other keys")
+    return f"gives it more: {', '.join(dict.fromkeys(extras))}" if extras else ""
 
 
 def step(
     run: Run, member: str, commands: Sequence[Command], password: str = ""
 ) -> Step:
     """``change`` as a step of a plan."""
-    lines = [f"{member}  {describe(words)}" for words in commands]
+    lines = [f"{member}  {describe(command)}" for command in commands]
     return Step(lines, lambda: change(run, member, commands, password))
 
 
@@ -239,5 +243,5 @@ def change(
     """Run etcdctl commands on the host of ``member``, one after the other; only `user
     add` and `user passwd` read the password."""
     stdin = f"{password}\n".encode()
-    for words in commands:
-        etcdctl(run.fleet[member], *words, stdin=stdin)
+    for command in commands:
+        etcdctl(run.fleet[member], *command, stdin=stdin)

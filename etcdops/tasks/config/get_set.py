@@ -12,13 +12,13 @@ from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
 from etcdops.output.markup import quoted
-from etcdops.recovery.store.address import address_of
-from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.recovery.store.address import store_address
+from etcdops.recovery.store.age_keys import key_mismatch
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config import listing, store_migration, suggestions
 
 # what brings a changed setting to the hosts, or to the timer on the control machine
-TASKS_AFTER = {
+FOLLOW_UP_TASKS = {
     "cluster": "deploy",
     "firewall": "deploy",
     "pki.names": "deploy",
@@ -43,7 +43,7 @@ VERBS = {"get": "", "show": "", "unset": "--unset "}
 
 
 def show_all(run: Run) -> None:
-    settings = listing.in_force(_valid_draft(run))
+    settings = listing.effective_settings(_valid_draft(run))
     if run.json:
         run.ui.json(listing.document(settings))
         return
@@ -58,55 +58,59 @@ def show_all(run: Run) -> None:
 def show(run: Run, key: str) -> None:
     """Print the value in force. A secret is shown only if ``key`` is its own."""
     draft = _valid_draft(run)
-    key = _known_key(draft, key)
-    value = _value(draft, key)
+    key = _resolve_key(draft, key)
+    value = _effective_value(draft, key)
     if run.json:
-        run.ui.json(listing.document(listing.in_force(draft, key), revealed=key))
+        run.ui.json(
+            listing.document(listing.effective_settings(draft, key), revealed=key)
+        )
     elif value in (None, ""):
         run.ui.line(f"{key} is not set")
     elif isinstance(value, dict):
-        run.ui.data(keys.shown(key, value))
+        run.ui.data(keys.format_value(key, value))
     else:
         run.ui.data(as_text(value))
 
 
-def change(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
+def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
     if key in VERBS:
         hint = f"`inv config {VERBS[key]}{shlex.quote(typed)}`"
         raise UsageError(f"unknown word '{key}'", hint=hint)
     old = Draft.read(run.path)
-    whole = keys.whole_key(key)
-    _refuse_member(whole)
+    full_key = keys.full_key(key)
+    _reject_member_key(full_key)
     try:
-        new = old.with_typed(whole, typed)
+        new = old.with_typed(full_key, typed)
     except UsageError as error:
-        if keys.is_known(whole):
-            raise suggestions.for_wrong_value(old, whole, typed, str(error)) from None
+        if keys.is_known(full_key):
+            raise suggestions.for_invalid_value(
+                old, full_key, typed, str(error)
+            ) from None
         raise suggestions.for_unknown_key(old, key, typed) from None
-    new.write(f"set {whole}", only_check=dry_run)
-    value = keys.shown(whole, find(new.values, whole))
+    new.write(f"set {full_key}", check_only=dry_run)
+    value = keys.format_value(full_key, find(new.values, full_key))
     state = "would be" if dry_run else "is now"
     result = f"{key} {state} {value if keys.HIDDEN in value else typed}"
-    _report(run, whole, old, new, result)
+    _report(run, full_key, old, new, result)
 
 
 def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
     """Remove a setting or a section, also one that is a mistake."""
     old = Draft.read(run.path)
-    _refuse_member(key)
-    _refuse_item(old, keys.whole_key(key), typed)
+    _reject_member_key(key)
+    _reject_list_item(old, keys.full_key(key), typed)
     if key not in dict(entries(old.values)):
-        key = _known_key(old, key, unset=True)
+        key = _resolve_key(old, key, unset=True)
     if key not in dict(entries(old.values)):
-        document = listing.document(listing.in_force(old, key))
+        document = listing.document(listing.effective_settings(old, key))
         run.emit(document, f"{key} is not in {run.path.name}; nothing to do")
         return
     try:
         new = old.without(key)
     except UsageError as error:
-        raise suggestions.for_needed_key(old, key, str(error)) from None
-    new.write(f"remove {key}", only_check=dry_run)
-    default = _value(new, key)
+        raise suggestions.for_required_key(old, key, str(error)) from None
+    new.write(f"remove {key}", check_only=dry_run)
+    default = _effective_value(new, key)
     result = f"{key} {'would be' if dry_run else 'is now'} unset"
     if default not in (None, "") and not isinstance(default, dict):
         result += f", so its default applies: {as_text(default)}"
@@ -118,21 +122,21 @@ def _valid_draft(run: Run) -> Draft:
     return Draft.read(run.config.path)
 
 
-def _known_key(draft: Draft, key: str, *, unset: bool = False) -> str:
+def _resolve_key(draft: Draft, key: str, *, unset: bool = False) -> str:
     """The whole name of ``key``, or ``UsageError``."""
-    whole = keys.whole_key(key)
-    if keys.is_known(whole) or find(draft.values, whole) is not None:
-        return whole
+    full_key = keys.full_key(key)
+    if keys.is_known(full_key) or find(draft.values, full_key) is not None:
+        return full_key
     name, equals, typed = key.partition("=")
     if not equals or unset:
         raise suggestions.for_unknown_key(draft, key, unset=unset)
-    if not keys.is_known(keys.whole_key(name)):
+    if not keys.is_known(keys.full_key(name)):
         raise suggestions.for_unknown_key(draft, name, typed)
-    hint = f"`{suggestions.command(draft, keys.whole_key(name), typed)}`"
+    hint = f"`{suggestions.command(draft, keys.full_key(name), typed)}`"
     raise UsageError("write a space instead of '='", hint=hint)
 
 
-def _refuse_member(key: str) -> None:
+def _reject_member_key(key: str) -> None:
     if re.match(r"members[.\[]", key):
         raise UsageError(
             f"{key}: config does not change single members",
@@ -140,7 +144,7 @@ def _refuse_member(key: str) -> None:
         )
 
 
-def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
+def _reject_list_item(draft: Draft, key: str, typed: str | None) -> None:
     """``UsageError`` if --unset has a value, or names an item of a list by its number:
     pki.names[0] or pki.names.0."""
     numbered = re.fullmatch(r"(.*)[.\[](\d+)\]?", key)
@@ -149,7 +153,7 @@ def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
     key = numbered[1] if numbered else key
     items = find(draft.values, key)
     hint = f"`inv config --unset {shlex.quote(key)}`"
-    if isinstance(items, list) and keys.without_secrets(key, items) == items:
+    if isinstance(items, list) and keys.redact_secrets(key, items) == items:
         others = [
             item
             for index, item in enumerate(items)
@@ -161,7 +165,7 @@ def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
     raise UsageError("--unset removes a whole setting, and takes no value", hint=hint)
 
 
-def _value(draft: Draft, key: str) -> object:
+def _effective_value(draft: Draft, key: str) -> object:
     """The value of ``key`` as the file has it, else its default, else None."""
     written = find(draft.values, key)
     return find(listing.defaults(draft), key) if written is None else written
@@ -174,19 +178,19 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
     changed = [name for name in before | after if before.get(name) != after.get(name)]
     tasks = dict.fromkeys(
         task
-        for section, task in TASKS_AFTER.items()
+        for section, task in FOLLOW_UP_TASKS.items()
         if any(is_within(name, section) for name in (key, *changed))
     )
-    result += f" (before: {quoted(keys.shown(key, _value(old, key)))})"
+    result += f" (before: {quoted(keys.format_value(key, _effective_value(old, key)))})"
     commands = [f"`inv {task}`" for names in tasks for task in names.split()]
     result += f"; next: {'; and '.join(commands)}" if tasks else ""
-    run.emit(listing.document(listing.in_force(new, key)), result)
+    run.emit(listing.document(listing.effective_settings(new, key)), result)
     for name in changed:
         if not is_within(name, key):
-            removed = quoted(keys.shown(name, before[name]))
+            removed = quoted(keys.format_value(name, before[name]))
             run.ui.line(f"this removes {name}: {removed}")
-    for mistake in new.mistakes:
-        run.ui.warn(f"{run.path.name} has another mistake: {mistake}")
+    for error in new.errors:
+        run.ui.warn(f"{run.path.name} has another mistake: {error}")
     _warn(run, key, old.valid_part, new.valid_part)
 
 
@@ -195,7 +199,7 @@ def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
         return
     for warning in _warnings(key, old, new):
         run.ui.warn(warning)
-    if store_migration.stays_behind(old, new):
+    if store_migration.leaves_backups_behind(old, new):
         run.ui.warn(store_migration.warning(old, new))
         for command in store_migration.copy_commands(old, new):
             run.ui.line(f"`{command}`")
@@ -206,14 +210,14 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
     for name, warning in WARNINGS.items():
         before = find(old.model_dump(), name)
         if before != find(new.model_dump(), name):
-            back = f"to go back: `inv config {name} {before}`"
-            yield f"{warning.format(old=before)}; {back}"
+            revert_hint = f"to go back: `inv config {name} {before}`"
+            yield f"{warning.format(old=before)}; {revert_hint}"
     if not is_within(key, "backup"):
         return
     backup = new.backup
     if key == "backup.dir" and (backup.s3 or backup.sftp):
         yield (
-            f"backups still go to {address_of(new)}; to store them in this folder"
+            f"backups still go to {store_address(new)}; to store them in this folder"
             f" instead: `inv config --unset backup.{'s3' if backup.s3 else 'sftp'}`"
         )
     if old.backup.age and not backup.age:
@@ -223,5 +227,5 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
             f"{EXAMPLE_RECIPIENT} is only an example, and you cannot read backups for"
             " it; make your own key: docs/stores.md#encryption"
         )
-    if misfit := key_misfit(new):
-        yield misfit.text
+    if mismatch := key_mismatch(new):
+        yield mismatch.text

@@ -12,7 +12,7 @@ from etcdops.config.values import Values, is_within, leaves, plain, with_value
 from etcdops.formats.etcd.default_settings import default_settings
 
 
-class InForce(NamedTuple):
+class EffectiveSetting(NamedTuple):
     """A setting. ``value`` is None if it has none."""
 
     key: str
@@ -20,15 +20,17 @@ class InForce(NamedTuple):
     is_default: bool  # the file does not have it
 
 
-def in_force(draft: Draft, section: str = "") -> list[InForce]:
+def effective_settings(draft: Draft, section: str = "") -> list[EffectiveSetting]:
     """Each setting of ``section``, or of the whole file."""
     written = leaves(draft.values)
     values = {**leaves(defaults(draft)), **written}
     with_value = {keys.field_name(key) for key in values}
     values |= {name: None for name in keys.FIELDS if name not in with_value}
     return [
-        InForce(key, None if values[key] == "" else values[key], key not in written)
-        for key in sorted(filter(keys.field_name, values), key=_place)
+        EffectiveSetting(
+            key, None if values[key] == "" else values[key], key not in written
+        )
+        for key in sorted(filter(keys.field_name, values), key=_sort_key)
         if is_within(key, section)
     ]
 
@@ -39,28 +41,28 @@ def defaults(draft: Draft) -> Values:
     if not draft.config:
         return {}
     values = plain(draft.config.model_dump(exclude={"members"}))
-    for_etcd = default_settings(draft.config.cluster.version)
-    return with_value(values, keys.ETCD_SETTINGS, for_etcd)
+    etcd_defaults = default_settings(draft.config.cluster.version)
+    return with_value(values, keys.ETCD_SETTINGS, etcd_defaults)
 
 
-def _place(key: str) -> int:
+def _sort_key(key: str) -> int:
     """The keys of each member stay together."""
     name = "members[].name" if re.match(r"members\[\d", key) else keys.field_name(key)
     return list(keys.FIELDS).index(name)
 
 
-def lines(settings: list[InForce]) -> Iterator[str]:
+def lines(settings: list[EffectiveSetting]) -> Iterator[str]:
     width = max(len(setting.key) for setting in settings)
     for key, value, is_default in settings:
         mark = " (default)" if is_default else ""
-        yield f"{key:{width}}  {keys.shown(key, value)}{mark}"
+        yield f"{key:{width}}  {keys.format_value(key, value)}{mark}"
 
 
-def document(settings: list[InForce], revealed: str = "") -> dict[str, Any]:
+def document(settings: list[EffectiveSetting], revealed: str = "") -> dict[str, Any]:
     """For --json. It has no secret but that of the key ``revealed``."""
     rows = []
     for key, value, is_default in settings:
-        is_hidden = key != revealed and keys.without_secrets(key, value) != value
+        is_hidden = key != revealed and keys.redact_secrets(key, value) != value
         rows.append(
             {
                 "key": key,

@@ -12,18 +12,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from etcdops.config.settings import Config, S3Section, SftpSection
-from etcdops.recovery.store.address import address_of, with_login
+from etcdops.recovery.store.address import store_address, with_login
 
-BETWEEN = ".etcdops/old-backups"  # the folder for a copy from one server to another
+STAGING_DIR = ".etcdops/old-backups"  # the folder for a copy from one server to another
 
 
-def stays_behind(old: Config, new: Config) -> bool:
+def leaves_backups_behind(old: Config, new: Config) -> bool:
     """Whether the store is another one now, and the old one may have backups."""
-    if _place(old) == _place(new):
+    if _store_location(old) == _store_location(new):
         return False
-    if folder := _folder(old):
+    if directory := _local_store_dir(old):
         with suppress(OSError):
-            return any(folder.glob("*.json"))
+            return any(directory.glob("*.json"))
     return True
 
 
@@ -31,37 +31,39 @@ def warning(old: Config, new: Config) -> str:
     # an older scp needs a shell, which a store's account should not have
     how = " with OpenSSH 9 or newer," if old.backup.sftp or new.backup.sftp else ""
     return (
-        f"the old backups stay behind in {address_of(old)}, and the tasks use only"
-        f" {address_of(new)};{how} to copy them there:"
+        f"the old backups stay behind in {store_address(old)}, and the tasks use only"
+        f" {store_address(new)};{how} to copy them there:"
     )
 
 
 def copy_commands(old: Config, new: Config) -> list[str]:
-    source = _folder(old)
-    target = _folder(new)
-    folder = str(source or target or old.resolve(BETWEEN))
-    files = f"{shlex.quote(folder)}/*"
+    source = _local_store_dir(old)
+    target = _local_store_dir(new)
+    directory = str(source or target or old.resolve(STAGING_DIR))
+    files = f"{shlex.quote(directory)}/*"
     commands = []
     if target or not source:
-        commands.append(shlex.join(["mkdir", "-p", "-m", "700", str(target or folder)]))
+        commands.append(
+            shlex.join(["mkdir", "-p", "-m", "700", str(target or directory)])
+        )
     if source and target:
         commands.append(f"cp -pR {files} {shlex.quote(str(target))}")
     if s3 := old.backup.s3:
-        commands.append(shlex.join([*_rclone(s3), _bucket(s3), folder]))
+        commands.append(shlex.join([*_rclone(s3), _bucket(s3), directory]))
     if sftp := old.backup.sftp:
         scp, remote = _scp(old, sftp)
-        commands.append(shlex.join([*scp, f"{remote}/*", folder]))
+        commands.append(shlex.join([*scp, f"{remote}/*", directory]))
     if s3 := new.backup.s3:
-        commands.append(shlex.join([*_rclone(s3), folder, _bucket(s3)]))
+        commands.append(shlex.join([*_rclone(s3), directory, _bucket(s3)]))
     if sftp := new.backup.sftp:
         scp, remote = _scp(new, sftp)
         commands.append(f"{shlex.join(scp)} {files} {shlex.quote(remote)}")
     if not source and not target:
-        commands.append(shlex.join(["rm", "-r", folder]))
+        commands.append(shlex.join(["rm", "-r", directory]))
     return commands
 
 
-def _place(config: Config) -> object:
+def _store_location(config: Config) -> object:
     """Where the files are. A relative SFTP path starts in the user's home directory."""
     if s3 := config.backup.s3:
         return s3.endpoint, s3.bucket, s3.prefix
@@ -71,19 +73,19 @@ def _place(config: Config) -> object:
     return config.resolve(config.backup.dir).resolve()
 
 
-def _folder(config: Config) -> Path | None:
+def _local_store_dir(config: Config) -> Path | None:
     """The store, if it is a folder."""
     backup = config.backup
     return None if backup.s3 or backup.sftp else config.resolve(backup.dir)
 
 
 def _rclone(s3: S3Section) -> Sequence[str]:
-    words = ["rclone", "copy", "--s3-env-auth", "--s3-no-check-bucket"]
+    argv = ["rclone", "copy", "--s3-env-auth", "--s3-no-check-bucket"]
     if s3.endpoint:
-        words += ["--s3-provider=Other", f"--s3-endpoint={s3.endpoint}"]
+        argv += ["--s3-provider=Other", f"--s3-endpoint={s3.endpoint}"]
     else:
-        words += ["--s3-provider=AWS"]
-    return [*words, f"--s3-region={s3.region}"] if s3.region else words
+        argv += ["--s3-provider=AWS"]
+    return [*argv, f"--s3-region={s3.region}"] if s3.region else argv
 
 
 def _bucket(s3: S3Section) -> str:
@@ -93,14 +95,14 @@ def _bucket(s3: S3Section) -> str:
 def _scp(config: Config, section: SftpSection) -> tuple[Sequence[str], str]:
     """The program with its options, and the store as scp names it."""
     sftp = with_login(section, config.ssh)
-    words = ["scp", "-pr"]
+    argv = ["scp", "-pr"]
     if sftp.port:
-        words += ["-P", str(sftp.port)]
+        argv += ["-P", str(sftp.port)]
     if config.ssh.key:
-        words += ["-i", str(config.resolve(config.ssh.key))]
+        argv += ["-i", str(config.resolve(config.ssh.key))]
     if "known_hosts" in config.ssh.model_fields_set:
         known_hosts = config.resolve(config.ssh.known_hosts)
-        words += ["-o", f'UserKnownHostsFile="{known_hosts}"']
+        argv += ["-o", f'UserKnownHostsFile="{known_hosts}"']
     user = f"{sftp.user}@" if sftp.user else ""
     host = f"[{sftp.host}]" if ":" in sftp.host else sftp.host
-    return words, f"{user}{host}:{sftp.path}"
+    return argv, f"{user}{host}:{sftp.path}"

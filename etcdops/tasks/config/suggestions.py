@@ -14,23 +14,23 @@ from pathlib import Path
 from typing import Any
 
 from etcdops.config import keys, security, yaml_edit
-from etcdops.config.draft import Draft, value_of
+from etcdops.config.draft import Draft, parse_value
 from etcdops.config.load import MISSING
-from etcdops.config.search import described, search
+from etcdops.config.search import describe_setting, search
 from etcdops.config.values import as_text, find, is_within
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.releases import NEWEST
-from etcdops.recovery.store.address import settings_of
+from etcdops.formats.etcd.releases import LATEST_PATCHES
+from etcdops.recovery.store.address import parse_address
 
-ALL = "to list all settings: `inv config`"
+LIST_HINT = "to list all settings: `inv config`"
 # what people type to turn something on or off
-SWITCHES = {
+BOOLEAN_WORDS = {
     **dict.fromkeys(("true", "on", "yes"), True),
     **dict.fromkeys(("false", "off", "no", "none"), False),
 }
 
 
-class WrongSetting(UsageError):
+class InvalidSetting(UsageError):
     """``suggestions``: commands to type instead, each with a label."""
 
     def __init__(self, message: str, hint: str, suggestions: Sequence[str]) -> None:
@@ -40,15 +40,17 @@ class WrongSetting(UsageError):
 
 def for_unknown_key(
     draft: Draft, key: str, typed: str | None = None, *, unset: bool = False
-) -> WrongSetting:
+) -> InvalidSetting:
     """``typed``: the value that it was to get."""
-    version = draft.config.cluster.version if draft.config else max(NEWEST.values())
-    meant = [setting.key for setting in search(version, key)]
-    lines = _to_store(draft, typed or "") or [
-        _for_guessed_key(draft, name, key, typed, unset=unset) for name in meant
+    version = (
+        draft.config.cluster.version if draft.config else max(LATEST_PATCHES.values())
+    )
+    candidates = [setting.key for setting in search(version, key)]
+    lines = _store_suggestions(draft, typed or "") or [
+        _for_guessed_key(draft, name, key, typed, unset=unset) for name in candidates
     ]
-    hint = f"{ALL}; did you mean:" if lines else ALL
-    return WrongSetting(f"{key}: there is no such setting", hint, lines)
+    hint = f"{LIST_HINT}; did you mean:" if lines else LIST_HINT
+    return InvalidSetting(f"{key}: there is no such setting", hint, lines)
 
 
 def _for_guessed_key(
@@ -57,25 +59,25 @@ def _for_guessed_key(
     """Return the line for ``key``, which only shows it if a change could be unsafe."""
     is_safe = not security.can_weaken(key) or security.is_named(key, typed_key)
     if is_safe and unset:
-        return _explained(f"inv config --unset {key}", key)
+        return _labeled(f"inv config --unset {key}", key)
     if is_safe and typed is not None:
-        return _line(draft, key, typed)
-    return _explained(f"inv config {key}", key)
+        return _suggestion(draft, key, typed)
+    return _labeled(f"inv config {key}", key)
 
 
-def for_wrong_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
+def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
     """A section gets a command for each of its keys. Its first key is the main one, so
     that is tried with the value ``typed``."""
     if not (names := [name for name in keys.FIELDS if is_within(name, key)]):
         return UsageError(why)
     first, *others = names
-    if key != first and not isinstance(value_of(typed), dict):
+    if key != first and not isinstance(parse_value(typed), dict):
         why = f"{key} is a section, and cannot have the value {typed!r}"
-    lines = [*_to_store(draft, typed), _line(draft, first, typed)]
-    lines += [_line(draft, name) for name in others]
-    if SWITCHES.get(typed.lower()) is False and _can_turn_off(draft, key):
+    lines = [*_store_suggestions(draft, typed), _suggestion(draft, first, typed)]
+    lines += [_suggestion(draft, name) for name in others]
+    if BOOLEAN_WORDS.get(typed.lower()) is False and _can_turn_off(draft, key):
         lines.insert(0, f"to remove it: `inv config --unset {key}`")
-    return WrongSetting(why, "use one of these:", lines)
+    return InvalidSetting(why, "use one of these:", lines)
 
 
 def _can_turn_off(draft: Draft, key: str) -> bool:
@@ -90,7 +92,7 @@ def _can_turn_off(draft: Draft, key: str) -> bool:
     return find(draft.values, key) is not None
 
 
-def for_needed_key(draft: Draft, key: str, why: str) -> UsageError:
+def for_required_key(draft: Draft, key: str, why: str) -> UsageError:
     """``key`` cannot be removed alone."""
     section = key.rpartition(".")[0]
     hint = ""
@@ -104,37 +106,37 @@ def for_needed_key(draft: Draft, key: str, why: str) -> UsageError:
 
 def command(draft: Draft, key: str, typed: str | None = None) -> str:
     """Return a command that sets ``key`` to the ``typed`` value or to a placeholder."""
-    for value in () if typed is None else _readings(typed):
+    for value in () if typed is None else _interpretations(typed):
         for name, trial, shown in _with_new_sections(draft, key, value, value):
             if _accepts(draft, name, trial):
-                return _setting(name, shown)
+                return _set_command(name, shown)
     if inside := [name for name in keys.FIELDS if name.startswith(f"{key}.")]:
         return command(draft, inside[0], typed)  # the main key of a section
     *_, (name, _, shown) = _with_new_sections(draft, key, None, _placeholder(key))
-    return _setting(name, shown)
+    return _set_command(name, shown)
 
 
-def without_file(key: str, typed: str | None) -> str:
+def command_without_config(key: str, typed: str | None) -> str:
     """``command`` for those who have not read config.yaml: the value is tried on a
     cluster that has only the required settings."""
     member = {"name": "etcd01", "address": "10.0.0.11"}
-    values = {"cluster": keys.required_in("cluster"), "members": [member]}
+    values = {"cluster": keys.required_examples("cluster"), "members": [member]}
     draft = Draft(Path("config.yaml"), values)
     return _store_command(draft, typed or "") or command(draft, key, typed)
 
 
 def _placeholder(key: str) -> str:
-    takes = described(key).takes
-    if takes == "number":
+    accepts = describe_setting(key).accepts
+    if accepts == "number":
         return "N"
-    if re.search("seconds|hours", takes):
+    if re.search("seconds|hours", accepts):
         return "DURATION"
-    return "PATH" if takes == "path" else "VALUE"
+    return "PATH" if accepts == "path" else "VALUE"
 
 
-def _readings(typed: str) -> Iterator[Any]:
+def _interpretations(typed: str) -> Iterator[Any]:
     """What somebody may mean: a list is often typed without its brackets."""
-    value = SWITCHES.get(typed.lower(), value_of(typed))
+    value = BOOLEAN_WORDS.get(typed.lower(), parse_value(typed))
     yield value
     if isinstance(value, str):
         yield [item.strip() for item in typed.split(",")]
@@ -150,7 +152,7 @@ def _with_new_sections(
     """
     yield key, trial, shown
     section, _, name = key.rpartition(".")
-    required = keys.required_in(section)
+    required = keys.required_examples(section)
     if _needs_other_keys(draft, key):
         placeholders = {other: other.upper() for other in required}
         yield from _with_new_sections(
@@ -163,11 +165,11 @@ def _needs_other_keys(draft: Draft, key: str) -> bool:
     section, _, name = key.rpartition(".")
     if not section or find(draft.values, section) is not None:
         return False
-    others = keys.required_in(section).keys() - {name}
+    others = keys.required_examples(section).keys() - {name}
     return bool(others) or _needs_other_keys(draft, section)
 
 
-def _to_store(draft: Draft, typed: str) -> list[str]:
+def _store_suggestions(draft: Draft, typed: str) -> list[str]:
     suggested = _store_command(draft, typed)
     return [f"to store backups there: `{suggested}`"] if suggested else []
 
@@ -176,9 +178,9 @@ def _store_command(draft: Draft, typed: str) -> str:
     """Return the command for an address such as s3://bucket/prod, or ''."""
     if typed.startswith(("s3://", "sftp://")):
         with suppress(UsageError):
-            ((kind, place),) = settings_of(typed)[0].items()
-            draft.with_value(f"backup.{kind}", place)
-            return _setting(f"backup.{kind}", place)
+            ((kind, location),) = parse_address(typed)[0].items()
+            draft.with_value(f"backup.{kind}", location)
+            return _set_command(f"backup.{kind}", location)
     return ""
 
 
@@ -190,19 +192,19 @@ def _accepts(draft: Draft, key: str, value: object) -> bool:
     return True
 
 
-def _setting(key: str, value: object) -> str:
-    text = yaml_edit.written(value) if isinstance(value, dict) else as_text(value)
+def _set_command(key: str, value: object) -> str:
+    text = yaml_edit.format_yaml(value) if isinstance(value, dict) else as_text(value)
     end_of_flags = ["--"] if text.startswith("-") else []
     return shlex.join(["inv", "config", key, *end_of_flags, text])
 
 
-def _line(draft: Draft, key: str, typed: str | None = None) -> str:
-    return _explained(command(draft, key, typed), key)
+def _suggestion(draft: Draft, key: str, typed: str | None = None) -> str:
+    return _labeled(command(draft, key, typed), key)
 
 
-def _explained(command: str, key: str) -> str:
+def _labeled(command: str, key: str) -> str:
     """The label names ``key`` if the command sets the section around it."""
     is_flag = key.startswith(f"{keys.ETCD_SETTINGS}.")
-    summary = described(key if is_flag else keys.field_name(key)).summary
+    summary = describe_setting(key if is_flag else keys.field_name(key)).summary
     name = "" if key in command.split() else f"{key}: "
     return f"{name}{summary.rstrip('.')}: `{command}`"

@@ -18,8 +18,8 @@ from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config
 from etcdops.errors import Unhealthy, reason_lines
 from etcdops.formats.etcd.cluster_health import check_health
-from etcdops.formats.etcd.quorum_and_leader import even_number, leader_last
-from etcdops.formats.etcd.why_down import changed_unit
+from etcdops.formats.etcd.quorum_and_leader import even_size_warning, leader_last
+from etcdops.formats.etcd.why_down import drop_in_reason
 from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
 from etcdops.pki.keystore import MemberPki
@@ -33,9 +33,9 @@ from etcdops.remote.cluster import (
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback
-from etcdops.remote.cluster.start_order import restart_hanging, start_members
+from etcdops.remote.cluster.start_order import restart_unresponsive, start_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight, tls_stage, unmanaged_files
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
@@ -45,10 +45,10 @@ from etcdops.remote.hosts.resources import (
     Release,
     written_paths,
 )
-from etcdops.remote.hosts.unmanaged_files import HandMade
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, do_all, host_lines, lines_of
+from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
 from etcdops.tasks.deploy import trust_changes, unused_settings
 
 # applies config.yaml to a timer on these hosts
@@ -67,18 +67,18 @@ def deploy(
     restart. ``before_first`` is called before any change if no host has data.
     ``timers``: by the path of each timer's unit.
     """
-    began = time.monotonic()
-    facts = look_and_check(run, skip_empty=True)
+    started = time.monotonic()
+    facts = inspect_and_check(run, skip_empty=True)
     is_new = not any(fact.has_data for fact in facts.values())
     if is_new:
         before_first(run)
-    plan = decide(run, facts)
+    plan = plan_deploy(run, facts)
     excluded_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = check_ports(run, plan)
-    of_timers = update_timers(run, facts, timers)
+    timer_steps = update_timers(run, facts, timers)
     plan = issue_certificates(run, plan)
     plan = replace(
-        plan, timers=of_timers, not_compared=[*what_is_not_compared(run, facts)]
+        plan, timers=timer_steps, not_compared=[*skipped_comparisons(run, facts)]
     )
     record_plan(run, plan)
     if run.dry_run:
@@ -88,15 +88,15 @@ def deploy(
     start_stopped_members(run, plan)
     # the members that serve now know what the empty hosts need
     if len(facts) < len(run.names):
-        views = ask_members(run)
+        views = query_members(run)
         raise Unhealthy(str(check_health(run.config.names, views)))
     restart_members(run, plan, rollbacks)
     plan.firewall.remove.do()
     check_cluster(run, plan)
-    do_all(plan.timers)
-    report(run, plan, began, is_checked=True)
+    run_steps(plan.timers)
+    report(run, plan, started, is_checked=True)
     warn_of_config(run, facts)
-    excluded_hosts.remind(run)
+    excluded_hosts.report_excluded(run)
     return is_new
 
 
@@ -104,17 +104,17 @@ def update_timers(
     run: Run, facts: Facts, updates: Mapping[str, TimerUpdate]
 ) -> list[Step]:
     """The timers of an adopted member wait until deploy has taken it over."""
-    own = [fact for fact in facts.values() if not fact.runtime.is_adopted]
+    deployed = [fact for fact in facts.values() if not fact.runtime.is_adopted]
     steps = []
     for path, update in updates.items():
-        if hosts := [fact.name for fact in own if path in fact.paths]:
+        if hosts := [fact.name for fact in deployed if path in fact.paths]:
             steps.append(update(run, hosts))
     return steps
 
 
-def what_is_not_compared(run: Run, facts: Facts) -> Iterator[str]:
+def skipped_comparisons(run: Run, facts: Facts) -> Iterator[str]:
     """What this machine lacks the secrets for."""
-    if _looks_without_pki(run, facts):
+    if _is_dry_run_without_pki(run, facts):
         yield f"CAs, certificates and revocations: {run.config.pki.dir} is not here"
     if any(paths.BACKUP_TIMER in fact.paths for fact in facts.values()):
         yield from filter(None, [why_unreadable(run.config)])
@@ -134,7 +134,7 @@ class DeployPlan:
     restart_reasons: Mapping[str, str]
     start: Mapping[str, str]  # as members_to_start
     restart: Mapping[str, str]  # as members_to_restart
-    by_hand: Sequence[HandMade] = ()  # what the changes replace
+    by_hand: Sequence[UnmanagedFile] = ()  # what the changes replace
     firewall: ports.RuleChanges = ports.NO_CHANGES
     timers: Sequence[Step] = ()
     not_compared: Sequence[str] = ()
@@ -154,27 +154,27 @@ class DeployPlan:
         }
 
     @property
-    def late(self) -> dict[str, list[Change]]:
+    def deferred_changes(self) -> dict[str, list[Change]]:
         """What each member gets right before its restart.
 
         So a mistake reaches one member, not all.
         """
-        late = {}
+        deferred_changes = {}
         for name in self.restart:
             changes = self.changes[name]
             adopted = self.facts[name].runtime.is_adopted
-            late[name] = [
+            deferred_changes[name] = [
                 change
                 for change in changes
                 if not _may_precede_restart(change, changes, adopted)
             ]
-        return late
+        return deferred_changes
 
-    def sparing_hand_made(self) -> DeployPlan:
+    def preserving_unmanaged_files(self) -> DeployPlan:
         changes = {}
-        for name, of_host in self.changes.items():
-            files = [made for made in self.by_hand if made.reason.host == name]
-            changes[name] = unmanaged_files.sparing(of_host, files)
+        for name, planned in self.changes.items():
+            files = [file for file in self.by_hand if file.reason.host == name]
+            changes[name] = unmanaged_files.without_unmanaged(planned, files)
         return replace(self, changes=changes, by_hand=())
 
     def host_lines(self) -> dict[str, list[str]]:
@@ -200,25 +200,25 @@ class DeployPlan:
             *self.firewall.remove.lines,
         ]
         # the program of the backups is among the changes of both
-        return lines + [line for line in lines_of(self.timers) if line not in lines]
+        return lines + [line for line in plan_lines(self.timers) if line not in lines]
 
 
-def look_and_check(
+def inspect_and_check(
     run: Run,
     *,
-    skip_silent: bool = False,
+    skip_unreachable: bool = False,
     skip_empty: bool = False,
 ) -> Facts:
     """The facts of every host. ``HostsFailed`` if one does not answer, ``Refused`` if a
     change would be unsafe.
 
-    ``skip_silent``: leave out the hosts that do not answer, unless that is all of them.
+    ``skip_unreachable``: leave out the hosts that do not answer, unless that is all of them.
     ``skip_empty``: leave out those without data while the cluster is down, if it can
     serve without them.
     """
-    run.announce_look()
+    run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
-    if not (skip_silent and facts):
+    if not (skip_unreachable and facts):
         excluded_hosts.require_others(run, facts)
     if skip_empty and (empty := preflight.data.empty_hosts(run.config, facts)):
         run.ui.line(
@@ -229,53 +229,60 @@ def look_and_check(
     return facts
 
 
-def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:
+def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:
     """What to change on each host, and which members to start or restart. Reads
     pki.dir, and changes nothing.
 
     With only some ``groups``, no member restarts.
     """
     groups = groups or desired.GROUPS
-    is_sent = desired.distribute in groups
+    sends_certificates = desired.distribute in groups
     starts = desired.start in groups
     restarts = groups == desired.GROUPS
     if desired.configure in groups:
-        preflight.refuse(preflight.settings.would_not_work(run.config, facts))
+        preflight.refuse(preflight.settings.invalid_settings(run.config, facts))
     token = host_changes.find_token(run.config, facts)
     wanted = host_changes.desired_states(run, facts, token)
-    lacks_pki = restarts and _looks_without_pki(run, facts)
-    if lacks_pki:
-        wanted = {name: _with_own_cas(want) for name, want in wanted.items()}
+    is_missing_pki = restarts and _is_dry_run_without_pki(run, facts)
+    if is_missing_pki:
+        wanted = {
+            name: _with_host_cas(host_state) for name, host_state in wanted.items()
+        }
         groups = tuple(group for group in groups if group is not desired.distribute)
-        is_sent = False
+        sends_certificates = False
     missing = []
-    if is_sent and _has_certificates(run, facts):
+    if sends_certificates and _has_certificates(run, facts):
         missing = certificates.plan(run, is_new=_is_new(facts))
-    if (is_sent or starts) and not lacks_pki:
-        refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
+    if (sends_certificates or starts) and not is_missing_pki:
+        require_matching_pki_dir(
+            wanted, restarts=restarts, sends_certificates=sends_certificates
+        )
     changes = host_changes.changes_for(wanted, *groups)
     preflight.refuse(
         reason
-        for name, of_host in changes.items()
-        for reason in preflight.host.read_only_folders(
-            facts[name], written_paths(of_host)
-        )
+        for name, planned in changes.items()
+        for reason in preflight.host.read_only_dirs(facts[name], written_paths(planned))
     )
     reasons = {
-        name: _restart_reason(want, changes[name]) for name, want in wanted.items()
+        name: _restart_reason(host_state, changes[name])
+        for name, host_state in wanted.items()
     }
     start = members_to_start(facts, reasons) if starts else {}
     restart = members_to_restart(facts, reasons) if restarts else {}
     deployed = facts if restarts else ()
-    preflight.refuse(preflight.restart_safety.data_in_danger(facts, start, deployed))
+    preflight.refuse(preflight.restart_safety.data_at_risk(facts, start, deployed))
     preflight.refuse(preflight.restart_safety.unsafe_restart(facts, restart, deployed))
     by_hand = [
-        made
-        for name, want in wanted.items()
-        for made in unmanaged_files.in_changes(want, changes[name], run.now())
-        if is_sent or not made.locks_out
+        file
+        for name, host_state in wanted.items()
+        for file in unmanaged_files.find_in_changes(
+            host_state, changes[name], run.now()
+        )
+        if sends_certificates or not file.locks_out
     ]
-    newer = [name for name, want in wanted.items() if want.has_newer_certificates]
+    newer = [
+        name for name, host_state in wanted.items() if host_state.has_newer_certificates
+    ]
     return DeployPlan(
         facts,
         token,
@@ -285,20 +292,22 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
         start,
         restart,
         by_hand=by_hand,
-        with_newer_certificates=newer if is_sent else (),
+        with_newer_certificates=newer if sends_certificates else (),
     )
 
 
-def _looks_without_pki(run: Run, facts: Facts) -> bool:
+def _is_dry_run_without_pki(run: Run, facts: Facts) -> bool:
     """Whether this is a dry run of deploy in a clone that has only config.yaml."""
     has_cas = any(fact.has_data and fact.ca_files for fact in facts.values())
-    is_look = run.dry_run and run.task == "deploy" and run.config.cluster.tls
-    return is_look and has_cas and not any(run.keystore.folder.glob("*.pem"))
+    is_deploy_dry_run = run.dry_run and run.task == "deploy" and run.config.cluster.tls
+    return (
+        is_deploy_dry_run and has_cas and not any(run.keystore.directory.glob("*.pem"))
+    )
 
 
-def _with_own_cas(want: desired.DesiredHost) -> desired.DesiredHost:
+def _with_host_cas(host_state: desired.DesiredHost) -> desired.DesiredHost:
     """As if pki.dir had the CAs and the revocation list that the host has."""
-    facts = want.facts
+    facts = host_state.facts
     cas = {path: pem.encode() for path, pem in facts.ca_files.items()}
     pki = MemberPki(
         client_ca=cas.get(paths.CLIENT_CA),
@@ -307,7 +316,7 @@ def _with_own_cas(want: desired.DesiredHost) -> desired.DesiredHost:
         peer=None,
         revoked=facts.revocation_list or None,
     )
-    return replace(want, pki=pki)
+    return replace(host_state, pki=pki)
 
 
 def members_to_start(
@@ -332,13 +341,13 @@ def members_to_restart(
     return {name: restart_reasons[name] for name in leader_last(due, views_of(facts))}
 
 
-def _restart_reason(want: desired.DesiredHost, changes: Sequence[Change]) -> str:
+def _restart_reason(host_state: desired.DesiredHost, changes: Sequence[Change]) -> str:
     """Why a running member must be restarted, '' if it need not be or does not run."""
-    if not want.facts.is_running:
+    if not host_state.facts.is_running:
         return ""
-    gets_release = host_changes.of_release(changes)
+    gets_release = host_changes.release_changes(changes)
     other_archive = "its release comes from another archive" if gets_release else ""
-    return desired.restart_reason(want, sends_cas=True) or other_archive
+    return desired.restart_reason(host_state, sends_cas=True) or other_archive
 
 
 def _is_new(facts: Facts) -> bool:
@@ -349,35 +358,39 @@ def _is_new(facts: Facts) -> bool:
     )
 
 
-def refuse_unfit_pki_folder(
+def require_matching_pki_dir(
     wanted: Mapping[str, desired.DesiredHost],
     *,
     restarts: bool = False,
-    is_sent: bool = True,
+    sends_certificates: bool = True,
 ) -> None:
     """``Refused`` if pki.dir is lost, another cluster's or an older copy: it would cut
     members off.
 
     ``restarts``: the members restart where they need to, so new files do not cut them
-    off. ``is_sent``: the certificates in pki.dir are sent to the hosts.
+    off. ``sends_certificates``: the certificates in pki.dir are sent to the hosts.
     """
-    folder = preflight.trusted_cas
-    checks = [folder.unfit, folder.new_ca_not_loaded] if is_sent else []
+    directory = preflight.trusted_cas
+    checks = (
+        [directory.pki_mismatch, directory.new_ca_not_loaded]
+        if sends_certificates
+        else []
+    )
     if not restarts:
-        checks.append(folder.cut_off)
+        checks.append(directory.member_has_stale_cas)
     preflight.refuse(
         reason
-        for want in wanted.values()
-        if want.pki
+        for host_state in wanted.values()
+        if host_state.pki
         for check in checks
-        for reason in check(want.facts, want.pki)
+        for reason in check(host_state.facts, host_state.pki)
     )
 
 
 def _has_certificates(run: Run, facts: Facts) -> bool:
     """Whether any member uses certificates, or will."""
     tls = run.config.cluster.tls
-    return any(tls_stage.to_keep(fact, tls) for fact in facts.values())
+    return any(tls_stage.stage_to_keep(fact, tls) for fact in facts.values())
 
 
 def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
@@ -401,7 +414,7 @@ def issue_certificates(
     issuing = host_changes.with_tls(run)
     if not certificates.issue(issuing, facts, is_new=_is_new(facts)):
         return plan
-    sending = decide(run, facts, *groups)
+    sending = plan_deploy(run, facts, *groups)
     return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
 
 
@@ -412,11 +425,13 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
     two, a configuration that etcd rejects, a release that cannot be downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
-    host_changes.warn_of_hand_edits(run, plan.reconfigured, plan.by_hand)
-    host_changes.confirm_lock_out(run, plan.by_hand)
+    host_changes.warn_of_drift(run, plan.reconfigured, plan.by_hand)
+    host_changes.confirm_lockout(run, plan.by_hand)
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
-        run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
+        run.announce(
+            ClientImpact.RESTARTS, *([ClientImpact.CLOSED_PORT] if closes else [])
+        )
     if hosts := plan.with_newer_certificates:
         run.ui.warn(
             f"the certificates on {', '.join(hosts)} stay: they are of a later"
@@ -438,7 +453,7 @@ def closed_client_ports(config: Config, facts: Facts) -> list[str]:
     for name, fact in facts.items():
         urls = fact.running.get("ETCD_LISTEN_CLIENT_URLS", "")
         ports = set(re.findall(r":(\d+)(?:,|$)", urls))
-        closed |= ports - {str(config.member(name).for_clients.port)}
+        closed |= ports - {str(config.member(name).client_endpoint.port)}
     return sorted(closed)
 
 
@@ -446,16 +461,16 @@ def _test_config(run: Run, plan: DeployPlan) -> Changes:
     """Test the new configuration of the running members whose hosts have the release
     already, and return their changes."""
     etcd = {
-        name: program
+        name: binary
         for name, fact in plan.facts.items()
-        if (program := program_of_release(fact, run.config.cluster.version))
+        if (binary := etcd_binary_path(fact, run.config.cluster.version))
     }
     tested = {name: plan.changes[name] for name in etcd}
     host_changes.test_config(run, tested, etcd)
     return tested
 
 
-def program_of_release(facts: HostFacts, version: str) -> str:
+def etcd_binary_path(facts: HostFacts, version: str) -> str:
     """Where the host of a running member has the etcd of this release, or ''."""
     if not facts.is_running:
         return ""
@@ -480,16 +495,18 @@ def change_hosts(run: Run, plan: DeployPlan) -> None:
     tested = _test_config(run, plan)
     plan.firewall.add.do()
     run.ui.changes("Change", plan.host_lines())
-    late = plan.late
+    deferred_changes = plan.deferred_changes
     early = {
-        name: [change for change in changes if change not in late.get(name, ())]
+        name: [
+            change for change in changes if change not in deferred_changes.get(name, ())
+        ]
         for name, changes in plan.changes.items()
     }
     host_changes.push(run, early, plan.facts)
     untested = {
         name: changes
         for name, changes in plan.changes.items()
-        if name in late and name not in tested
+        if name in deferred_changes and name not in tested
     }
     host_changes.test_config(run, untested)
 
@@ -523,7 +540,7 @@ def start_stopped_members(run: Run, plan: DeployPlan) -> None:
         run.ui.step(f"Start {', '.join(stopped)}")
         with_data = [name for name, fact in plan.facts.items() if fact.has_data]
         start_members(run, stopped, with_data)
-    restart_hanging(run, hanging)
+    restart_unresponsive(run, hanging)
 
 
 def restart_members(
@@ -534,7 +551,7 @@ def restart_members(
         return
     warn_of_drop_ins(run, plan.facts)
     with running_canary(run):
-        rolling_restart.restart_all(run, plan.restart, plan.late, rollbacks)
+        rolling_restart.restart_all(run, plan.restart, plan.deferred_changes, rollbacks)
 
 
 def warn_of_drop_ins(run: Run, facts: Facts) -> None:
@@ -542,7 +559,7 @@ def warn_of_drop_ins(run: Run, facts: Facts) -> None:
     them."""
     for name, fact in facts.items():
         for path in fact.unit.drop_ins:
-            run.ui.warn(str(changed_unit(path, name)))
+            run.ui.warn(str(drop_in_reason(path, name)))
 
 
 def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) -> None:
@@ -559,7 +576,7 @@ def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) ->
         settle = health_gate.SETTLE_AFTER_FAILURE if has_failed else 0
         views = health_gate.wait_healthy(run, settle=settle)
     if plan.restart:
-        compare_data.check_same(run, views)
+        compare_data.require_same_data(run, views)
     if plan.joining:
         host_changes.record_joined(
             run,
@@ -571,9 +588,9 @@ def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) ->
         )
 
 
-def report(run: Run, plan: DeployPlan, began: float, *, is_checked: bool) -> None:
+def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> None:
     """``is_checked``: the whole cluster is healthy."""
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started
     lines = plan.lines()
     text = f"{'done' if lines else 'nothing to do'} in {seconds:.1f} s"
     if is_checked:
@@ -595,7 +612,7 @@ def report(run: Run, plan: DeployPlan, began: float, *, is_checked: bool) -> Non
 
 def warn_of_config(run: Run, facts: Facts) -> None:
     """Say what config.yaml asks for in vain."""
-    if even := even_number(len(run.config.members)):
+    if even := even_size_warning(len(run.config.members)):
         run.ui.warn(f"{even}: an odd number is better")
     unused = unused_settings.find(run, facts)
     for line in reason_lines(setting.reason for setting in unused):
@@ -613,19 +630,22 @@ def change_files(
     """
     if unattended:
         run.sync.require_current()
-    began = time.monotonic()
-    facts = look_and_check(run, skip_silent=unattended)
-    plan = decide(run, facts, group)
+    started = time.monotonic()
+    facts = inspect_and_check(run, skip_unreachable=unattended)
+    plan = plan_deploy(run, facts, group)
     if group is desired.distribute:
         plan = issue_certificates(run, plan, group)
     withheld = []
     if unattended:
-        plan = plan.sparing_hand_made()
-        if run.sync.is_unverified or trust_changes.is_new_decision(
+        plan = plan.preserving_unmanaged_files()
+        if run.sync.is_unverified or trust_changes.is_new_trust_decision(
             plan.changes, plan.facts
         ):
-            withheld = trust_changes.hosts_with(plan.changes, plan.facts)
-            plan = replace(plan, changes=trust_changes.without(plan.changes, withheld))
+            withheld = trust_changes.affected_hosts(plan.changes, plan.facts)
+            plan = replace(
+                plan,
+                changes=trust_changes.without_trust_changes(plan.changes, withheld),
+            )
     record_plan(run, plan)
     if run.dry_run:
         return
@@ -637,13 +657,13 @@ def change_files(
             " hosts trust",
             hint="if this directory is current: `inv deploy`",
         )
-    report(run, plan, began, is_checked=False)
+    report(run, plan, started, is_checked=False)
     if group is not desired.configure:
         return
     for name, why in plan.restart_reasons.items():
         if why:
             is_installed = run.config.cluster.version in facts[name].releases
-            way = (
+            hint = (
                 "`inv restart`" if is_installed else "`inv install`; then `inv restart`"
             )
-            run.ui.warn(f"{name} still runs with its old configuration ({why}); {way}")
+            run.ui.warn(f"{name} still runs with its old configuration ({why}); {hint}")

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 
 from etcdops.errors import OpsError
-from etcdops.recovery.plan.planner import MISSING
+from etcdops.recovery.plan.planner import MISSING_STORE_HINT
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
 
 
@@ -17,13 +17,13 @@ def confirm_empty_cluster(run: Run) -> None:
         with open_repository(run) as repository:
             catalog = repository.catalog()
     except OpsError:
-        return  # ``begin_timeline`` reports a store that is down
+        return  # ``start_timeline`` reports a store that is down
     where = catalog.listing.where
     creates = "deploy creates a new, empty cluster"
     if catalog.listing.is_missing:
         run.ui.warn(
             f"{creates}, and {where} does not exist; if you expected backups there:"
-            f" {MISSING}, then `inv restore latest`"
+            f" {MISSING_STORE_HINT}, then `inv restore latest`"
         )
     elif catalog.history.has_data:
         run.ui.warn(
@@ -37,4 +37,4 @@ def confirm_empty_cluster(run: Run) -> None:
 
 def record_timeline(run: Run) -> None:
     with open_repository(run) as repository:
-        begin_timeline(repository, "deploy")
+        start_timeline(repository, "deploy")

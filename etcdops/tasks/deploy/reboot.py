@@ -27,34 +27,36 @@ from etcdops.output import count
 from etcdops.remote.cluster import excluded_hosts, health_gate
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import (
-    in_turn,
     require_third_member,
+    rolling_step,
     wait_until_safe,
 )
 from etcdops.remote.firewall import closed_ports, ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, within
+from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.echo import Hidden
+from etcdops.remote.ssh.echo import HiddenArgument
 
-BOOT = 1800.0  # seconds: a large server tests its memory first
-BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
-PAUSE = 1.0  # seconds between two tries to reach a host that is down
-READ_NOTE = r"""
+BOOT_TIMEOUT = 1800.0  # seconds: a large server tests its memory first
+BEFORE_COMMAND_TIMEOUT = (
+    7200.0  # seconds for the operator's command, such as an upgrade of packages
+)
+POLL_INTERVAL = 1.0  # seconds between two tries to reach a host that is down
+READ_MARKER = r"""
 file=/var/lib/etcdops/reboot
 # after a day it is no longer the same job
 [ -z "$(find "$file" -mmin -1440 2>/dev/null)" ] || cat "$file"
 """
-WRITE_NOTE = r"""
+WRITE_MARKER = r"""
 mkdir -p /var/lib/etcdops &&
     cat /proc/sys/kernel/random/boot_id >/var/lib/etcdops/reboot
 """
-DELETE_NOTE = "rm -f /var/lib/etcdops/reboot"
-READ_BOOT = "cat /proc/sys/kernel/random/boot_id"
+DELETE_MARKER = "rm -f /var/lib/etcdops/reboot"
+READ_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 REBOOT = "systemctl --no-block reboot"
 
 
@@ -64,16 +66,16 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     ``if_needed``: only those that ask for it. ``before``: a shell command that runs on
     each host just before, such as an upgrade of its packages.
     """
-    chosen = run.config.chosen(members)
+    selected_names = run.config.selected_names(members)
     facts = run.fleet.try_all(read_facts)
     excluded_hosts.require_others(run, facts)
     preflight.refuse(preflight.cross_host.same_machine(facts))
-    names = chosen or run.names
+    names = selected_names or run.names
     if if_needed and not before:
         names = [name for name in names if facts[name].wants_reboot]
-    elif not chosen and not if_needed:
-        names = _rest_of_earlier_run(run, facts) or names
-    if here := [name for name in names if facts[name].boot_id == _own_boot()]:
+    elif not selected_names and not if_needed:
+        names = _pending_from_interrupted_run(run, facts) or names
+    if here := [name for name in names if facts[name].boot_id == _local_boot_id()]:
         names = [name for name in names if name not in here]
         run.ui.warn(
             f"{here[0]} is the control machine, so it is left out: reboot it yourself"
@@ -96,8 +98,8 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     names = leader_last(names, views)
     require_third_member(run, views, names)
     _refuse_closed_ports(run, names)
-    plan = Reboots(run, facts, if_needed, before)
-    seconds = carry_out(run, plan.steps(names), effects=[OnClients.RESTARTS])
+    plan = RebootPlan(run, facts, if_needed, before)
+    seconds = execute_plan(run, plan.steps(names), effects=[ClientImpact.RESTARTS])
     if seconds is None:
         return
     run.emit(
@@ -123,7 +125,7 @@ def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
 
 
 @dataclass
-class Reboots:
+class RebootPlan:
     """The plan of ``reboot``, with its options."""
 
     run: Run
@@ -134,18 +136,20 @@ class Reboots:
 
     def steps(self, names: Sequence[str]) -> list[Step]:
         run = self.run
-        noted = [] if self.if_needed else names
+        marked = [] if self.if_needed else names
         reboots = [
-            in_turn(run, names, self._steps_of_host, "rebooted"),
+            rolling_step(run, names, self._host_steps, "rebooted"),
             Step([], lambda: health_gate.wait_healthy(run)),
         ]
         return [
-            Step([], lambda: run.fleet.all(lambda host: host.run(WRITE_NOTE), noted)),
+            Step(
+                [], lambda: run.fleet.all(lambda host: host.run(WRITE_MARKER), marked)
+            ),
             within(running_canary(run), reboots),
-            Step([], lambda: run.fleet.all(lambda host: host.run(DELETE_NOTE))),
+            Step([], lambda: run.fleet.all(lambda host: host.run(DELETE_MARKER))),
         ]
 
-    def _steps_of_host(self, name: str, _: Sequence[str]) -> list[Step]:
+    def _host_steps(self, name: str, _: Sequence[str]) -> list[Step]:
         why = self.facts[name].wants_reboot
         if self.if_needed and not why:
             why = "if it asks for that then"
@@ -156,7 +160,9 @@ class Reboots:
         run = self.run
         return [
             Step([], lambda: wait_until_safe(run, name)),
-            Step.on([name], self.before, lambda: _run_before(run, name, self.before)),
+            Step.on(
+                [name], self.before, lambda: _run_before_command(run, name, self.before)
+            ),
             reboot,
         ]
 
@@ -175,30 +181,35 @@ class Reboots:
         self.rebooted.append(name)
 
 
-def unfinished(notes: Mapping[str, str], facts: Facts) -> list[str]:
+def pending_hosts(markers: Mapping[str, str], facts: Facts) -> list[str]:
     """The hosts that a killed run has not rebooted yet, if it has begun.
 
     It writes the notes to all hosts before it reboots the first.
     """
     # the notes of older releases begin with {, and stayed when all was done
-    noted = [name for name, boot in notes.items() if boot and boot[0] != "{"]
-    left = [name for name in noted if notes[name] == facts[name].boot_id]
-    return left if len(left) < len(noted) else []
+    marked = [name for name, boot in markers.items() if boot and boot[0] != "{"]
+    pending = [name for name in marked if markers[name] == facts[name].boot_id]
+    return pending if len(pending) < len(marked) else []
 
 
-def _rest_of_earlier_run(run: Run, facts: Facts) -> list[str]:
-    notes = run.fleet.all(lambda host: host.run(READ_NOTE).stdout.strip())
-    rest = unfinished(notes, facts)
-    if rest:
-        run.ui.line(f"an earlier run has rebooted the others; left: {', '.join(rest)}")
-    return rest
+def _pending_from_interrupted_run(run: Run, facts: Facts) -> list[str]:
+    markers = run.fleet.all(lambda host: host.run(READ_MARKER).stdout.strip())
+    pending = pending_hosts(markers, facts)
+    if pending:
+        run.ui.line(
+            f"an earlier run has rebooted the others; left: {', '.join(pending)}"
+        )
+    return pending
 
 
-def _run_before(run: Run, name: str, command: str) -> None:
+def _run_before_command(run: Run, name: str, command: str) -> None:
     run.ui.step(f"Run the command on {name}")
     try:
         run.fleet.on(
-            name, lambda host: host.run('sh -c "$1"', Hidden(command), timeout=BEFORE)
+            name,
+            lambda host: host.run(
+                'sh -c "$1"', HiddenArgument(command), timeout=BEFORE_COMMAND_TIMEOUT
+            ),
         )
     except HostsFailed as error:
         raise HostError(
@@ -208,9 +219,9 @@ def _run_before(run: Run, name: str, command: str) -> None:
         ) from None
 
 
-def _begin_reboot(host: Host) -> str:
+def _trigger_reboot(host: Host) -> str:
     """Returns the id of the boot that ends now."""
-    boot = host.run(READ_BOOT).stdout.strip()
+    boot = host.run(READ_BOOT_ID).stdout.strip()
     with suppress(ConnectionLost):  # it may go down before it has answered
         host.run(REBOOT)
     return boot
@@ -219,22 +230,24 @@ def _begin_reboot(host: Host) -> str:
 def _reboot_host(run: Run, name: str) -> None:
     run.ui.step(f"Reboot {name}")
     # it may have booted since the run began
-    boot = run.fleet.on(name, _begin_reboot)
+    boot = run.fleet.on(name, _trigger_reboot)
 
-    def ask() -> str:
-        answers = run.fleet.try_all(lambda host: host.run(READ_BOOT).stdout, [name])
-        return answers.get(name, "").strip()
+    def read_boot_id() -> str:
+        responses = run.fleet.try_all(
+            lambda host: host.run(READ_BOOT_ID).stdout, [name]
+        )
+        return responses.get(name, "").strip()
 
     def current_boot() -> str:
         # A host that is off is silent for minutes, and Ctrl-C must not wait for that.
-        asking = in_background(ask)
+        future = in_background(read_boot_id)
         while True:
             run.interrupts.stop_if_interrupted()
-            if wait([asking], timeout=health_gate.POLL).done:
-                return asking.result()
+            if wait([future], timeout=health_gate.POLL_INTERVAL).done:
+                return future.result()
 
-    waits = Reason(
-        f"{name} has not booted yet; it gets up to {BOOT / 60:.0f} min, and Ctrl-C ends"
+    still_booting = Reason(
+        f"{name} has not booted yet; it gets up to {BOOT_TIMEOUT / 60:.0f} min, and Ctrl-C ends"
         " the wait"
     )
     # It boots without us, and may never come back.
@@ -242,14 +255,14 @@ def _reboot_host(run: Run, name: str) -> None:
         health_gate.wait_until(
             run,
             current_boot,
-            lambda now: [] if now not in {"", boot} else [waits],
-            seconds=BOOT,
-            pause=lambda: PAUSE,
+            lambda boot_id: [] if boot_id not in {"", boot} else [still_booting],
+            seconds=BOOT_TIMEOUT,
+            interval=lambda: POLL_INTERVAL,
         )
-    _wait_until_it_serves(run, name)
+    _wait_until_serving(run, name)
 
 
-def _wait_until_it_serves(run: Run, name: str) -> None:
+def _wait_until_serving(run: Run, name: str) -> None:
     """The ports are tested last, when its network and its firewall are up."""
     outcome = f"{name} has booted, and no further host was rebooted"
     ports.read_firewalls(run, [name])  # firewalld answers when it has loaded its rules
@@ -261,6 +274,6 @@ def _wait_until_it_serves(run: Run, name: str) -> None:
     ports.require_open(run, run.names, name, outcome)
 
 
-def _own_boot() -> str:
+def _local_boot_id() -> str:
     path = Path("/proc/sys/kernel/random/boot_id")
     return path.read_text().strip() if path.exists() else ""

@@ -22,20 +22,20 @@ from etcdops.remote.cluster import (
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
 from etcdops.remote.cluster.start_order import (
-    FIRST_ANSWER,
-    restart_hanging,
+    PEER_RESPONSE_TIMEOUT,
+    restart_unresponsive,
     start_members,
 )
 from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, within
+from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.tasks.deploy.deploy import (
     change_hosts,
     check_cluster,
     check_ports,
-    decide,
+    plan_deploy,
     record_plan,
     report,
     start_stopped_members,
@@ -49,20 +49,20 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     """Start the members that are down, and wait until the cluster is healthy; with
     ``members``, only these."""
     if members:
-        if not start_others(run, (), members) and not run.dry_run:
+        if not start_existing_members(run, (), members) and not run.dry_run:
             run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
         return
-    began = time.monotonic()
-    run.announce_look()
+    started = time.monotonic()
+    run.announce_inspection()
     try:
         facts = run.fleet.all(read_facts)
         _require_data(facts)
     except HostsFailed as error:
-        start_others(run, {failure.host for failure in error.reasons})
+        start_existing_members(run, {failure.host for failure in error.reasons})
         raise
     if any(fact.runtime.is_adopted for fact in facts.values()):
         # Adopted members start with their old setup, as they did before.
-        start_others(run, ())
+        start_existing_members(run, ())
         if not run.dry_run:
             health_gate.wait_healthy(run)
             run.ui.result(
@@ -71,7 +71,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
             )
         return
     if _is_down_between_releases(run.config, facts):
-        start_others(run, ())
+        start_existing_members(run, ())
         if not run.dry_run:
             health_gate.wait_healthy(run)
         run.ui.warn(
@@ -80,7 +80,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         )
         return
     preflight.refuse(preflight.for_deploy(run.config, facts))
-    plan = decide(run, facts, desired.start)
+    plan = plan_deploy(run, facts, desired.start)
     preflight.refuse_hosts(
         facts, lambda fact: preflight.host.nothing_to_start(run.config, fact)
     )
@@ -92,7 +92,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     if plan.joining:
         plan = check_ports(run, plan)
     if plan.start:
-        run.announce(OnClients.START)
+        run.announce(ClientImpact.START)
     record_plan(run, plan)
     if run.dry_run:
         return
@@ -100,7 +100,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     start_stopped_members(run, plan)
     plan.firewall.remove.do()
     check_cluster(run, plan, keep_settings=True)
-    report(run, plan, began, is_checked=True)
+    report(run, plan, started, is_checked=True)
 
 
 def _is_down_between_releases(config: Config, facts: Facts) -> bool:
@@ -108,7 +108,7 @@ def _is_down_between_releases(config: Config, facts: Facts) -> bool:
     starts with the release that it has, because the change can only go on with it."""
     hosts = facts.values()
     return (
-        any(any(preflight.host.runs_other_minor(config, fact)) for fact in hosts)
+        any(any(preflight.host.minor_version_mismatch(config, fact)) for fact in hosts)
         and any(fact.may_serve and _is_down(fact) for fact in hosts)
         and len({fact.token for fact in hosts}) == 1
     )
@@ -125,7 +125,7 @@ def _require_data(facts: Facts) -> None:
     lost = [
         reason
         for fact in facts.values()
-        for reason in preflight.data.data_is_gone(fact, facts)
+        for reason in preflight.data.data_missing(fact, facts)
     ]
     hosts = {reason.host for reason in lost}
     if lost and any(
@@ -135,31 +135,33 @@ def _require_data(facts: Facts) -> None:
         raise HostsFailed(lost)
 
 
-def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) -> bool:
-    """Start the members on all hosts but those that are ``away``, or only the
-    ``chosen`` ones, as a reboot of their hosts would.
+def start_existing_members(
+    run: Run, unavailable: Collection[str], selected_names: Collection[str] = ()
+) -> bool:
+    """Start the members on all hosts but those that are ``unavailable``, or only the
+    ``selected_names`` ones, as a reboot of their hosts would.
 
     Only members that have been in the cluster before: a first start needs all hosts.
     One that hangs is restarted. Returns whether there was any of these.
     """
-    facts = run.fleet.all(read_facts, [name for name in run.names if name not in away])
+    facts = run.fleet.all(
+        read_facts, [name for name in run.names if name not in unavailable]
+    )
     preflight.refuse_other_members(run.config, facts)
     preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
     members = {name: fact for name, fact in facts.items() if fact.may_serve}
-    wanted = [name for name in members if name in (chosen or members)]
+    wanted = [name for name in members if name in (selected_names or members)]
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
-    preflight.refuse(
-        preflight.restart_safety.data_in_danger(facts, [*stopped, *hanging])
-    )
+    preflight.refuse(preflight.restart_safety.data_at_risk(facts, [*stopped, *hanging]))
     has_quorum = len(members) >= quorum(len(run.names))
     start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
     steps = [
         Step.on(stopped, "systemctl start etcd", start),
-        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
     ]
     started = ", ".join([*stopped, *hanging])
-    if carry_out(run, steps, effects=[OnClients.START]) is not None and started:
+    if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd runs on {started}")
     return bool(started)
 
@@ -170,7 +172,10 @@ def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
         start_members(run, dict.fromkeys(names, "start"), names)
     else:  # none would become ready
         run.fleet.all(
-            lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER), names
+            lambda host: apply.control_etcd(
+                host, "begin", seconds=PEER_RESPONSE_TIMEOUT
+            ),
+            names,
         )
 
 
@@ -179,7 +184,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     without ``members``, all. The data stays where it is."""
     if not members:
         if run.can_confirm:  # else it is refused at once, without a connection
-            run.announce(OnClients.OUTAGE)
+            run.announce(ClientImpact.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
             f" {run.config.cluster.name} is down until you start it"
@@ -191,15 +196,15 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     names = members or [
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
-    preflight.refuse(preflight.restart_safety.data_in_danger(facts, names))
-    step = stopping(run, names, facts)
-    if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
+    preflight.refuse(preflight.restart_safety.data_at_risk(facts, names))
+    step = stop_step(run, names, facts)
+    if execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION]) is None:
         return
     done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
     run.ui.result(f"{done}; to start it again: `inv start`")
 
 
-def stopping(run: Run, names: Sequence[str], facts: Facts) -> Step:
+def stop_step(run: Run, names: Sequence[str], facts: Facts) -> Step:
     return Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
 
 
@@ -226,12 +231,12 @@ def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> N
     _require_healthy(run, views.without(members), "stopped")
 
 
-def _require_healthy(run: Run, views: Views, done: str) -> None:
-    """``Refused``, because nothing can be ``done`` while something else is wrong."""
+def _require_healthy(run: Run, views: Views, action: str) -> None:
+    """``Refused``, because nothing can be ``action`` while something else is wrong."""
     health = check_health(run.config.names, views)
     if not health:
         hint = health.hint("`inv start`", "then run the same command again")
-        raise Refused(f"nothing was {done}: {health}", hint=hint, kind="unhealthy")
+        raise Refused(f"nothing was {action}: {health}", hint=hint, kind="unhealthy")
 
 
 def restart(run: Run, members: str = "") -> None:
@@ -240,7 +245,7 @@ def restart(run: Run, members: str = "") -> None:
 
     ``members``: only these, with commas between them, each by its name or address.
     """
-    chosen = run.config.chosen(members)
+    selected_names = run.config.selected_names(members)
     facts = run.fleet.try_all(read_facts)
     excluded_hosts.require_others(run, facts, restarts=True)
     _require_deployed(run, facts)
@@ -249,10 +254,10 @@ def restart(run: Run, members: str = "") -> None:
     # The hint is to replace a member, which needs a quorum.
     if any(fact.view.has_quorum for fact in facts.values()):
         preflight.refuse_hosts(
-            facts, lambda fact: preflight.data.data_is_gone(fact, facts)
+            facts, lambda fact: preflight.data.data_missing(fact, facts)
         )
     views = views_of(facts).map(View.without_nospace)
-    names = chosen or run.names
+    names = selected_names or run.names
     hanging = [name for name in hanging_members(views) if name in names]
     # a member that hangs is restarted first
     _require_healthy(run, views.without(hanging), "restarted")
@@ -260,19 +265,22 @@ def restart(run: Run, members: str = "") -> None:
     serving = [name for name in names if name in views and name not in hanging]
     others = leader_last(serving, views)
     require_third_member(run, views, others)
-    host_changes.warn_of_hand_edits(run, {}, host_changes.made_by_hand(run, facts))
+    host_changes.warn_of_drift(run, {}, host_changes.find_unmanaged_files(run, facts))
     rolling = [
         Step.on(
             others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})
         ),
-        Step([], lambda: compare_data.check_same(run, health_gate.wait_healthy(run))),
+        Step(
+            [],
+            lambda: compare_data.require_same_data(run, health_gate.wait_healthy(run)),
+        ),
     ]
     steps = [
         Step([], lambda: warn_of_drop_ins(run, facts)),
-        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
         within(running_canary(run), rolling),
     ]
-    seconds = carry_out(run, steps, effects=[OnClients.RESTARTS])
+    seconds = execute_plan(run, steps, effects=[ClientImpact.RESTARTS])
     if seconds is None:
         return
     order = [*hanging, *others]
@@ -284,7 +292,7 @@ def restart(run: Run, members: str = "") -> None:
         },
         f"{count(len(order), 'member')} restarted and healthy in {seconds:.1f} s",
     )
-    excluded_hosts.remind(run)
+    excluded_hosts.report_excluded(run)
 
 
 def _require_deployed(run: Run, facts: Facts) -> None:

@@ -18,36 +18,44 @@ TRUST_FILES = {*CA_FILES, paths.TRUST, paths.REVOKED}
 ChangesByHost = Mapping[str, Sequence[Change]]
 
 
-def hosts_with(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> list[str]:
+def affected_hosts(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> list[str]:
     """Return the members whose CAs or revocation list would be replaced."""
-    return [name for name in changes if _replaced(changes[name], facts[name])]
+    return [
+        name for name in changes if _replaced_trust_files(changes[name], facts[name])
+    ]
 
 
-def is_new_decision(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> bool:
+def is_new_trust_decision(
+    changes: ChangesByHost, facts: Mapping[str, HostFacts]
+) -> bool:
     """Return whether the CAs change on more hosts than a minority that missed a deploy.
 
     The hosts may have received theirs from a directory that did not reach the store.
     """
     changed = [
-        name for name in changes if _replaced(changes[name], facts[name]) & CA_FILES
+        name
+        for name in changes
+        if _replaced_trust_files(changes[name], facts[name]) & CA_FILES
     ]
     return bool(changed) and 2 * len(changed) >= len(facts)
 
 
-def without(changes: ChangesByHost, hosts: Collection[str]) -> dict[str, list[Change]]:
+def without_trust_changes(
+    changes: ChangesByHost, hosts: Collection[str]
+) -> dict[str, list[Change]]:
     """Return the changes that leave the trust of these hosts as it is."""
     return {
         name: [
             change
-            for change in of_host
+            for change in host_changes
             if name not in hosts or change.resource.path not in TRUST_FILES
         ]
-        for name, of_host in changes.items()
+        for name, host_changes in changes.items()
     }
 
 
 def refuse_unverified(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> None:
-    if hosts := hosts_with(changes, facts):
+    if hosts := affected_hosts(changes, facts):
         raise Refused(
             f"this changes the CAs or revocations on {', '.join(hosts)}, but the store"
             " cannot confirm that this directory is current",
@@ -56,7 +64,7 @@ def refuse_unverified(changes: ChangesByHost, facts: Mapping[str, HostFacts]) ->
         )
 
 
-def _replaced(changes: Sequence[Change], facts: HostFacts) -> set[str]:
+def _replaced_trust_files(changes: Sequence[Change], facts: HostFacts) -> set[str]:
     """Return the CA files and revocation lists whose content changes."""
     changed = [change for change in changes if change.why.startswith("changed")]
     return {*CA_FILES, paths.REVOKED} & {*written_paths(changed)} & facts.paths.keys()

@@ -16,14 +16,14 @@ from etcdops.errors import OpsError, Reason
 from etcdops.output import format_duration
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.firewall import ports
-from etcdops.remote.firewall.rules import EVERYBODY, Firewall
+from etcdops.remote.firewall.rules import ANY_SOURCE, Firewall
 from etcdops.remote.hosts.facts import Facts
-from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.archiver_record import ArchiverRecord
+from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 
-REMOVE = "remove it from config.yaml"
+REMOVE_HINT = "remove it from config.yaml"
 ONLY_WITH_TLS = re.compile(r"cipher-suites|tls-m..-version|.*-crl-file|.*-allowed-.*")
 # Prints each line of the unit about which systemd complains.
 IGNORED_LINES = r"""
@@ -33,42 +33,46 @@ systemd-analyze verify --man=no "$1" 2>&1 | sed -n "s|^$1:\([0-9]*\): .*gnor.*|\
 
 
 @dataclass(frozen=True)
-class Unused:
-    """``needs_care``: the operator probably relies on something that is not there."""
+class UnusedSetting:
+    """``needs_attention``: the operator probably relies on something that is not there."""
 
     key: str
     why: str
-    hint: str = REMOVE
+    hint: str = REMOVE_HINT
     host: str = ""
-    needs_care: bool = False
+    needs_attention: bool = False
 
     @property
     def reason(self) -> Reason:
         return Reason(f"{self.key} has no effect: {self.why}", self.hint, self.host)
 
 
-def find(run: Run, facts: Facts) -> list[Unused]:
+def find(run: Run, facts: Facts) -> list[UnusedSetting]:
     """Asks the hosts only about settings that config.yaml has."""
     config = run.config
-    unused = [*in_file(config), *on_hosts(config, facts), *on_this_machine(config)]
+    unused = [
+        *unused_in_config(config),
+        *unused_on_hosts(config, facts),
+        *unused_on_control_machine(config),
+    ]
     if config.firewall:
         for name, host in ports.read_firewalls(run, facts).items():
-            unused += in_firewall(config, name, host.firewall)
+            unused += unused_in_firewall(config, name, host.firewall)
     if config.cluster.unit:
-        answers = run.fleet.try_all(
+        results = run.fleet.try_all(
             lambda host: host.run(IGNORED_LINES, paths.UNIT), facts
         )
-        unused += in_unit(config, answers.map(lambda answer: answer.stdout))
+        unused += unused_in_unit(config, results.map(lambda result: result.stdout))
     serving = [name for name, fact in facts.items() if fact.view.has_quorum]
     if config.auth.user and serving:
         with suppress(OpsError):  # a member that does not answer is reported anyway
             if not auth_state.is_on(run.only(serving[:1])):
                 why = "authentication is off"
-                unused.append(Unused("auth.user", why, "`inv auth-enable`"))
+                unused.append(UnusedSetting("auth.user", why, "`inv auth-enable`"))
     return unused
 
 
-def in_file(config: Config) -> Iterator[Unused]:
+def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
     """Settings that another one overrules."""
     cluster = config.cluster
     if not cluster.tls:
@@ -78,76 +82,88 @@ def in_file(config: Config) -> Iterator[Unused]:
         if any(member.names for member in config.members) and not config.firewall:
             keys.append("members[].names")
         for key in keys:
-            yield Unused(key, "cluster.tls is false", f"`inv enable-tls`; or {REMOVE}")
+            yield UnusedSetting(
+                key, "cluster.tls is false", f"`inv enable-tls`; or {REMOVE_HINT}"
+            )
     for key in sorted(cluster.model_fields_set & MemberDefaults.model_fields.keys()):
         if all(getattr(member, key) is not None for member in config.members):
-            yield Unused(f"cluster.{key}", "each member has its own")
+            yield UnusedSetting(f"cluster.{key}", "each member has its own")
     if "port" in config.ssh.model_fields_set and all(
-        one.port for one in config.members
+        member.port for member in config.members
     ):
-        yield Unused("ssh.port", "each member has its own")
+        yield UnusedSetting("ssh.port", "each member has its own")
     if "url" in config.release.model_fields_set and config.release.archive:
-        yield Unused("release.url", "release.archive is used instead")
+        yield UnusedSetting("release.url", "release.archive is used instead")
     if copy_of := config.copy_of:
         if copy_of.cluster == cluster.name:
             why = "it names this cluster itself"
-            yield Unused("copy_of", why, f"correct copy_of.cluster, or {REMOVE}")
+            yield UnusedSetting(
+                "copy_of", why, f"correct copy_of.cluster, or {REMOVE_HINT}"
+            )
         elif "dir" in copy_of.model_fields_set and (copy_of.s3 or copy_of.sftp):
             store = "s3" if copy_of.s3 else "sftp"
-            yield Unused("copy_of.dir", f"copy_of.{store} is used instead")
+            yield UnusedSetting("copy_of.dir", f"copy_of.{store} is used instead")
     pki = config.pki
     if "leaf_lifetime" in pki.model_fields_set and pki.leaf_lifetime > pki.ca_lifetime:
         why = "a certificate ends with its CA, and pki.ca_lifetime is shorter"
-        yield Unused("pki.leaf_lifetime", why, "correct one of them")
+        yield UnusedSetting("pki.leaf_lifetime", why, "correct one of them")
     for key in sorted(config.upkeep.model_fields_set & {"backup", "drill"}):
         if getattr(config.upkeep, key) < config.upkeep.every:
             why = f"upkeep runs only every {format_duration(config.upkeep.every)}"
-            yield Unused(f"upkeep.{key}", why, "lower upkeep.every")
+            yield UnusedSetting(f"upkeep.{key}", why, "lower upkeep.every")
 
 
-def on_hosts(config: Config, facts: Facts) -> Iterator[Unused]:
+def unused_on_hosts(config: Config, facts: Facts) -> Iterator[UnusedSetting]:
     """Settings for timers that the hosts do not have."""
     for name, fact in facts.items():
         if config.backup.schedule.model_fields_set and paths.BACKUP not in fact.paths:
             why = "its host has no timer for backups"
-            hint = f"`inv snapshot.schedule`; or {REMOVE}"
-            yield Unused("backup.schedule", why, hint, name, needs_care=True)
+            hint = f"`inv snapshot.schedule`; or {REMOVE_HINT}"
+            yield UnusedSetting(
+                "backup.schedule", why, hint, name, needs_attention=True
+            )
         if config.monitoring.textfiles and paths.METRICS not in fact.paths:
             why = "its host exports no metrics"
-            yield Unused("monitoring.textfiles", why, "`inv export-metrics`", name)
+            yield UnusedSetting(
+                "monitoring.textfiles", why, "`inv export-metrics`", name
+            )
     has_timers = any(paths.BACKUP in fact.paths for fact in facts.values())
     if config.notify and facts and not has_timers and not _runs_upkeep(config):
         why = "the hosts make no backups, and upkeep does not run on this machine"
-        yield Unused(
+        yield UnusedSetting(
             "notify", why, "`inv snapshot.schedule`; and `inv upkeep.schedule`"
         )
 
 
-def on_this_machine(config: Config) -> Iterator[Unused]:
+def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
     """Settings for timers and files that the control machine does not have."""
-    units = Units.of(config)
+    units = LocalUnits.of(config)
     schedule = "unless another machine does that: `inv upkeep.schedule`"
     if not _runs_upkeep(config):
         if config.upkeep.model_fields_set:
-            yield Unused("upkeep", "it does not run on this machine", schedule)
-        has_archiver = _exists(units.archiver) or LastTry.read(config)
+            yield UnusedSetting("upkeep", "it does not run on this machine", schedule)
+        has_archiver = _exists(units.archiver) or ArchiverRecord.read(config)
         if config.backup.continuous and not has_archiver:
             why = "nothing on this machine archives the WAL"
-            yield Unused("backup.continuous", why, schedule)
-    if _lacks(units.timer, f"Every {format_duration(config.upkeep.every)}:"):
+            yield UnusedSetting("backup.continuous", why, schedule)
+    if _is_missing_text(units.timer, f"Every {format_duration(config.upkeep.every)}:"):
         why = "the timer has another interval"
-        yield Unused("upkeep.every", why, "`inv upkeep.schedule`", needs_care=True)
+        yield UnusedSetting(
+            "upkeep.every", why, "`inv upkeep.schedule`", needs_attention=True
+        )
     url = config.monitoring.runbook_url
-    if url and _lacks(config.resolve("monitoring/rules.yml"), f"{url}#"):
+    if url and _is_missing_text(config.resolve("monitoring/rules.yml"), f"{url}#"):
         why = "monitoring/rules.yml does not have it"
-        yield Unused("monitoring.runbook_url", why, "`inv monitoring`")
+        yield UnusedSetting("monitoring.runbook_url", why, "`inv monitoring`")
     if config.ssh.key and not _exists(config.resolve(config.ssh.key)):
-        yield Unused("ssh.key", "there is no such file", f"correct it, or {REMOVE}")
+        yield UnusedSetting(
+            "ssh.key", "there is no such file", f"correct it, or {REMOVE_HINT}"
+        )
 
 
 def _runs_upkeep(config: Config) -> bool:
     """By its timer, or by other means, such as cron."""
-    return _exists(Units.of(config).timer) or LastRun.read(config) is not None
+    return _exists(LocalUnits.of(config).timer) or UpkeepRecord.read(config) is not None
 
 
 def _exists(path: Path) -> bool:
@@ -155,28 +171,30 @@ def _exists(path: Path) -> bool:
     return os.access(path, os.F_OK)
 
 
-def _lacks(file: Path, text: str) -> bool:
+def _is_missing_text(file: Path, text: str) -> bool:
     """False if the file cannot be read."""
     with suppress(OSError):
         return text.encode() not in file.read_bytes()
     return False
 
 
-def in_firewall(
+def unused_in_firewall(
     config: Config, name: str, firewall: Firewall | None
-) -> Iterator[Unused]:
+) -> Iterator[UnusedSetting]:
     assert config.firewall
 
-    def unused(why: str, hint: str) -> Unused:
-        return Unused("firewall.clients", why, hint, name, needs_care=True)
+    def unused(why: str, hint: str) -> UnusedSetting:
+        return UnusedSetting("firewall.clients", why, hint, name, needs_attention=True)
 
     if firewall is None:
-        yield unused("neither firewalld nor ufw is on", f"turn one on, or {REMOVE}")
+        yield unused(
+            "neither firewalld nor ufw is on", f"turn one on, or {REMOVE_HINT}"
+        )
         return
-    port = config.member(name).for_clients.port
+    port = config.member(name).client_endpoint.port
     clients = [*map(ip_network, config.firewall.clients)]
-    everybody, _ = EVERYBODY
-    if everybody in firewall.admitted(port) and everybody not in clients:
+    everybody, _ = ANY_SOURCE
+    if everybody in firewall.allowed_sources(port) and everybody not in clients:
         yield unused(
             f"{firewall.name} seems to open port {port} to everybody",
             "start it if it is stopped, or remove the rule that opens the port",
@@ -189,16 +207,18 @@ def in_firewall(
             )
 
 
-def in_unit(config: Config, ignored: Mapping[str, str]) -> Iterator[Unused]:
+def unused_in_unit(
+    config: Config, ignored: Mapping[str, str]
+) -> Iterator[UnusedSetting]:
     """``ignored``: the lines of the unit that systemd ignores on each host."""
     for name, lines in ignored.items():
         keys = {line.partition("=")[0] for line in lines.splitlines()}
         for section, settings in config.cluster.unit.items():
             for key in sorted(keys & settings.keys()):
-                yield Unused(
+                yield UnusedSetting(
                     f"cluster.unit.{section}.{key}",
                     "systemd does not accept this key, or its value",
                     f"on the host, systemd-analyze verify {paths.SERVICE} says why",
                     name,
-                    needs_care=True,
+                    needs_attention=True,
                 )

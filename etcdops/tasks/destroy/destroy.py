@@ -19,39 +19,39 @@ from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import connected_clients, preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.client_impact import OnClients
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.client_impact import ClientImpact
+from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
-from etcdops.remote.runs.upkeep_record import LastRun
-from etcdops.tasks.deploy.start_stop_restart import stopping
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.tasks.deploy.start_stop_restart import stop_step
 from etcdops.tasks.destroy import leftovers
 from etcdops.tasks.destroy.final_backup import FinalBackup
-from etcdops.tasks.destroy.leftovers import Remains
+from etcdops.tasks.destroy.leftovers import Leftovers
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.restore_preflight import running_members_not_in_config
 
-LOST_HOSTS = (
+LOST_HOSTS_HINT = (
     "nothing is removed while a host may still run etcd; if it is lost for good, take"
     " it out of config.yaml, then the same command again"
 )
 
 
 @dataclass(frozen=True)
-class Destruction:
+class DestroyPlan:
     """The plan by which the cluster ``old`` ends."""
 
     run: Run
     old: OldCluster
-    remains: Mapping[str, Remains]
+    remains: Mapping[str, Leftovers]
     deletes_data: bool
     backup: FinalBackup
 
     @classmethod
-    def plan(cls, run: Run, deletes_data: bool) -> Destruction:
+    def plan(cls, run: Run, deletes_data: bool) -> DestroyPlan:
         facts = run.fleet.try_all(read_facts)
-        facts.raise_errors(LOST_HOSTS)
+        facts.raise_errors(LOST_HOSTS_HINT)
         remains = run.fleet.all(partial(leftovers.read, run.config))
         old = OldCluster(facts)
         return cls(run, old, remains, deletes_data, FinalBackup(run, old, deletes_data))
@@ -65,8 +65,8 @@ class Destruction:
         )
         steps = [
             Step.on(here, "store a last backup", self.backup.store_running),
-            _removing_upkeep(run),
-            stopping(run, self.old.running, facts),
+            _remove_upkeep_step(run),
+            stop_step(run, self.old.running, facts),
             Step.on(
                 ["here"] if has_data else [],
                 "store a backup of the stopped members, if they have later writes",
@@ -77,12 +77,12 @@ class Destruction:
             remove = partial(clean_host.remove_all, run, name, fact)
             steps.append(Step(clean_host.lines(name, fact), remove))
             steps.append(ports.remove_all_rules(run, name))
-        steps.append(self._uninstalling())
+        steps.append(self._uninstall_step())
         if self.deletes_data:
-            steps.append(self._deleting())
+            steps.append(self._delete_data_step())
         return [step for step in steps if step.lines]
 
-    def _uninstalling(self) -> Step:
+    def _uninstall_step(self) -> Step:
         lines = {
             name: [f"remove {path}" for path in remains.installed]
             for name, remains in self.remains.items()
@@ -90,7 +90,7 @@ class Destruction:
         uninstall = partial(leftovers.uninstall, self.run.config)
         return on_hosts(self.run, "Uninstall etcd from", lines, uninstall)
 
-    def _deleting(self) -> Step:
+    def _delete_data_step(self) -> Step:
         lines = {
             name: list(_deletions(self.old.facts[name], remains))
             for name, remains in self.remains.items()
@@ -102,7 +102,7 @@ class Destruction:
         run = self.run
         name = run.config.cluster.name
         changes = defaultdict(list)
-        for line in lines_of(steps):
+        for line in plan_lines(steps):
             host, _, change = line.partition("  ")
             changes[host].append(change)
         for line in group_by_line(changes):
@@ -118,31 +118,34 @@ class Destruction:
 def destroy(run: Run, *, delete_data: bool = False) -> None:
     """``delete_data``: also delete the data on the hosts, which is otherwise set
     aside."""
-    run.announce_look()
-    destruction = Destruction.plan(run, delete_data)
-    old = destruction.old
-    preflight.refuse_hosts(old.facts, lambda fact: _reasons_against(run, fact))
+    run.announce_inspection()
+    destroy_plan = DestroyPlan.plan(run, delete_data)
+    old = destroy_plan.old
+    preflight.refuse_hosts(old.facts, lambda fact: _refusals(run, fact))
     preflight.refuse(running_members_not_in_config(run, old.facts, "status"))
-    steps = destruction.steps()
+    steps = destroy_plan.steps()
     if not steps and not run.dry_run:
-        _show_what_stays(run, destruction.remains)
+        _show_leftovers(run, destroy_plan.remains)
         run.ui.result("nothing to do: these hosts have no etcd of etcdops")
         return
     if old.running:
         run.ui.line(connected_clients.describe(run.fleet))
-    effects = [OnClients.OUTAGE] if old.running else []
-    if carry_out(run, steps, lambda: destruction.ask(steps), effects=effects) is None:
+    effects = [ClientImpact.OUTAGE] if old.running else []
+    if (
+        execute_plan(run, steps, lambda: destroy_plan.ask(steps), effects=effects)
+        is None
+    ):
         return
-    _show_what_stays(run, _require_nothing_left(run, delete_data))
+    _show_leftovers(run, _require_nothing_left(run, delete_data))
     run.ui.result(
         f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
-        f" `inv restore {shlex.quote(destruction.backup.restore_by)}`; for an empty"
+        f" `inv restore {shlex.quote(destroy_plan.backup.restore_target)}`; for an empty"
         " cluster: `inv deploy`"
     )
 
 
-def _reasons_against(run: Run, fact: HostFacts) -> Iterator[Refused]:
-    yield from preflight.host.is_other_member(run.config, fact)
+def _refusals(run: Run, fact: HostFacts) -> Iterator[Refused]:
+    yield from preflight.host.member_mismatch(run.config, fact)
     if belongs_to_other_tool(fact):
         yield fact.refused(
             "has an etcd that etcdops did not set up",
@@ -164,23 +167,23 @@ def belongs_to_other_tool(fact: HostFacts) -> bool:
         return True
     if fact.foreign_files:
         return True
-    marks = (paths.IDENTITY, paths.UNIT, paths.CONF, paths.TRUST, paths.TIMES)
-    return clean_host.is_installed(fact) and fact.paths.keys().isdisjoint(marks)
+    managed_paths = (paths.IDENTITY, paths.UNIT, paths.CONF, paths.TRUST, paths.TIMES)
+    return clean_host.is_installed(fact) and fact.paths.keys().isdisjoint(managed_paths)
 
 
-def _removing_upkeep(run: Run) -> Step:
+def _remove_upkeep_step(run: Run) -> Step:
     """The timers on this machine would report the cluster as down for ever."""
-    steps = Units.of(run.config).removing_all()
+    steps = LocalUnits.of(run.config).all_removal_steps()
 
     def remove() -> None:
-        do_all(steps)
-        if last := LastRun.read(run.config):
-            last.model_copy(update={"next_by": None}).try_to_write(run.config)
+        run_steps(steps)
+        if last := UpkeepRecord.read(run.config):
+            last.model_copy(update={"next_by": None}).try_write(run.config)
 
-    return Step(lines_of(steps), remove)
+    return Step(plan_lines(steps), remove)
 
 
-def _deletions(fact: HostFacts, remains: Remains) -> Iterator[str]:
+def _deletions(fact: HostFacts, remains: Leftovers) -> Iterator[str]:
     if fact.data and clean_host.is_installed(fact):
         yield "delete the data that was set aside now"
     for path in remains.data:
@@ -191,18 +194,18 @@ def _deletions(fact: HostFacts, remains: Remains) -> Iterator[str]:
         yield f"userdel {remains.account}"
 
 
-def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Remains]:
+def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Leftovers]:
     """Look at the hosts again. Returns what stays there on purpose."""
-    again = Destruction.plan(run, delete_data)
-    if left := lines_of(again.steps()):
+    new_plan = DestroyPlan.plan(run, delete_data)
+    if remaining := plan_lines(new_plan.steps()):
         raise OpsError(
-            f"not everything was removed: {'; '.join(left)}",
+            f"not everything was removed: {'; '.join(remaining)}",
             hint="correct what was reported, then the same command again",
         )
-    return again.remains
+    return new_plan.remains
 
 
-def _show_what_stays(run: Run, remains_by_host: Mapping[str, Remains]) -> None:
+def _show_leftovers(run: Run, remains_by_host: Mapping[str, Leftovers]) -> None:
     for name, remains in remains_by_host.items():
         if remains.other:
             run.ui.line(f"{name}: {remains.other} stays, with the files of others")

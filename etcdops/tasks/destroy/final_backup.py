@@ -21,12 +21,12 @@ from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.create import snapshot_cluster
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import save_stopped
 
-KEEP_DATA = "omit --delete-data to leave the data on the hosts"
+KEEP_DATA_HINT = "omit --delete-data to leave the data on the hosts"
 
 
 @dataclass
@@ -41,27 +41,27 @@ class FinalBackup:
     run: Run
     old: OldCluster
     deletes_data: bool
-    restore_by: str = "latest"
-    _while_serving: Manifest | None = None
+    restore_target: str = "latest"
+    _live_backup: Manifest | None = None
 
     def store_running(self) -> None:
         """Back up the serving cluster, so that a failing store changes nothing."""
         try:
             with open_backups(self.run) as backups:
-                self._while_serving = self._store_snapshot(backups)
+                self._live_backup = self._store_snapshot(backups)
         except OpsError as error:
-            way = (
+            alternative = (
                 "to keep the data on this machine instead: `inv stop`; then"
                 " `inv destroy`"
             )
-            error.hint = "; ".join(filter(None, [error.hint, way]))
+            error.hint = "; ".join(filter(None, [error.hint, alternative]))
             raise
 
     def _store_snapshot(self, backups: Backups) -> Manifest:
         run = self.run
         repository = backups.repository
         repository.require_store()
-        views = ask_members(run)
+        views = query_members(run)
         id_ = cluster_id_of(views)
         if repository.catalog(id_).history.accepts(id_):
             manifest = backup_without_pruning(run, views, repository)
@@ -72,7 +72,7 @@ class FinalBackup:
         manifest = repository.add_rescue(path, snapshot_cluster(run, views, path))
         if manifest not in repository.manifests():
             raise OpsError("the store has not taken the last backup")
-        self.restore_by = manifest.name
+        self.restore_target = manifest.name
         return manifest
 
     def store_stopped(self) -> None:
@@ -86,13 +86,13 @@ class FinalBackup:
 
     def _is_complete(self) -> bool:
         """Return whether no write came after the backup of the serving cluster."""
-        if not self._while_serving:
+        if not self._live_backup:
             return False
-        reached = self.run.fleet.try_all(rollback.data_of, self.old.survivors)
+        reached = self.run.fleet.try_all(rollback.read_data_mark, self.old.survivors)
         revisions = [data.revision for data in reached.values() if data]
         if len(revisions) < len(self.old.survivors):
             return False
-        later = max(revisions, default=0) - self._while_serving.revision
+        later = max(revisions, default=0) - self._live_backup.revision
         if later > 0:
             self.run.ui.line(f"{count(later, 'write')} came after the last backup")
         return later <= 0
@@ -101,7 +101,7 @@ class FinalBackup:
         """Group the members with readable data, whose WALs compare only in a group."""
         old = self.old
         if old.damaged and len(old.survivors) < quorum(len(old.facts)):
-            self._go_on_without(
+            self._warn_or_abort(
                 f"the data of {', '.join(old.damaged)} is damaged",
                 "to save what its WAL has: `inv recover`",
             )
@@ -118,7 +118,7 @@ class FinalBackup:
         except HostsFailed as error:
             if any(type(failure) is not HostError for failure in error.failures):
                 raise  # such as a lost connection, which the next try may not have
-            self._go_on_without(error.summary, "correct that")
+            self._warn_or_abort(error.summary, "correct that")
             return None
 
     def _store(
@@ -143,11 +143,11 @@ class FinalBackup:
                 return
         rescue = repository.add_rescue(snapshot.path, manifest)
         if rescue in repository.manifests():
-            self.restore_by = self.restore_by if is_behind else rescue.name
+            self.restore_target = self.restore_target if is_behind else rescue.name
             return
-        self._go_on_without("the store has not taken it", "repair the store")
-        here = repository.rescues_here()
-        self.restore_by = next(
+        self._warn_or_abort("the store has not taken it", "repair the store")
+        here = repository.local_rescues()
+        self.restore_target = next(
             (path for path in here if here[path] == rescue), "latest"
         )
 
@@ -160,20 +160,20 @@ class FinalBackup:
             RecordedMember(
                 str(facts[member.name].identity.get("member_id", "")),
                 member.name,
-                (member.for_peers.url(scheme),),
-                (member.for_clients.url(scheme),),
+                (member.peer_endpoint.url(scheme),),
+                (member.client_endpoint.url(scheme),),
             )
             for member in config.members
         )
         scheduled = any(paths.BACKUP_TIMER in fact.paths for fact in facts.values())
         return manifest.model_copy(update={"members": members, "scheduled": scheduled})
 
-    def _go_on_without(self, why: str, repair: str) -> None:
+    def _warn_or_abort(self, why: str, repair: str) -> None:
         """Continue without a complete backup only if the data stays on the hosts."""
         message = f"the final backup may be missing writes: {why}"
         if self.deletes_data:
             raise OpsError(
                 f"etcd is stopped, but nothing was removed, because {message}",
-                hint="; ".join(filter(None, [repair, KEEP_DATA])),
+                hint="; ".join(filter(None, [repair, KEEP_DATA_HINT])),
             )
         self.run.ui.warn(f"{message}; the data stays on the hosts")

@@ -11,7 +11,7 @@ from etcdops.remote.ssh import Host
 
 
 @dataclass(frozen=True)
-class Remains:
+class Leftovers:
     """The paths that host-remains.sh has found."""
 
     installed: tuple[str, ...] = ()
@@ -27,9 +27,9 @@ class Remains:
         return [*self.data, *filter(None, [self.backups])]
 
 
-def read(config: Config, host: Host) -> Remains:
+def read(config: Config, host: Host) -> Leftovers:
     report = Report(_run(config, host, "list"))
-    return Remains(
+    return Leftovers(
         installed=tuple(path for (path,) in report.of_kind("installed")),
         data=tuple(path for (path,) in report.of_kind("data")),
         backups=report.get("backups", ""),
@@ -51,12 +51,12 @@ def _run(config: Config, host: Host, step: str) -> str:
     return host.run(
         host_scripts.HOST_REMAINS,
         step,
-        host.member.data_folder,
+        host.member.data_path,
         config.backup.schedule.dir,
         config.cluster.name,
         "\n".join(
             place.url("")
             for member in config.members
-            for place in (member.for_peers, member.for_clients)
+            for place in (member.peer_endpoint, member.client_endpoint)
         ),
     ).stdout

@@ -8,8 +8,8 @@ from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import inspection
-from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
-from etcdops.tasks.doctor.inspection import WRITE_SECONDS, Checkup
+from etcdops.tasks.doctor.findings_table import Row, milliseconds, report, rules_by_name
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, Inspection
 from etcdops.tasks.doctor.rules import (
     backups,
     certificates,
@@ -21,7 +21,7 @@ from etcdops.tasks.doctor.rules import (
 )
 
 # In the order in which they are shown: first what the others depend on.
-HOSTS = named(
+HOST_RULES = rules_by_name(
     hosts.hosts,
     hosts.machine,
     hosts.names,
@@ -30,10 +30,10 @@ HOSTS = named(
     network.reach,
     hosts.data,
 )
-CHECK = {
-    **HOSTS,
+CHECK_RULES = {
+    **HOST_RULES,
     "disk": latency.disk_before_deploy,
-    **named(hosts.account, releases.release, certificates.pki),
+    **rules_by_name(hosts.account, releases.release, certificates.pki),
     "backup": backups.backup_key,
 }
 
@@ -44,10 +44,10 @@ def check(run: Run) -> None:
     cluster = inspection.with_release_errors(
         run, inspection.collect(run, WRITE_SECONDS)
     )
-    report(run, CHECK, cluster, _row_with_disk)
+    report(run, CHECK_RULES, cluster, _row_with_disk)
 
 
-def _host_row(member: Member, cluster: Checkup) -> Row:
+def _host_row(member: Member, cluster: Inspection) -> Row:
     host = cluster.hosts.get(member.name)
     row = {
         "member": member.name,
@@ -69,7 +69,7 @@ def _host_row(member: Member, cluster: Checkup) -> Row:
     return row
 
 
-def _row_with_disk(member: Member, cluster: Checkup) -> Row:
+def _row_with_disk(member: Member, cluster: Inspection) -> Row:
     """Only check measures the disk; doctor has the rest of the row, too."""
     row = _host_row(member, cluster)
     host = cluster.hosts.get(member.name)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 DEV_LOCK = ROOT / "requirements-dev.lock"
 # --no-deps: the lock files have every package
-LOCKED = ("--quiet", "--no-deps", "--require-hashes", "-r")
+LOCKED_INSTALL_FLAGS = ("--quiet", "--no-deps", "--require-hashes", "-r")
 UV = (sys.executable, "-m", "uv", "pip")
 
 
@@ -49,13 +49,13 @@ def install(run: Run) -> None:
             hint=f"delete it, then type the same again: {remove}",
         )
     run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
-    with _for_owner_of(venv):
+    with _preserving_ownership(venv):
         _install(wanted.decode())
         stamp.write_bytes(wanted)
 
 
 @contextmanager
-def _for_owner_of(venv: Path) -> Iterator[None]:
+def _preserving_ownership(venv: Path) -> Iterator[None]:
     """If root installs in somebody's .venv, the new files become theirs, so that they
     can replace them later. For a new .venv, ./inv has the same step."""
     owner = venv.stat()
@@ -85,14 +85,26 @@ def _install(lock: str) -> None:
         "pip",
         "install",
         "--disable-pip-version-check",
-        *LOCKED,
+        *LOCKED_INSTALL_FLAGS,
     ]
-    with tempfile.NamedTemporaryFile("w", suffix=".txt") as uv_alone:
-        uv_alone.writelines(re.findall(r"^uv==.*\n(?:[ #].*\n)*", lock, re.MULTILINE))
-        uv_alone.flush()
-        call([*pip, uv_alone.name])
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as uv_requirements:
+        uv_requirements.writelines(
+            re.findall(r"^uv==.*\n(?:[ #].*\n)*", lock, re.MULTILINE)
+        )
+        uv_requirements.flush()
+        call([*pip, uv_requirements.name])
     try:
-        call([*UV, "install", "--python", sys.executable, *LOCKED, str(DEV_LOCK)], None)
+        call(
+            [
+                *UV,
+                "install",
+                "--python",
+                sys.executable,
+                *LOCKED_INSTALL_FLAGS,
+                str(DEV_LOCK),
+            ],
+            None,
+        )
     except OpsError:
         call([*pip, str(DEV_LOCK)])
 

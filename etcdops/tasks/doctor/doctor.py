@@ -13,16 +13,16 @@ from etcdops.config.settings import Member
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.repository.store_health import lost_cluster
-from etcdops.remote.cluster.handshake import Served
+from etcdops.recovery.repository.store_health import lost_cluster_reason
+from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications.api_server import API_SERVER
 from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.doctor import inspection
-from etcdops.tasks.doctor.check_hosts import HOSTS, _host_row
-from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.check_hosts import HOST_RULES, _host_row
+from etcdops.tasks.doctor.findings_table import Row, milliseconds, report, rules_by_name
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.doctor.rules import (
     applications,
@@ -37,7 +37,7 @@ from etcdops.tasks.doctor.rules import (
 from etcdops.tasks.space.defrag import databases
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 
-DOCTOR = HOSTS | named(
+DOCTOR_RULES = HOST_RULES | rules_by_name(
     members.service,
     members.restart,
     members.boot,
@@ -68,7 +68,7 @@ DOCTOR = HOSTS | named(
     backups.upkeep,
 )
 # They compare a host with what deploy would make of it.
-OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
+DEPLOY_ONLY_RULES = {"machine", "boot", "config", "trust", "pki"}
 
 
 def doctor(run: Run, *, show_all: bool = False) -> None:
@@ -81,14 +81,14 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
     cluster = inspection.with_newest_backup(run, cluster)
     health = cluster.store_health
     is_empty = cluster.is_new and not running_restore(cluster.answers)
-    if lost := is_empty and health and lost_cluster(health.catalog):
+    if lost := is_empty and health and lost_cluster_reason(health.catalog):
         run.ui.warn(lost.text)
-    skipped = OF_DEPLOY if cluster.is_managed else set()
-    rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}
+    skipped = DEPLOY_ONLY_RULES if cluster.is_managed else set()
+    rules = {name: rule for name, rule in DOCTOR_RULES.items() if name not in skipped}
     report(run, rules, cluster, _member_row, show_all=show_all)
 
 
-def _member_row(member: Member, cluster: Checkup) -> Row:
+def _member_row(member: Member, cluster: Inspection) -> Row:
     """The row of the host, and what is known of the member on it."""
     row = _host_row(member, cluster)
     host = cluster.hosts.get(member.name)
@@ -121,7 +121,7 @@ def _member_row(member: Member, cluster: Checkup) -> Row:
     # the fields have these names whatever the ports are
     for port, path in ((2379, paths.SERVER), (2380, paths.PEER)):
         on_disk = host.certificates.get(path, "")
-        served = host.served.get(path, Served()).certificate
+        served = host.served.get(path, HandshakeResult()).certificate
         row[f"days_left_{port}"] = certificates.days_left(on_disk, cluster.now)
         row[f"served_days_left_{port}"] = certificates.days_left(served, cluster.now)
     return row

@@ -14,10 +14,10 @@ HISTOGRAMS = {
     "backend commit": "etcd_disk_backend_commit_duration_seconds",
     "round trip to its peers": "etcd_network_peer_round_trip_time_seconds",
 }
-ENOUGH = 100  # events; with fewer there is no slowest in a hundred
+MIN_SAMPLES = 100  # events; with fewer there is no slowest in a hundred
 
 
-def slowest_in_hundred(buckets: Sequence[tuple[float, float]]) -> float | None:
+def percentile_99(buckets: Sequence[tuple[float, float]]) -> float | None:
     """The seconds in which 99 of 100 events ended; None if there were too few.
 
     ``buckets``: how many events took at most so many seconds, in rising order; the last
@@ -25,7 +25,7 @@ def slowest_in_hundred(buckets: Sequence[tuple[float, float]]) -> float | None:
     within a bucket. Above the last limit, return that limit.
     """
     total = buckets[-1][1] if buckets else 0
-    if total < ENOUGH:
+    if total < MIN_SAMPLES:
         return None
     rank = 0.99 * total
     before = limit = 0.0
@@ -51,7 +51,7 @@ class Metrics:
     leader_changes: int = 0
     uptime: float = 0.0  # seconds; 0 if unknown
     open_files: int = 0
-    most_files: int = 0
+    max_files: int = 0
     watchers: int = 0
     memory: int = 0  # bytes
 
@@ -71,7 +71,7 @@ def parse_metrics(text: str, now: float) -> Metrics:
             values[name] += float(value)
 
     p99 = {
-        what: slowest_in_hundred(sorted(buckets[f"{name}_bucket"].items()))
+        what: percentile_99(sorted(buckets[f"{name}_bucket"].items()))
         for what, name in HISTOGRAMS.items()
     }
     started = values["process_start_time_seconds"]
@@ -80,7 +80,7 @@ def parse_metrics(text: str, now: float) -> Metrics:
         leader_changes=int(values["etcd_server_leader_changes_seen_total"]),
         uptime=max(0.0, now - started) if started else 0.0,
         open_files=int(values["process_open_fds"]),
-        most_files=int(values["process_max_fds"]),
+        max_files=int(values["process_max_fds"]),
         watchers=int(values["etcd_debugging_mvcc_watcher_total"]),
         memory=int(values["process_resident_memory_bytes"]),
     )

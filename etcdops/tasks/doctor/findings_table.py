@@ -7,22 +7,22 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from etcdops.errors import NeedsCare, Unhealthy, reason_lines
+from etcdops.errors import NeedsAttention, Unhealthy, reason_lines
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
 from etcdops.output.markup import plain_document
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
 Row = dict[str, Any]  # of a JSON document
-SERIOUS = ("error", "warning")
+SERIOUS_LEVELS = ("error", "warning")
 STATES = (*LEVELS, "unseen", "ok")  # in the order of the table
 
 
-def named(*rules: Rule) -> dict[str, Rule]:
+def rules_by_name(*rules: Rule) -> dict[str, Rule]:
     """The rules by the names of their functions, which the table and ``--json`` show: a
     new name breaks scripts."""
     return {rule.__name__: rule for rule in rules}
@@ -31,7 +31,7 @@ def named(*rules: Rule) -> dict[str, Rule]:
 def report(
     run: Run,
     rules: Mapping[str, Rule],
-    cluster: Checkup,
+    cluster: Inspection,
     row: Callable[..., Row],
     *,
     show_all: bool = True,
@@ -46,10 +46,12 @@ def report(
     lines = [line for result in results for line in result.lines]
     # as in the table, where one finding on three hosts is one line
     counts = Counter(state for state, _, _ in lines)
-    troubles = [count(counts[level], level) for level in SERIOUS if counts[level]]
+    problems = [
+        count(counts[level], level) for level in SERIOUS_LEVELS if counts[level]
+    ]
     document = {
         "cluster": run.config.cluster.name,
-        "well": not troubles,
+        "well": not problems,
         "checks": [
             {"check": result.rule, "state": result.state, "summary": result.summary}
             for result in results
@@ -69,11 +71,13 @@ def report(
     }
     run.emit(plain_document(document), lambda: _show(run, results, show_all=show_all))
     cluster.hosts.raise_errors()
-    if troubles:
-        where = [result.rule for result in results if result.state in SERIOUS]
-        kind = Unhealthy if counts["error"] else NeedsCare
-        raise kind(
-            f"{' and '.join(troubles)}: {', '.join(where)}",
+    if problems:
+        failed_rules = [
+            result.rule for result in results if result.state in SERIOUS_LEVELS
+        ]
+        error_type = Unhealthy if counts["error"] else NeedsAttention
+        raise error_type(
+            f"{' and '.join(problems)}: {', '.join(failed_rules)}",
             hint="each line of the table says what to do",
         )
 
@@ -131,7 +135,7 @@ class RuleResult:
         ]
 
 
-def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
+def apply(rules: Mapping[str, Rule], cluster: Inspection) -> list[RuleResult]:
     """Apply the rules in their order.
 
     If two rules have the same finding, only the first result shows it.
@@ -150,13 +154,13 @@ def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
     for name, rule in rules.items():
         findings = []
         summary = ""
-        for answer in rule(cluster):
-            if isinstance(answer, str):
-                summary = summary or answer
-            elif answer not in seen:
-                seen.add(answer)
-                hint = runtime_support.fitting_advice(answer.hint, cluster.runtime)
-                findings.append(replace(answer, hint=hint))
+        for item in rule(cluster):
+            if isinstance(item, str):
+                summary = summary or item
+            elif item not in seen:
+                seen.add(item)
+                hint = runtime_support.adapt_hint(item.hint, cluster.runtime)
+                findings.append(replace(item, hint=hint))
         results.append(RuleResult(name, tuple(findings), "" if findings else summary))
     return results
 

@@ -25,8 +25,8 @@ from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of, statuses_of
 from etcdops.formats.etcd.releases import architecture
-from etcdops.formats.etcd.runtime import OWN, Runtime
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
+from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.keystore import FileAction
 from etcdops.pki.layout import MEMBERS
@@ -35,10 +35,10 @@ from etcdops.recovery.lost_writes.rollback import ClusterRollback
 from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.store.manifest import Manifest, is_ahead
+from etcdops.recovery.store.manifest import Manifest, is_future_dated
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.cluster.handshake import (
-    Served,
+    HandshakeResult,
     client_context,
     describe_error,
     open_stream,
@@ -54,36 +54,36 @@ from etcdops.remote.hosts.probe import Probe, Probes
 from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.hosts.tls_stage import HTTPS
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh import Host
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.kubernetes import Kubernetes
-from etcdops.tasks.applications.patroni.postgres import Postgres, clusters_in
-from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
+from etcdops.tasks.applications.patroni.postgres import PostgresCluster, clusters_in
+from etcdops.tasks.certificates.rotate_ca import CaRotation, find_pending
 from etcdops.tasks.clients import certificate
-from etcdops.tasks.deploy.unused_settings import Unused
+from etcdops.tasks.deploy.unused_settings import UnusedSetting
 from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
-from etcdops.tasks.monitoring.prometheus_files import expires_soon
+from etcdops.tasks.monitoring.prometheus_files import renewal_reason
 
-LARGEST = 16 << 20  # bytes of metrics
+MAX_RESPONSE_BYTES = 16 << 20  # bytes of metrics
 
 
 @dataclass(frozen=True)
-class HostCheckup(HostFacts):
+class HostInspection(HostFacts):
     """The facts of a host, with what else doctor and check want to know."""
 
     hostname: str = ""
     account: str = ""  # of etcd, as in /etc/passwd
     has_kubeadm: bool = False
-    can_call_urls: bool = True  # it has curl or GNU wget
+    has_http_client: bool = True  # it has curl or GNU wget
     filesystem: str = ""
     restarts: int = 0
     load: float = 0.0
     processors: int = 1
     # on the ports, by the path that each should come from
-    served: Mapping[str, Served] = field(default_factory=dict)
+    served: Mapping[str, HandshakeResult] = field(default_factory=dict)
     metrics: Metrics | None = None
     metrics_error: str = ""
     denied: Denied | None = None  # why etcd does not let us in
@@ -107,7 +107,7 @@ def _parse_write_seconds(report: Report) -> list[float]:
 WRITE_SECONDS = Probe(_parse_write_seconds, host_scripts.DISK_LATENCY)
 
 
-def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
+def inspect_host(host: Host, config: Config, also: Probes) -> HostInspection:
     """Ask the host of a member, with the questions ``also``."""
     member = config.member(host.name)
     others = [other for other in config.members if other != member]
@@ -120,24 +120,24 @@ def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
     )
     if not facts.is_running:
         return state
-    figures, error = _read_metrics(host, facts, time.time() + facts.clock[1])
+    metrics, error = _read_metrics(host, facts, time.time() + facts.clock[1])
     return replace(
         state,
-        metrics=figures,
+        metrics=metrics,
         metrics_error=error,
-        served=_served(host, config, member, facts),
+        served=_served_certificates(host, config, member, facts),
     )
 
 
-def parse(report: Report, facts: HostFacts) -> HostCheckup:
+def parse(report: Report, facts: HostFacts) -> HostInspection:
     """Read the answer of checkup.sh."""
     routes = host_ports.by_target(report, "route")
-    return HostCheckup(
+    return HostInspection(
         **vars(facts),
         hostname=report.get("hostname", ""),
         account=report.get("account", ""),
         has_kubeadm="kubeadm" in report,
-        can_call_urls="no_http_client" not in report,
+        has_http_client="no_http_client" not in report,
         filesystem=report.get("filesystem", ""),
         restarts=int(report.get("restarts") or 0),
         load=float(report.get("load") or 0),
@@ -154,57 +154,57 @@ def _read_metrics(
 ) -> tuple[Metrics | None, str]:
     """The metrics, if etcd serves them without TLS; else why there are none."""
     urls = facts.running.get("ETCD_LISTEN_METRICS_URLS", "")
-    plain = next((url for url in urls.split(",") if url.startswith("http:")), "")
-    if not plain:
+    http_url = next((url for url in urls.split(",") if url.startswith("http:")), "")
+    if not http_url:
         return None, "etcd has no listen-metrics-urls with http"
     try:
-        answer = get_by_http(host, plain, "/metrics")
+        response = http_get(host, http_url, "/metrics")
     except (HostError, OSError) as error:
         return None, describe_error(error)
-    status, _, figures = answer.partition("\r\n")
+    status, _, body = response.partition("\r\n")
     if " 200 " not in status:
-        return None, f"{plain}/metrics answers {status or 'nothing'}"
-    return parse_metrics(figures, now), ""
+        return None, f"{http_url}/metrics answers {status or 'nothing'}"
+    return parse_metrics(body, now), ""
 
 
-def get_by_http(host: Host, url: str, path: str) -> str:
+def http_get(host: Host, url: str, path: str) -> str:
     """The answer to a GET request without TLS that the host sends, with its head."""
-    at = HostPort.of(url)
-    answer = b""
+    endpoint = HostPort.of(url)
+    response = b""
     # for the kernel, 0.0.0.0 and :: are loopback here
-    with open_stream(host, at) as stream:
-        stream.sendall(f"GET {path} HTTP/1.0\r\nHost: {at.host}\r\n\r\n".encode())
-        while (chunk := stream.recv(65536)) and len(answer) < LARGEST:
-            answer += chunk
-    return answer.decode(errors="replace")
+    with open_stream(host, endpoint) as stream:
+        stream.sendall(f"GET {path} HTTP/1.0\r\nHost: {endpoint.host}\r\n\r\n".encode())
+        while (chunk := stream.recv(65536)) and len(response) < MAX_RESPONSE_BYTES:
+            response += chunk
+    return response.decode(errors="replace")
 
 
-def _served(
+def _served_certificates(
     host: Host, config: Config, member: Member, facts: HostFacts
-) -> dict[str, Served]:
+) -> dict[str, HandshakeResult]:
     """What each port with TLS shows to a client with the operator's, or the member's
     own, certificate."""
-    folder = config.resolve(config.pki.dir)
-    stage = tls_stage.to_keep(facts, config.cluster.tls)
+    directory = config.resolve(config.pki.dir)
+    stage = tls_stage.stage_to_keep(facts, config.cluster.tls)
     served = {}
     if HTTPS in stage.clients:
-        context = client_context(folder / "client")
-        served[paths.SERVER] = try_connection(host, member.for_clients, context)
+        context = client_context(directory / "client")
+        served[paths.SERVER] = try_connection(host, member.client_endpoint, context)
     if stage.peers == HTTPS:
-        context = client_context(folder / MEMBERS / member.name / "peer")
-        served[paths.PEER] = try_connection(host, member.for_peers, context)
+        context = client_context(directory / MEMBERS / member.name / "peer")
+        served[paths.PEER] = try_connection(host, member.peer_endpoint, context)
     return served
 
 
 @dataclass(frozen=True)
-class Checkup:
+class Inspection:
     """What is known of the hosts and their cluster.
 
     Where something could not be read, the error says why.
     """
 
     config: Config
-    hosts: Answers[HostCheckup]
+    hosts: HostResults[HostInspection]
     now: datetime
     desired: Mapping[str, DesiredHost] = field(default_factory=dict)
     pki_items: Sequence[FileAction] = ()
@@ -213,38 +213,38 @@ class Checkup:
     prometheus_expiry: str = ""  # why its certificate must be renewed
     pki_error: OpsError | None = None  # also why ``desired`` is empty
     former_members: Sequence[str] = ()  # whose certificates still give access
-    leaf_rotation_began: datetime | None = None
+    leaf_rotation_started: datetime | None = None
     ca_rotation: CaRotation | None = None
     # whether a certificate for clients also counts between members
-    lets_clients_in: bool = False
-    last_upkeep: LastRun | None = None
+    peers_accept_client_certificates: bool = False
+    last_upkeep: UpkeepRecord | None = None
     newest_backup: Manifest | None = None
     store: str = ""
     stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
     store_health: StoreHealth | None = None  # None: the store was not read
     store_error: OpsError | None = None
-    folder_warning: Reason | None = None  # this folder or its stored copy is old
+    project_dir_warning: Reason | None = None  # this folder or its stored copy is old
     lingering: Reason | None = None
     has_upkeep_timer: bool = False
     rollback: ClusterRollback | None = None
     diverged_members: Sequence[Reason] = ()  # those that were thrown out
-    unused_settings: Sequence[Unused] = ()
+    unused_settings: Sequence[UnusedSetting] = ()
     release_errors: Sequence[OpsError] = ()
-    postgres: Sequence[Postgres] | None = None  # None: no member has told
+    postgres: Sequence[PostgresCluster] | None = None  # None: no member has told
     kubernetes: Kubernetes | None = None
 
     @property
-    def answers(self) -> Answers[View]:
+    def answers(self) -> HostResults[View]:
         """What the members say."""
         return self.hosts.map(lambda host: host.view)
 
     @property
-    def views(self) -> Answers[View]:
+    def views(self) -> HostResults[View]:
         """What the members say, without alarms: these have a rule of their own.
 
         So do the members of an older cluster.
         """
-        older = preflight.member_list.hosts_of_older_cluster(self.hosts)
+        older = preflight.member_list.hosts_in_old_cluster(self.hosts)
         return self.answers.without(older).map(View.without_alarms)
 
     @property
@@ -252,15 +252,17 @@ class Checkup:
         return statuses_of(self.views)
 
     @property
-    def running(self) -> dict[str, HostCheckup]:
+    def running(self) -> dict[str, HostInspection]:
         return {name: host for name, host in self.hosts.items() if host.is_running}
 
     @property
-    def by_hand(self) -> list[unmanaged_files.HandMade]:
+    def by_hand(self) -> list[unmanaged_files.UnmanagedFile]:
         """What somebody has changed in the files that etcdops writes."""
         wanted = self.desired.values()
         return [
-            made for want in wanted for made in unmanaged_files.find(want, self.now)
+            file
+            for host_state in wanted
+            for file in unmanaged_files.find(host_state, self.now)
         ]
 
     @property
@@ -277,16 +279,16 @@ class Checkup:
         running = {name: host.running_version for name, host in self.running.items()}
         running |= {name: status.version for name, status in self.statuses.items()}
         return {
-            name: number
-            for name, number in running.items()
-            if re.fullmatch(r"\d+\.\d+\.\d+", number)
+            name: release
+            for name, release in running.items()
+            if re.fullmatch(r"\d+\.\d+\.\d+", release)
         }
 
     @property
     def runtime(self) -> Runtime:
         """Who runs the members; a container, as long as one of them is in it."""
         runtimes = [fact.runtime for fact in self.hosts.values()]
-        return max(runtimes, key=attrgetter("in_container"), default=OWN)
+        return max(runtimes, key=attrgetter("in_container"), default=MANAGED_UNIT)
 
     @property
     def is_managed(self) -> bool:
@@ -307,52 +309,54 @@ class Checkup:
         )
 
 
-def collect(run: Run, *also: Probe[Any]) -> Checkup:
+def collect(run: Run, *also: Probe[Any]) -> Inspection:
     """Ask every host, and compare it with config.yaml and pki.dir; the hosts answer
     ``also`` in addition."""
-    hosts = run.fleet.try_all(lambda host: examine(host, run.config, also))
-    state = Checkup(run.config, hosts, run.now(), last_upkeep=LastRun.read(run.config))
+    hosts = run.fleet.try_all(lambda host: inspect_host(host, run.config, also))
+    state = Inspection(
+        run.config, hosts, run.now(), last_upkeep=UpkeepRecord.read(run.config)
+    )
     try:
         return _with_pki(run, state)
     except OpsError as error:
         return replace(state, pki_error=error)
 
 
-def _with_pki(run: Run, state: Checkup) -> Checkup:
+def _with_pki(run: Run, state: Inspection) -> Inspection:
     """Add what pki.dir has, and what should be on the hosts."""
-    older = preflight.member_list.hosts_of_older_cluster(state.hosts)
-    present = state.hosts.without(older)
+    older = preflight.member_list.hosts_in_old_cluster(state.hosts)
+    current_hosts = state.hosts.without(older)
     if not run.config.cluster.tls:
-        return replace(state, desired=host_changes.desired_states(run, present))
+        return replace(state, desired=host_changes.desired_states(run, current_hosts))
     keystore = run.keystore
     items = certificates.update_all(run, dry_run=True)
-    desired = host_changes.desired_states(run, present)
+    desired = host_changes.desired_states(run, current_hosts)
     known = {*run.names}
     for fact in state.hosts.values():
         known |= {member.name for member in fact.view.members or ()}
     former = [
-        folder.name
-        for folder in (keystore.folder / MEMBERS).glob("*/")
-        if folder.name not in known and revocation.serials_in(folder)
+        directory.name
+        for directory in (keystore.directory / MEMBERS).glob("*/")
+        if directory.name not in known and revocation.serials_in(directory)
     ]
-    stage = ca_rollover.current_stage(keystore.folder)
+    stage = ca_rollover.current_stage(keystore.directory)
     return replace(
         state,
         desired=desired,
         pki_items=items,
         client_items=certificate.plan_all(keystore, state.now),
-        prometheus_expiry=expires_soon(run.config, state.now),
+        prometheus_expiry=renewal_reason(run.config, state.now),
         former_members=sorted(former),
-        leaf_rotation_began=keystore.rotating_since(state.now),
-        ca_rotation=CaRotation(stage, find_missing(desired)) if stage else None,
-        lets_clients_in=keystore.members_let_clients_in,
+        leaf_rotation_started=keystore.rotating_since(state.now),
+        ca_rotation=CaRotation(stage, find_pending(desired)) if stage else None,
+        peers_accept_client_certificates=keystore.peers_trust_client_ca,
     )
 
 
-def with_applications(run: Run, state: Checkup) -> Checkup:
+def with_applications(run: Run, state: Inspection) -> Inspection:
     """Add what Patroni and Kubernetes record about themselves in etcd."""
     serving = [name for name, view in state.views.items() if view.has_quorum]
-    reading = state_keys.in_cluster(run.only(serving[:1])) if serving else None
+    reading = state_keys.read_from_cluster(run.only(serving[:1])) if serving else None
     if reading is None:
         return state
     return replace(
@@ -362,7 +366,7 @@ def with_applications(run: Run, state: Checkup) -> Checkup:
     )
 
 
-def with_store(repository: Repository, state: Checkup) -> Checkup:
+def with_store(repository: Repository, state: Inspection) -> Inspection:
     """Add what the backup store has."""
     try:
         listing = repository.listing()
@@ -376,10 +380,10 @@ def with_store(repository: Repository, state: Checkup) -> Checkup:
         return replace(state, store_error=error)
 
 
-def with_newest_backup(run: Run, state: Checkup) -> Checkup:
+def with_newest_backup(run: Run, state: Inspection) -> Inspection:
     """Add what the backup store has, and whether the cluster has lost writes that are
     there."""
-    if preflight.split_brain.of_hosts(
+    if preflight.split_brain.detect_split(
         state.hosts
     ):  # their revisions cannot be compared
         return state
@@ -388,25 +392,25 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         missing = rollback.find(repository, state.answers, [*state.stored.values()])
         if state.stored:
             _, warning = check_project_dir(run.config, repository.store)
-            state = replace(state, folder_warning=warning)
+            state = replace(state, project_dir_warning=warning)
     timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [
         backup
         for timeline in timelines
         for backup in timeline.bases
-        if not is_ahead(backup, state.now)
+        if not is_future_dated(backup, state.now)
     ]
     return replace(
         state,
         newest_backup=max(backups, key=attrgetter("taken"), default=None),
         rollback=missing,
-        lingering=Units.of(run.config).lingering_is_off(),
-        has_upkeep_timer=os.access(Units.of(run.config).timer, os.F_OK),
-        diverged_members=[*diverged_member.of_former_members(run, state.answers)],
+        lingering=LocalUnits.of(run.config).linger_warning(),
+        has_upkeep_timer=os.access(LocalUnits.of(run.config).timer, os.F_OK),
+        diverged_members=[*diverged_member.find_in_former_members(run, state.answers)],
     )
 
 
-def with_release_errors(run: Run, state: Checkup) -> Checkup:
+def with_release_errors(run: Run, state: Inspection) -> Inspection:
     """Add why the release cannot be downloaded, where a host needs it.
 
     Downloads nothing.
@@ -421,7 +425,7 @@ def with_release_errors(run: Run, state: Checkup) -> Checkup:
     errors = []
     for arch in sorted(filter(None, needed)):
         try:
-            releases.look(version, arch)
+            releases.check_available(version, arch)
         except OpsError as error:
             errors.append(error)
     return replace(state, release_errors=errors)

@@ -10,11 +10,11 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.extras import extra_missing
+from etcdops.extras import missing_extra_error
 from etcdops.output import spinner
 from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.hosts.facts import read_facts
-from etcdops.remote.hosts.preflight.trusted_cas import NEWEST_COPY
+from etcdops.remote.hosts.preflight.trusted_cas import NEWEST_PKI_HINT
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import dev_packages
 
@@ -24,16 +24,16 @@ def verify(run: Run) -> int:
     run.config  # noqa: B018 - report an error in it before installing anything
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
         if paths.IS_INSTALLED or run.dry_run:
-            raise extra_missing(
+            raise missing_extra_error(
                 "verify", "verify needs the Python packages pytest and testinfra"
             )
         dev_packages.install(run)
-    authority = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
-    if run.config.cluster.tls and not authority.exists():
+    ca_file = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
+    if run.config.cluster.tls and not ca_file.exists():
         raise Refused(
-            f"{authority} is missing, and the checks compare the certificates on the"
+            f"{ca_file} is missing, and the checks compare the certificates on the"
             " hosts with those in its folder",
-            hint=NEWEST_COPY,
+            hint=NEWEST_PKI_HINT,
             kind="ca-missing",
         )
     run.ui.step(f"Verify {', '.join(run.names)}")
@@ -48,9 +48,9 @@ def verify(run: Run) -> int:
             hint="to create one: `inv deploy`",
             kind="no-cluster",
         )
-    if asking := [name for name in facts if run.fleet[name].open().password]:
+    if needs_password := [name for name in facts if run.fleet[name].open().password]:
         raise Refused(
-            f"{', '.join(asking)}: sudo asks for a password, and the checks have none",
+            f"{', '.join(needs_password)}: sudo asks for a password, and the checks have none",
             hint=(
                 "allow sudo without a password, or set ssh.user in config.yaml to an"
                 " account that has it"

@@ -16,7 +16,7 @@ from etcdops.errors import UsageError
 from etcdops.recovery.store.address import with_login
 
 # What a member has because of its old host
-OF_THE_HOST = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
+HOST_SPECIFIC_DEFAULTS = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
 
 
 @dataclass(frozen=True)
@@ -36,12 +36,12 @@ class ConfigText:
     def with_path(self, key: str, old: str, new: Path) -> ConfigText:
         if old and self.config.resolve(old).resolve() == new.resolve():
             return self
-        folder = self.path.parent
-        shown = new.relative_to(folder) if new.is_relative_to(folder) else new
+        directory = self.path.parent
+        shown = new.relative_to(directory) if new.is_relative_to(directory) else new
         return self.with_value(key, str(shown))
 
     def with_store(self, store: Mapping[str, Any]) -> ConfigText:
-        """``store``: as ``address.settings_of`` returns it. Of a store of the same
+        """``store``: as ``address.parse_address`` returns it. Of a store of the same
         kind, what the address does not say stays, such as the region."""
         backup = self.config.backup
         new = self
@@ -50,17 +50,19 @@ class ConfigText:
                 new = replace(
                     new, text=yaml_edit.remove_value(new.text, ["backup", kind])
                 )
-        ((kind, place),) = store.items()
+        ((kind, location),) = store.items()
         if kind == "dir":
-            return new.with_path("backup.dir", backup.dir, Path(place))
+            return new.with_path("backup.dir", backup.dir, Path(location))
         section = getattr(backup, kind)
         if section is None:
-            return new.with_value(f"backup.{kind}", place)
+            return new.with_value(f"backup.{kind}", location)
         if kind == "sftp":  # the login may depend on the host
-            moved = section.model_copy(update={"host": place["host"]})
+            moved = section.model_copy(update={"host": location["host"]})
             login = with_login(moved, self.config.ssh)
             section = login.model_copy(update={"host": section.host})
-        for key, value in ({"prefix": ""} | place if kind == "s3" else place).items():
+        for key, value in (
+            {"prefix": ""} | location if kind == "s3" else location
+        ).items():
             if getattr(section, key) != value:
                 new = new.with_value(f"backup.{kind}.{key}", value)
         return new
@@ -74,14 +76,14 @@ class ConfigText:
     def with_pki_inside(self) -> ConfigText:
         """Keep a stored pki.dir from leading out of the new directory."""
         parts = PurePath(self.config.pki.dir).parts
-        leaves = not parts or any(part[0] in "./~" for part in parts)
-        return self.with_value("pki.dir", "pki") if leaves else self
+        escapes = not parts or any(part[0] in "./~" for part in parts)
+        return self.with_value("pki.dir", "pki") if escapes else self
 
     def with_hosts(self, logins: Sequence[str]) -> ConfigText:
         """``logins``: the members' hosts, as ADDRESS or USER@ADDRESS."""
         old = self.config.members
         try:
-            members = [*_members(self.config, logins)] or old
+            members = [*_reassign_members(self.config, logins)] or old
             if members == old:
                 return self
             text = self.text
@@ -91,8 +93,8 @@ class ConfigText:
                 text = yaml_edit.remove_member(text, 0)
             parse_config(text, self.path)
         except ConfigError as error:
-            mistakes = "; ".join(problem.message for problem in error.problems)
-            raise UsageError(f"--hosts: {mistakes}") from None
+            errors = "; ".join(problem.message for problem in error.problems)
+            raise UsageError(f"--hosts: {errors}") from None
         except (LookupError, YAMLError):
             raise UsageError(
                 "the members in the stored config.yaml cannot be edited",
@@ -101,11 +103,15 @@ class ConfigText:
         return replace(self, text=text)
 
 
-def _members(config: Config, logins: Sequence[str]) -> Iterator[Member]:
+def _reassign_members(config: Config, logins: Sequence[str]) -> Iterator[Member]:
     """A member whose address is named keeps it. The others get theirs in order."""
     addresses = [login.rpartition("@")[2] for login in logins]
-    staying = {one.address: one for one in config.members if one.address in addresses}
-    moving = (one for one in config.members if one.address not in staying)
+    staying = {
+        member.address: member
+        for member in config.members
+        if member.address in addresses
+    }
+    moving = (member for member in config.members if member.address not in staying)
     numbers = range(1, len(logins) + len(config.members) + 1)
     names = (name for n in numbers if (name := f"etcd{n:02}") not in config.names)
     for login, address in zip(logins, addresses, strict=True):
@@ -116,5 +122,5 @@ def _members(config: Config, logins: Sequence[str]) -> Iterator[Member]:
         old = next(moving, None)
         name = old.name if old else next(names)
         new = member_from_options(config.cluster, name, address)
-        host = {**OF_THE_HOST, "address": new.address, **ssh}
+        host = {**HOST_SPECIFIC_DEFAULTS, "address": new.address, **ssh}
         yield (old or new).model_copy(update=host)

@@ -21,13 +21,13 @@ from etcdops.config.settings import (
     Member,
     listeners,
 )
-from etcdops.config.types import ON_EVERY_HOST
+from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import new_config
 from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.fetch import warn_of_missing_files
-from etcdops.tasks.init.from_store import FoundFolder, read_source
+from etcdops.tasks.init.from_store import StoredProject, read_source
 
 # What a copy takes over; True: the whole section. It lists what may come along, so that
 # a new key never leads a copy to the applications, monitors or files of production.
@@ -40,7 +40,7 @@ INHERITED = {
     "backup": {"compress", "age"},
 }
 # The flags of etcd that name other machines, or make it send something to them
-WITH_ADDRESSES = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
+ADDRESS_FLAGS = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
 
 
 def write_copy(
@@ -52,7 +52,7 @@ def write_copy(
     ``write_new``.
     """
     new_config.refuse_existing(run.path)
-    logins = new_config.logins_in(hosts)
+    logins = new_config.parse_logins(hosts)
     if not (address and logins and name) or name == of_cluster:
         raise UsageError(
             f"a copy needs the store of {of_cluster}, another name, and other hosts",
@@ -63,9 +63,9 @@ def write_copy(
         )
     source = read_source(run, address, identity, of_cluster, "--of-cluster")
     text = copy_text(run.path, source, logins, name)
-    wrote = new_config.write_folder(run.path, text)
+    wrote = new_config.write_project_dir(run.path, text)
     warn_of_missing_files(run)
-    if keys := left_out(parse_config(source.text, run.path).cluster):
+    if keys := excluded_keys(parse_config(source.text, run.path).cluster):
         run.ui.warn(
             f"the copy does not get these settings, which may lead to {of_cluster}:"
             f" {', '.join('.'.join(('cluster', *key)) for key in keys)}"
@@ -78,23 +78,25 @@ def write_copy(
     return f"{wrote}; next: `inv restore latest --of-cluster={of_cluster}`"
 
 
-def copy_text(path: Path, source: FoundFolder, logins: Sequence[str], name: str) -> str:
+def copy_text(
+    path: Path, source: StoredProject, logins: Sequence[str], name: str
+) -> str:
     """The config.yaml of the copy."""
     original = parse_config(source.text, path)
-    copy = ConfigText(new_config.first_text(path, logins, name), path)
-    _refuse_hosts_of(original, copy.config)
-    own = {"cluster.name"}
+    copy = ConfigText(new_config.render_initial_config(path, logins, name), path)
+    _reject_shared_hosts(original, copy.config)
+    overridden = {"cluster.name"}
     if any("@" in login for login in logins):
-        own.add("ssh.user")
+        overridden.add("ssh.user")
     for key, value in _inherited(original):
-        if key not in own:
+        if key not in overridden:
             copy = copy.with_value(key, value)
     config = copy.config
     own_store = config.resolve(config.backup.dir).resolve()
     if "dir" in source.store and Path(source.store["dir"]).resolve() == own_store:
         copy = copy.with_value("backup.dir", f"{config.backup.dir}-{name}")
-    place = {"cluster": original.cluster.name, **source.store}
-    return copy.with_value("copy_of", place).with_identity(source.identity).text
+    copy_of = {"cluster": original.cluster.name, **source.store}
+    return copy.with_value("copy_of", copy_of).with_identity(source.identity).text
 
 
 def _inherited(original: Config) -> Iterator[tuple[str, object]]:
@@ -103,16 +105,16 @@ def _inherited(original: Config) -> Iterator[tuple[str, object]]:
             mode="json", exclude_unset=True, include=None if keys is True else keys
         )
         if section == "cluster":
-            for path in left_out(original.cluster):
+            for path in excluded_keys(original.cluster):
                 _remove(values, *path)
         for key, value in values.items():
             yield f"{section}.{key}", value
 
 
-def left_out(cluster: ClusterSection) -> list[tuple[str, ...]]:
+def excluded_keys(cluster: ClusterSection) -> list[tuple[str, ...]]:
     """The keys in this section by which a copy could reach the original."""
     keys: list[tuple[str, ...]] = []
-    if not {*cluster.listen} <= {*ON_EVERY_HOST}:
+    if not {*cluster.listen} <= {*LOCAL_ADDRESSES}:
         keys.append(("listen",))
     for name, value in cluster.settings.items():
         if _names_other_host(name, str(value)):
@@ -125,9 +127,9 @@ def left_out(cluster: ClusterSection) -> list[tuple[str, ...]]:
 
 def _names_other_host(setting: str, value: str) -> bool:
     if setting not in LISTEN_SETTINGS:
-        return bool(WITH_ADDRESSES.fullmatch(setting))
+        return bool(ADDRESS_FLAGS.fullmatch(setting))
     urls = re.sub(r"\{\w+\}", LOOPBACK, value)  # each member fills in its own
-    return any(place.host not in ON_EVERY_HOST for place in listeners(urls))
+    return any(listener.host not in LOCAL_ADDRESSES for listener in listeners(urls))
 
 
 def _remove(values: dict[str, Any], key: str, *below: str) -> None:
@@ -138,7 +140,7 @@ def _remove(values: dict[str, Any], key: str, *below: str) -> None:
         del values[key]
 
 
-def _refuse_hosts_of(original: Config, copy: Config) -> None:
+def _reject_shared_hosts(original: Config, copy: Config) -> None:
     taken = {name for member in original.members for name in _names_of(member)}
     for member in copy.members:
         if member.address in taken:

@@ -8,7 +8,7 @@ from etcdops import atomic_file
 from etcdops.remote.firewall.ports import read_firewalls
 from etcdops.remote.runs.run import Run
 
-CONNECT_SECONDS = 3  # the hosts may not exist yet
+CONNECT_TIMEOUT = 3  # the hosts may not exist yet
 SECTION = """\
 firewall:                       # deploy keeps the rules of {names} for etcd's ports
   clients: {networks}   # who may connect to the client port, beside the members
@@ -17,13 +17,13 @@ firewall:                       # deploy keeps the rules of {names} for etcd's p
 
 def add_firewall(run: Run) -> None:
     """Look at the hosts. Clients are expected in the networks of the members."""
-    ssh = run.config.ssh.model_copy(update={"connect_timeout": CONNECT_SECONDS})
-    impatient = run.with_config(run.config.model_copy(update={"ssh": ssh}))
-    hosts = read_firewalls(impatient, run.names)
+    ssh = run.config.ssh.model_copy(update={"connect_timeout": CONNECT_TIMEOUT})
+    short_timeout_run = run.with_config(run.config.model_copy(update={"ssh": ssh}))
+    hosts = read_firewalls(short_timeout_run, run.names)
     firewalls = {host.firewall.name for host in hosts.values() if host.firewall}
     if not firewalls:
-        if silent := ", ".join(hosts.errors):
-            run.ui.line(f"could not look for a firewall on {silent}")
+        if unreachable := ", ".join(hosts.errors):
+            run.ui.line(f"could not look for a firewall on {unreachable}")
         return
     names = " and ".join(sorted(firewalls))
     networks = sorted({network for host in hosts.values() for network in host.networks})

@@ -16,71 +16,75 @@ from pathlib import Path
 from etcdops import atomic_file, file_encoding
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
-from etcdops.errors import NeedsCare, OpsError, Refused
+from etcdops.errors import NeedsAttention, OpsError, Refused
 from etcdops.output import count
 from etcdops.recovery.project_dir import git, settings
 from etcdops.recovery.project_dir.directory import ProjectDir
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG
-from etcdops.recovery.project_dir.sync import Syncer, one_at_a_time
+from etcdops.recovery.project_dir.sync import Syncer, sync_lock
 from etcdops.recovery.project_dir.three_way import describe
 from etcdops.recovery.project_dir.update import Update
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import ConfigText
-from etcdops.tasks.init.from_store import FoundFolder, present_config, read_source
-from etcdops.tasks.init.new_config import logins_in
-from etcdops.tasks.init.wrapper_script import missing_script
+from etcdops.tasks.init.from_store import StoredProject, existing_config, read_source
+from etcdops.tasks.init.new_config import parse_logins
+from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 
 def fetch_directory(
     run: Run, address: str, identity: str, hosts: str, name: str
-) -> FoundFolder:
+) -> StoredProject:
     """Write or update the directory of ``run``.
 
     Args:
         hosts: New addresses for the members, separated by commas.
         name: The name of the cluster, if it is known.
     """
-    present = present_config(run.path)
-    if present and name not in ("", present.cluster.name):
-        raise _exists(run, f"describes the cluster {present.cluster.name}")
+    existing = existing_config(run.path)
+    if existing and name not in ("", existing.cluster.name):
+        raise _config_exists_refusal(
+            run, f"describes the cluster {existing.cluster.name}"
+        )
     source = read_source(run, address, identity, name)
-    if present and not source.record:
-        raise _exists(run, "exists already, and the store has no copy of the directory")
+    if existing and not source.record:
+        raise _config_exists_refusal(
+            run, "exists already, and the store has no copy of the directory"
+        )
 
     def adapted(content: bytes) -> bytes:
         text = ConfigText(file_encoding.decode(content), run.path)
-        text = text if present else text.with_pki_inside()
+        text = text if existing else text.with_pki_inside()
         text = text.with_store(source.store).with_identity(source.identity)
-        return file_encoding.encode(text.with_hosts(logins_in(hosts)).text, content)
+        return file_encoding.encode(text.with_hosts(parse_logins(hosts)).text, content)
 
     if not source.record:
         config = NewFile(run.path, adapted(source.files[CONFIG]), 0o644)
-        atomic_file.write([*missing_script(run.path), config])
+        atomic_file.write([*wrapper_if_missing(run.path), config])
         return source
     directory = ProjectDir(
-        present or ConfigText(source.text, run.path).with_pki_inside().config
+        existing or ConfigText(source.text, run.path).with_pki_inside().config
     )
     update = Update.plan(directory, source.history, source.record, source.keys)
-    if not present:  # the file may be the unchanged example
+    if not existing:  # the file may be the unchanged example
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
     update = _with_ancestor_from_git(update)
     merged = adapted(update.files[CONFIG])
-    _confirm(run, update, edits_config=bool(present) and merged != update.own[CONFIG])
-    with one_at_a_time(run.path):
-        number = max(source.passed_over, default=-1) + 1
+    _confirm(run, update, edits_config=bool(existing) and merged != update.own[CONFIG])
+    with sync_lock(run.path):
+        number = max(source.skipped_numbers, default=-1) + 1
         aside = update.apply(run.path.parent, merged, number)
-    atomic_file.write(missing_script(run.path))
+    atomic_file.write(wrapper_if_missing(run.path))
     if aside:
         run.ui.step(f"Keep the directory as it was in {aside}")
     for warning in update.warnings(aside):
         run.ui.warn(warning)
-    if present and update.incoming:
+    if existing and update.incoming:
         run.ui.line(f"from the store: {describe(update.incoming)}")
     if kept := update.own_changes - update.incoming:
         run.ui.line(f"your changes stay: {describe(kept)}")
-    if present and not hosts and not source.passed_over:
+    if existing and not hosts and not source.skipped_numbers:
         Syncer(run, Sync.LOCAL, is_attended=True).push()
     return source
 
@@ -113,16 +117,16 @@ def _confirm(run: Run, update: Update, *, edits_config: bool) -> None:
         )
 
 
-def _exists(run: Run, why: str) -> Refused:
+def _config_exists_refusal(run: Run, why: str) -> Refused:
     hint = "run the same command in an empty directory"
     return Refused(f"{run.path} {why}", hint=hint, kind="config-exists")
 
 
-def report(run: Run, source: FoundFolder) -> None:
+def report(run: Run, source: StoredProject) -> None:
     """Report what was written, what is missing, and what to do next."""
     config = run.config
     warn_of_missing_files(run)
-    hosts = ", ".join(f"{one.name} at {one.address}" for one in config.members)
+    hosts = ", ".join(f"{member.name} at {member.address}" for member in config.members)
     run.ui.line(
         f"cluster {config.cluster.name}, etcd {config.cluster.version}: {hosts}"
     )
@@ -136,19 +140,21 @@ def report(run: Run, source: FoundFolder) -> None:
             " say: check the hosts and the retention, and add your other settings;"
             f" without your {config.pki.dir}, all clients need new certificates"
         )
-    if source.passed_over:
-        raise NeedsCare(
+    if source.skipped_numbers:
+        raise NeedsAttention(
             f"wrote {what}, but a newer copy may be among those that were not used",
             hint=(
                 "if the cluster is lost, with any writes that the store lacks:"
                 " `inv restore latest`"
             ),
         )
-    own = PublicFacts.of(run.keystore)
-    lacks = " and ".join(own.outdated_parts(source.history.facts_for(own)))
-    if lacks and own.cas:
-        raise NeedsCare(
-            f"wrote {what}, but that copy {lacks}",
+    local_pki = PkiMetadata.of(run.keystore)
+    outdated = " and ".join(
+        local_pki.outdated_parts(source.history.facts_for(local_pki))
+    )
+    if outdated and local_pki.cas:
+        raise NeedsAttention(
+            f"wrote {what}, but that copy {outdated}",
             hint=(
                 "run the same command where that was changed; if that directory and"
                 " the cluster are lost, with any writes that the store lacks:"
@@ -170,15 +176,18 @@ def warn_of_missing_files(run: Run) -> None:
 
 def missing_files(config: Config) -> Iterator[tuple[str, Path]]:
     """The files of the old machine that config.yaml names, each with its key."""
-    named = {"ssh.key": config.ssh.key, "release.archive": config.release.archive}
+    paths_by_key = {
+        "ssh.key": config.ssh.key,
+        "release.archive": config.release.archive,
+    }
     if config.ssh.host_keys == "strict":
-        named["ssh.known_hosts"] = config.ssh.known_hosts
+        paths_by_key["ssh.known_hosts"] = config.ssh.known_hosts
     if config.notify.url.startswith("file:"):
-        named["notify.url"] = config.notify.url.removeprefix("file:")
+        paths_by_key["notify.url"] = config.notify.url.removeprefix("file:")
     with suppress(ValueError):  # a quote is not closed
-        words = shlex.split(config.notify.command)
-        named["notify.command"] = words[0] if words and "/" in words[0] else ""
-    for key, name in named.items():
+        argv = shlex.split(config.notify.command)
+        paths_by_key["notify.command"] = argv[0] if argv and "/" in argv[0] else ""
+    for key, name in paths_by_key.items():
         path = config.resolve(name.replace("{version}", config.cluster.version))
         pattern = glob.escape(str(path)).replace("{arch}", "*")
         if name and not glob.glob(pattern):  # noqa: PTH207 - the pattern is absolute

@@ -8,11 +8,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from etcdops import paths
-from etcdops.config.types import ON_EVERY_HOST
-from etcdops.config.yaml_edit import written
+from etcdops.config.types import LOCAL_ADDRESSES
+from etcdops.config.yaml_edit import format_yaml
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.init.new_config import EXAMPLE
+from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES
 
 HOUR = 3600  # seconds
 
@@ -31,14 +31,17 @@ def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str
     lines = [
         "# What the backups know of the cluster. All else has its default.",
         "cluster:",
-        f"  name: {written(newest.cluster)}",
-        f"  version: {written(newest.etcd_version)}",
-        f"  tls: {written(not is_plain)}",
+        f"  name: {format_yaml(newest.cluster)}",
+        f"  version: {format_yaml(newest.etcd_version)}",
+        f"  tls: {format_yaml(not is_plain)}",
         "members:",
         *(f"  - {json.dumps(member)}" for member in _members(members)),
         "backup:",
         "  dir: backups",
-        *(f"  {key}: {written(value)}" for key, value in _backup(regular, recipients)),
+        *(
+            f"  {key}: {format_yaml(value)}"
+            for key, value in _backup_settings(regular, recipients)
+        ),
     ]
     return "\n".join([*lines, ""])
 
@@ -46,17 +49,21 @@ def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str
 def _members(members: Sequence[RecordedMember]) -> list[dict[str, Any]]:
     """With an example if the manifests name none: the section must not be empty."""
     started = [member for member in members if member.name and member.peer_urls]
-    known = [_member(member) for member in sorted(started, key=lambda one: one.name)]
-    return known or [{"name": "etcd01", "address": EXAMPLE[0]}]
+    known = [
+        _member(member) for member in sorted(started, key=lambda member: member.name)
+    ]
+    return known or [{"name": "etcd01", "address": EXAMPLE_ADDRESSES[0]}]
 
 
 def _member(member: RecordedMember) -> dict[str, Any]:
     peers = urlsplit(member.peer_urls[0])
     clients = urlsplit(member.client_urls[0]) if member.client_urls else None
     hosts = [url.hostname for url in (clients, peers) if url]
-    address = next((host for host in hosts if host not in ON_EVERY_HOST), EXAMPLE[0])
+    address = next(
+        (host for host in hosts if host not in LOCAL_ADDRESSES), EXAMPLE_ADDRESSES[0]
+    )
     values: dict[str, Any] = {"name": member.name, "address": address}
-    if peers.hostname not in (address, *ON_EVERY_HOST):
+    if peers.hostname not in (address, *LOCAL_ADDRESSES):
         values["peer_address"] = peers.hostname
     if peers.port != paths.PEER_PORT:
         values["peer_port"] = peers.port
@@ -65,15 +72,15 @@ def _member(member: RecordedMember) -> dict[str, Any]:
     return values
 
 
-def _backup(
+def _backup_settings(
     backups: Sequence[Manifest], recipients: Collection[str]
 ) -> Iterator[tuple[str, object]]:
     if backups[0].compressed:
         yield "compress", True
     if recipients:
         yield "age", {"recipients": sorted(recipients)}
-    retention = next((one.retention for one in backups if one.retention), None)
-    if retention and retention.keep.deletes:
+    retention = next((backup.retention for backup in backups if backup.retention), None)
+    if retention and retention.keep.deletes_backups:
         yield "keep", retention.keep.model_dump(exclude_defaults=True)
     if retention and retention.wal_s:
         days, hours = divmod(max(1, retention.wal_s // HOUR), 24)

@@ -13,7 +13,7 @@ from etcdops import file_encoding
 from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
@@ -24,21 +24,21 @@ from etcdops.recovery.project_dir.records import (
     Files,
     StoredRecord,
 )
-from etcdops.recovery.store.address import FORMS, settings_of
+from etcdops.recovery.store.address import ADDRESS_FORMATS, parse_address
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.from_manifests import config_text
-from etcdops.tasks.init.new_config import is_practice
+from etcdops.tasks.init.new_config import is_sample_config
 
 # Their certificates are no CAs that the hosts will trust.
-NOT_TRUSTED = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
+NON_CA_PATHS = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
 
 
 @dataclass(frozen=True)
-class FoundFolder:
+class StoredProject:
     """What a store has of a cluster's folder.
 
     Attributes:
@@ -52,7 +52,7 @@ class FoundFolder:
     identity: Path | None
     files: Files = field(default_factory=dict)
     record: StoredRecord | None = None
-    passed_over: Sequence[int] = ()
+    skipped_numbers: Sequence[int] = ()
     history: History = field(default_factory=History)
 
     @property
@@ -66,32 +66,34 @@ class FoundFolder:
 
 def read_source(
     run: Run, address: str, identity: str, cluster: str = "", flag: str = "--name"
-) -> FoundFolder:
+) -> StoredProject:
     """``cluster`` is needed only if the store has several. ``flag`` names it."""
     key_file = Path(identity).expanduser().absolute() if identity else None
     keys = _keys(key_file)
     failure: OpsError = UsageError(
-        f"{address} has no backup", hint=f"check the address: {FORMS}"
+        f"{address} has no backup", hint=f"check the address: {ADDRESS_FORMATS}"
     )
-    for settings in settings_of(address):
-        with open_store(_to_reach(run.path, settings)) as store:
+    for settings in parse_address(address):
+        with open_store(_store_config(run.path, settings)) as store:
             try:
                 backups = store.manifests()
             except OpsError as error:
-                error.hint = _without_config(error.hint)
+                error.hint = _reword_hint(error.hint)
                 failure = error
                 continue
             names = {backup.cluster for backup in backups}
             if names := names | records.clusters_in(store):
-                name = _choose(names, cluster or _own_name(run.path), address, flag)
+                name = _choose_cluster(
+                    names, cluster or _existing_cluster_name(run.path), address, flag
+                )
                 own = [backup for backup in backups if backup.cluster == name]
-                return _read(
-                    run, store, keys, name, own, FoundFolder(settings, key_file)
+                return _find_trusted_copy(
+                    run, store, keys, name, own, StoredProject(settings, key_file)
                 )
     raise failure
 
 
-def _without_config(hint: str) -> str:
+def _reword_hint(hint: str) -> str:
     """Reword a hint about settings, because there is no config.yaml yet."""
     hint = hint.replace("backup.sftp in config.yaml", "--from")
     return hint.replace(
@@ -113,36 +115,36 @@ def _keys(identity: Path | None) -> AgeKeys:
     return keys
 
 
-def _to_reach(path: Path, store: Mapping[str, Any]) -> Config:
+def _store_config(path: Path, store: Mapping[str, Any]) -> Config:
     """A configuration that is only good for opening the store. SSH is set up as in the
     config.yaml that is here, if there is one."""
     data = {
-        "cluster": {"name": "unknown", "version": NEWEST["3.6"]},
+        "cluster": {"name": "unknown", "version": LATEST_PATCHES["3.6"]},
         "members": [{"name": "unknown", "address": "192.0.2.1"}],
         "backup": store,
     }
     try:
         config = parse_config(json.dumps(data), path)
     except ConfigError as error:
-        mistakes = [f"{one.key}: {one.message}" for one in error.problems]
-        raise UsageError(f"--from: {'; '.join(mistakes)}", hint=FORMS) from None
-    if present := present_config(path):
-        return config.model_copy(update={"ssh": present.ssh})
+        errors = [f"{problem.key}: {problem.message}" for problem in error.problems]
+        raise UsageError(f"--from: {'; '.join(errors)}", hint=ADDRESS_FORMATS) from None
+    if existing := existing_config(path):
+        return config.model_copy(update={"ssh": existing.ssh})
     return config
 
 
-def present_config(path: Path) -> Config | None:
+def existing_config(path: Path) -> Config | None:
     """That of the folder which is to be brought up to date."""
-    is_there = path.exists() and not is_practice(path.read_bytes())
-    return load_config(path) if is_there else None
+    has_config = path.exists() and not is_sample_config(path.read_bytes())
+    return load_config(path) if has_config else None
 
 
-def _own_name(path: Path) -> str:
-    present = present_config(path)
-    return present.cluster.name if present else ""
+def _existing_cluster_name(path: Path) -> str:
+    existing = existing_config(path)
+    return existing.cluster.name if existing else ""
 
 
-def _choose(names: set[str], wanted: str, address: str, flag: str) -> str:
+def _choose_cluster(names: set[str], wanted: str, address: str, flag: str) -> str:
     if wanted in names or (len(names) == 1 and not wanted):
         return wanted or min(names)
     what = f"no cluster {wanted}" if wanted else "several clusters"
@@ -152,56 +154,60 @@ def _choose(names: set[str], wanted: str, address: str, flag: str) -> str:
     )
 
 
-def _read(
+def _find_trusted_copy(
     run: Run,
     store: Store,
     keys: AgeKeys,
     cluster: str,
     backups: Sequence[Manifest],
-    source: FoundFolder,
-) -> FoundFolder:
+    source: StoredProject,
+) -> StoredProject:
     """Find the newest copy that is authentic, or that the operator accepts."""
     history = History.of(records.read_records(store, cluster, keys))
-    present = present_config(run.path)
-    origin = ProjectDir(present).origin if present else Origin()
-    authentic = _authentic(history, present, origin, keys)
+    existing = existing_config(run.path)
+    origin = ProjectDir(existing).origin if existing else Origin()
+    authentic = _authentic_paths(history, existing, origin, keys)
     source = replace(source, history=history)
-    passed_over: list[int] = []
+    skipped_numbers: list[int] = []
     is_rejected = False
     for stored in _candidates(history, origin):
         if isinstance(stored, BrokenRecord):
             run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
-        elif files := _files_of(run, stored, source):
-            if stored.path in authentic or _is_accepted(run, stored, files):
+        elif files := _decrypt_files(run, stored, source):
+            if stored.path in authentic or _confirm_copy(run, stored, files):
                 return replace(
-                    source, files=files, record=stored, passed_over=passed_over
+                    source, files=files, record=stored, skipped_numbers=skipped_numbers
                 )
             is_rejected = True
-        passed_over.append(stored.number)
+        skipped_numbers.append(stored.number)
     if is_rejected:
         raise Refused(
             "no copy of the directory was accepted, so nothing was written",
-            hint=f"to do without one, move {records.FOLDER}/ out of the store",
+            hint=f"to do without one, move {records.RECORDS_DIR}/ out of the store",
             kind="not-confirmed",
         )
     if not backups:
         raise UsageError(f"{store.where} has no backup of {cluster}")
     if backups[0].encrypted:
         _require_identity(source)
-    if (needed := backups[0].recipients) and keys.own_keys.isdisjoint(needed):
+    if (needed := backups[0].recipients) and keys.identity_public_keys.isdisjoint(
+        needed
+    ):
         raise UsageError(
             f"{source.identity} cannot read {backups[0].name}",
             hint=f"name the file with the secret key for {' or '.join(needed)}",
         )
-    files = {CONFIG: config_text(backups, keys.own_keys).encode()}
-    return replace(source, files=files, passed_over=passed_over)
+    files = {CONFIG: config_text(backups, keys.identity_public_keys).encode()}
+    return replace(source, files=files, skipped_numbers=skipped_numbers)
 
 
 def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenRecord]:
     """Return the copies and the broken records that count, newest first."""
     records: list[StoredRecord | BrokenRecord] = [*history.broken, *history.copies]
     unseen = [
-        one for one in records if one.number >= origin.number or one.path == origin.path
+        record
+        for record in records
+        if record.number >= origin.number or record.path == origin.path
     ]
     if not unseen and history.copies:
         raise Refused(
@@ -210,20 +216,20 @@ def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenR
             hint="to store this directory again: `inv backup`",
             kind="older-pki",
         )
-    return sorted(unseen, key=lambda one: (one.number, one.path), reverse=True)
+    return sorted(unseen, key=lambda record: (record.number, record.path), reverse=True)
 
 
-def _authentic(
-    history: History, present: Config | None, origin: Origin, keys: AgeKeys
+def _authentic_paths(
+    history: History, existing: Config | None, origin: Origin, keys: AgeKeys
 ) -> set[str]:
     """Return the paths of the records that need no check by the operator."""
-    age = present.backup.age if present and origin.path else None
-    if not age or keys.own_keys.isdisjoint(age.recipients):
-        return history.authentic_for_new_machine(keys.own_keys)
+    age = existing.backup.age if existing and origin.path else None
+    if not age or keys.identity_public_keys.isdisjoint(age.recipients):
+        return history.authentic_for_new_machine(keys.identity_public_keys)
     return history.authentic_since(origin, age.recipients)
 
 
-def _require_identity(source: FoundFolder) -> None:
+def _require_identity(source: StoredProject) -> None:
     if source.identity is None:
         raise UsageError(
             "this store is encrypted",
@@ -231,7 +237,9 @@ def _require_identity(source: FoundFolder) -> None:
         )
 
 
-def _files_of(run: Run, stored: StoredRecord, source: FoundFolder) -> Files | None:
+def _decrypt_files(
+    run: Run, stored: StoredRecord, source: StoredProject
+) -> Files | None:
     """Return the files of a copy, or None if they are unusable."""
     _require_identity(source)
     try:
@@ -246,18 +254,18 @@ def _files_of(run: Run, stored: StoredRecord, source: FoundFolder) -> Files | No
     return None
 
 
-def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:
+def _confirm_copy(run: Run, stored: StoredRecord, files: Files) -> bool:
     """Ask the operator to check a copy that is not authentic."""
     run.ui.warn(
         f"{stored.path} is not sealed with a key that this machine trusts, so anyone"
         " who can write to the store may have created it"
     )
     run.ui.step("The hosts will trust these CAs (SHA-256)")
-    for line in _cas(files):
+    for line in _ca_fingerprint_lines(files):
         run.ui.line(line)
     run.ui.step("These settings name commands, programs, downloads, hosts and keys")
     config = parse_config(file_encoding.decode(files[CONFIG]), run.path)
-    for line in _settings(config.model_dump(exclude_unset=True)):
+    for line in _setting_lines(config.model_dump(exclude_unset=True)):
         run.ui.line(line)
     if not sys.stdin.isatty():
         raise Refused(
@@ -271,19 +279,19 @@ def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:
     return answer.strip().lower() == "yes"
 
 
-def _cas(files: Files) -> Iterator[str]:
+def _ca_fingerprint_lines(files: Files) -> Iterator[str]:
     for name, content in sorted(files.items()):
-        if name != CONFIG and not name.startswith(NOT_TRUSTED):
+        if name != CONFIG and not name.startswith(NON_CA_PATHS):
             for ca in sorted(fingerprints_in(content)):
                 yield f"{json.dumps(name)} {ca}"
 
 
-def _settings(values: Mapping[str, Any], section: str = "") -> Iterator[str]:
+def _setting_lines(values: Mapping[str, Any], section: str = "") -> Iterator[str]:
     """Each one that is set, so that none can hide. JSON escapes what would steer a
     terminal."""
     for key, value in values.items():
         name = section + json.dumps(key).strip('"')
         if isinstance(value, dict):
-            yield from _settings(value, f"{name}.")
+            yield from _setting_lines(value, f"{name}.")
         else:
             yield f"{name}: {json.dumps(value, default=str)}"

@@ -12,17 +12,17 @@ from jinja2 import Template
 
 from etcdops import atomic_file, paths
 from etcdops.config.load import ConfigError, parse_config
-from etcdops.config.yaml_edit import written
+from etcdops.config.yaml_edit import format_yaml
 from etcdops.errors import Refused, UsageError
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.output import Reporter
-from etcdops.tasks.init.wrapper_script import missing_script
+from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 DEFAULT_NAME = "etcd-cluster"
-EXAMPLE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
+EXAMPLE_ADDRESSES = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 # SHA-256 of the config.yaml that the project ships for virtual machines, now and in
 # earlier releases
-PRACTICE = {
+SAMPLE_CONFIG_HASHES = {
     "ad56a2496bd3f1a9d8307399048e21f58ef1436f6776dc019bd4ec7773f232db",
     "55705a12348df52eef0c7713ee0fd89ab5e625357dd396849247664185abb0b1",
     "0be9ca692859662ec889e67e6d5ab625797491aa0826f49297921e8f21733194",
@@ -31,10 +31,10 @@ PRACTICE = {
 }
 
 
-def is_practice(content: bytes) -> bool:
+def is_sample_config(content: bytes) -> bool:
     """Whether this is the config.yaml that the project ships, and nobody has changed
     it: it may be replaced."""
-    return hashlib.sha256(content).hexdigest() in PRACTICE
+    return hashlib.sha256(content).hexdigest() in SAMPLE_CONFIG_HASHES
 
 
 def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> str:
@@ -44,46 +44,50 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
     ``ask``: without a ``name`` for the cluster, ask for one.
     """
     refuse_existing(path)
-    logins = logins_in(hosts)
-    text = first_text(path, logins or EXAMPLE, name or DEFAULT_NAME)
+    logins = parse_logins(hosts)
+    text = render_initial_config(
+        path, logins or EXAMPLE_ADDRESSES, name or DEFAULT_NAME
+    )
     if ask and not name:  # after the hosts were checked
-        text = first_text(path, logins or EXAMPLE, _ask_name(path), "the name")
+        text = render_initial_config(
+            path, logins or EXAMPLE_ADDRESSES, _prompt_for_name(path), "the name"
+        )
         refuse_existing(path)
     first = "" if logins else " write the addresses of your hosts into it, then"
-    return f"{write_folder(path, text)}; next:{first} `inv check`"
+    return f"{write_project_dir(path, text)}; next:{first} `inv check`"
 
 
-def logins_in(hosts: str) -> list[str]:
+def parse_logins(hosts: str) -> list[str]:
     return [host.strip() for host in hosts.split(",") if host.strip()]
 
 
-def write_folder(path: Path, text: str) -> str:
+def write_project_dir(path: Path, text: str) -> str:
     """Write the config.yaml ``path`` and the script ./inv; return words for that."""
-    script = missing_script(path)
+    script = wrapper_if_missing(path)
     # config.yaml comes last: once it is there, the same command is refused
     atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
     beside = ", and the script 'inv' beside it" if script else ""
     return f"wrote {path}{beside}"
 
 
-def offered_name(path: Path) -> str:
+def suggested_name(path: Path) -> str:
     """A name for the cluster of the file ``path``: prod for prod/config.yaml, and for
     prod.yaml."""
     word = path.parent.name if path.name == "config.yaml" else path.stem
     return re.sub(r"[^A-Za-z0-9._]+", "-", word)[:63].strip("._-") or DEFAULT_NAME
 
 
-def _ask_name(path: Path) -> str:
-    offered = offered_name(path)
-    question = f"Name of the cluster, which cannot change after deploy [{offered}]:"
+def _prompt_for_name(path: Path) -> str:
+    suggested = suggested_name(path)
+    question = f"Name of the cluster, which cannot change after deploy [{suggested}]:"
     answer = Reporter().ask(question)
     if answer is None:
         raise Refused("no name; nothing was written", kind="not-confirmed")
-    return answer.strip() or offered
+    return answer.strip() or suggested
 
 
 def refuse_existing(path: Path) -> None:
-    if path.is_symlink() or (path.exists() and not is_practice(path.read_bytes())):
+    if path.is_symlink() or (path.exists() and not is_sample_config(path.read_bytes())):
         variable = "ETCDOPS_CONFIG"
         named = f", and {variable} names it" if os.environ.get(variable) else ""
         raise Refused(
@@ -93,7 +97,7 @@ def refuse_existing(path: Path) -> None:
         )
 
 
-def first_text(
+def render_initial_config(
     path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
 ) -> str:
     """The content of the new file; ``UsageError`` if a login or the name is wrong."""
@@ -108,17 +112,17 @@ def first_text(
         keep_trailing_newline=True,
     )
     text: str = template.render(
-        name=written(name),
-        version=NEWEST["3.6"],
+        name=format_yaml(name),
+        version=LATEST_PATCHES["3.6"],
         members=members,
-        user=written(common_user or "root"),
+        user=format_yaml(common_user or "root"),
         # clusters that share a folder have keys and backups of their own
         suffix="" if path.name == "config.yaml" else f"-{path.stem}",
     )
     try:
         parse_config(text, path)
     except ConfigError as error:  # the only text in it that we have not written
-        mistakes = "; ".join(problem.message for problem in error.problems)
+        errors = "; ".join(problem.message for problem in error.problems)
         flag = given_as if error.problems[0].key == "cluster.name" else "--hosts"
-        raise UsageError(f"{flag}: {mistakes}") from None
+        raise UsageError(f"{flag}: {errors}") from None
     return text

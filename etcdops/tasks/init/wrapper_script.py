@@ -15,7 +15,7 @@ from etcdops import paths
 from etcdops.atomic_file import NewFile
 
 
-def missing_script(config: Path) -> list[NewFile]:
+def wrapper_if_missing(config: Path) -> list[NewFile]:
     """The script for the folder of the file ``config``; nothing if its name is
     taken."""
     path = config.with_name("inv")
@@ -26,7 +26,7 @@ def missing_script(config: Path) -> list[NewFile]:
         keep_trailing_newline=True,
     )
     text = template.render(
-        clone="" if paths.IS_INSTALLED else _clone_from(path.parent.resolve()),
+        clone="" if paths.IS_INSTALLED else _clone_path(path.parent.resolve()),
         installed=shlex.quote(str(paths.program())),
         is_bundled=paths.IS_BUNDLED,
         owner=_required_owner(),
@@ -41,9 +41,9 @@ def _required_owner() -> int | None:
     return paths.program().lstat().st_uid
 
 
-def _clone_from(folder: Path) -> str:
+def _clone_path(directory: Path) -> str:
     """The path of this clone, as a word for the shell. It is relative for a folder
     inside the clone, because the two are moved together."""
-    if folder.is_relative_to(paths.ROOT):
-        return f'$(dirname -- "$0")/{os.path.relpath(paths.ROOT, folder)}'
+    if directory.is_relative_to(paths.ROOT):
+        return f'$(dirname -- "$0")/{os.path.relpath(paths.ROOT, directory)}'
     return shlex.quote(str(paths.ROOT))

@@ -15,24 +15,24 @@ from typing import BinaryIO
 from etcdops.errors import (
     UsageError,
 )
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.output import printable, spinner
 from etcdops.remote.cluster.cluster_etcdctl import (
-    LASTING,
+    LONG_RUNNING,
     ONCE,
     choose_host,
     run_etcdctl,
 )
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import endless_input
-from etcdops.remote.ssh.echo import Hidden
+from etcdops.remote.ssh import keepalive_input
+from etcdops.remote.ssh.echo import HiddenArgument
 
 INTERACTIVE = {"-i", "--interactive"}
 # commands of etcdctl that read what their arguments do not have
-READ_STDIN = {"put", "txn", "user", *INTERACTIVE}
+STDIN_COMMANDS = {"put", "txn", "user", *INTERACTIVE}
 KEEP_ALIVE = ["lease", "keep-alive"]
 DAY = 86400.0  # seconds
-CHUNK = 1 << 16  # bytes
+CHUNK_SIZE = 1 << 16  # bytes
 PASSWORD_FLAGS = {
     "--auth-jwt-token",
     "--dest-password",
@@ -42,7 +42,7 @@ PASSWORD_FLAGS = {
     "--user",
 }
 # These are followed by a value, or by a command that etcdctl runs.
-BEFORE_DATA = {"put", "elect", "lock", "--"}
+DATA_COMMANDS = {"put", "elect", "lock", "--"}
 
 
 def etcdctl(run: Run) -> int:
@@ -50,74 +50,78 @@ def etcdctl(run: Run) -> int:
     is returned."""
     if not run.words:
         raise UsageError("no command for etcdctl", hint="`inv etcdctl member list`")
-    return _pass_on(run, mark_secrets(run.words))
+    return _forward(run, mark_secrets(run.words))
 
 
-def mark_secrets(words: Sequence[str]) -> list[str]:
-    """Wrap the passwords and values among etcdctl's arguments in ``Hidden``."""
+def mark_secrets(argv: Sequence[str]) -> list[str]:
+    """Wrap the passwords and values among etcdctl's arguments in ``HiddenArgument``."""
     marked: list[str] = []
-    for previous, word in pairwise(["", *words]):
-        flag, has_value, _ = word.partition("=")
+    for previous, arg in pairwise(["", *argv]):
+        flag, has_value, _ = arg.partition("=")
         is_password = previous in PASSWORD_FLAGS or (
             has_value and flag in PASSWORD_FLAGS
         )
-        is_login = "user" in marked and ":" in word  # user add NAME:PASSWORD
+        is_login = "user" in marked and ":" in arg  # user add NAME:PASSWORD
         # Flags may stand anywhere, so the key cannot be told from the value.
-        is_data = not BEFORE_DATA.isdisjoint(marked)
-        marked.append(Hidden(word) if is_password or is_login or is_data else word)
+        is_data = not DATA_COMMANDS.isdisjoint(marked)
+        marked.append(
+            HiddenArgument(arg) if is_password or is_login or is_data else arg
+        )
     return marked
 
 
 def watch(run: Run, prefix: str) -> int:
     """Print each change of the keys that begin with ``prefix``, until Ctrl-C."""
-    words = ["watch", "--prefix", prefix]
-    script = LASTING
+    argv = ["watch", "--prefix", prefix]
+    script = LONG_RUNNING
     # etcdctl takes it for a flag, and after -- for a command that it is to run
     if prefix.startswith("-"):
-        script = LASTING.after(f"export ETCDCTL_WATCH_KEY={shlex.quote(words.pop())}")
+        script = LONG_RUNNING.after(
+            f"export ETCDCTL_WATCH_KEY={shlex.quote(argv.pop())}"
+        )
     show = _writer(sys.stdout.buffer)
     if sys.stdout.isatty():
-        show = _escaping(show)
+        show = _escaping_writer(show)
     with suppress(KeyboardInterrupt):
-        return _relay(run, words, endless_input(), script, show)
+        return _relay(run, argv, keepalive_input(), script, show)
     return 0
 
 
-def _pass_on(run: Run, words: list[str]) -> int:
+def _forward(run: Run, argv: list[str]) -> int:
     stdin: bytes | Iterator[bytes] = b""
     script = ONCE
-    is_lasting = words[0] in ("watch", "lock", "elect") or words[:2] == KEEP_ALIVE
-    if is_lasting and INTERACTIVE.isdisjoint(words):
-        stdin = endless_input()
-        script = LASTING
-    elif READ_STDIN.isdisjoint(words):
+    is_long_running = argv[0] in ("watch", "lock", "elect") or argv[:2] == KEEP_ALIVE
+    if is_long_running and INTERACTIVE.isdisjoint(argv):
+        stdin = keepalive_input()
+        script = LONG_RUNNING
+    elif STDIN_COMMANDS.isdisjoint(argv):
         pass
     elif not sys.stdin.isatty():
-        stdin = _chunks(sys.stdin.buffer)
-    elif words[:2] == ["user", "passwd"]:
+        stdin = _read_chunks(sys.stdin.buffer)
+    elif argv[:2] == ["user", "passwd"]:
         # etcdctl has no terminal there, and this one would show what is typed
-        stdin = _new_password(words[2:3])
-        words.append("--interactive=false")
-    return _relay(run, words, stdin, script, _writer(sys.stdout.buffer))
+        stdin = _prompt_new_password(argv[2:3])
+        argv.append("--interactive=false")
+    return _relay(run, argv, stdin, script, _writer(sys.stdout.buffer))
 
 
 def _relay(
     run: Run,
-    words: list[str],
+    argv: list[str],
     stdin: bytes | Iterator[bytes],
-    script: ShellProgram,
+    script: HostScript,
     show: Callable[[bytes], None],
 ) -> int:
     relay = (show, _writer(sys.stderr.buffer))
     name = choose_host(run)
     with spinner.paused():
         return run_etcdctl(
-            run, name, words, stdin, script=script, relay=relay, timeout=DAY
+            run, name, argv, stdin, script=script, relay=relay, timeout=DAY
         ).rc
 
 
 @spinner.paused()
-def _new_password(user: Sequence[str]) -> bytes:
+def _prompt_new_password(user: Sequence[str]) -> bytes:
     """A line with the password that the user has typed twice."""
     password = getpass(f"New password of {' '.join(user)}: ")
     if not password or password != getpass("Again: "):
@@ -125,9 +129,9 @@ def _new_password(user: Sequence[str]) -> bytes:
     return f"{password}\n".encode()
 
 
-def _chunks(stream: BinaryIO) -> Iterator[bytes]:
+def _read_chunks(stream: BinaryIO) -> Iterator[bytes]:
     """Read without waiting for the end: the writer may wait for an answer first."""
-    while chunk := os.read(stream.fileno(), CHUNK):
+    while chunk := os.read(stream.fileno(), CHUNK_SIZE):
         yield chunk
 
 
@@ -139,7 +143,7 @@ def _writer(stream: BinaryIO) -> Callable[[bytes], None]:
     return write
 
 
-def _escaping(write: Callable[[bytes], None]) -> Callable[[bytes], None]:
+def _escaping_writer(write: Callable[[bytes], None]) -> Callable[[bytes], None]:
     """``write`` for a terminal, which would obey the control characters in a key."""
     # a chunk may end in the middle of a character
     decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")

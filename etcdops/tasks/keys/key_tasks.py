@@ -19,17 +19,17 @@ from etcdops.errors import (
     Unreachable,
     UsageError,
     cause,
-    extended,
+    extend_error,
 )
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import reason
 from etcdops.formats.etcd.key_format import (
     KeyValue,
     as_argument,
-    on_one_line,
     parse_key,
+    prefix_clause,
     range_end,
-    that_begins_with,
+    to_single_line,
     to_text,
 )
 from etcdops.formats.kubernetes.encodings import BINARY
@@ -44,7 +44,7 @@ from etcdops.tasks.keys import yaml_hint
 # Errors of etcdctl or of our own SSH connection after which a write may have happened
 # or not.
 UNCERTAIN = f"{messages.UNCERTAIN}|connection was lost|took longer than|no answer"
-PAGE = 50_000  # names of keys in one answer of etcd
+PAGE_SIZE = 50_000  # names of keys in one answer of etcd
 
 
 def keys(
@@ -52,35 +52,35 @@ def keys(
 ) -> None:
     """List the keys that begin with ``prefix``, from the first one that follows
     ``after``."""
-    refuse_negative_limit(limit)
+    validate_limit(limit)
     first, end = _key_range(parse_key(prefix, in_hex), parse_key(after, in_hex))
     listed: list[str] = []
     shown = total = 0
-    for names, rest in _pages(KeyClient(run), first, end, limit):
+    for names, remaining in _pages(KeyClient(run), first, end, limit):
         shown += len(names)
-        total = shown + rest
+        total = shown + remaining
         if run.json:
             listed += [to_text(name, in_hex) for name in names]
         else:
             for name in names:
-                run.ui.data(on_one_line(name, in_hex))
+                run.ui.data(to_single_line(name, in_hex))
     if run.json:
         run.ui.json({"keys": listed, "count": total})
     elif total > shown:
-        warn_of_more(run, total - shown, names[-1], prefix, in_hex=in_hex)
+        warn_truncated(run, total - shown, names[-1], prefix, in_hex=in_hex)
 
 
-def refuse_negative_limit(limit: int) -> None:
+def validate_limit(limit: int) -> None:
     if limit < 0:
         raise UsageError("--limit must be a number of keys, or 0 for all")
 
 
-def warn_of_more(
+def warn_truncated(
     run: Run, more: int, last: bytes, prefix: str, *, in_hex: bool
 ) -> None:
     """Say that ``more`` keys follow after the ``last`` one that was listed."""
-    go_on = _go_on_after(last, prefix, in_hex=in_hex)
-    run.ui.warn(f"{more} more; --limit=0 shows all, {go_on} shows the next ones")
+    next_flags = _next_page_flags(last, prefix, in_hex=in_hex)
+    run.ui.warn(f"{more} more; --limit=0 shows all, {next_flags} shows the next ones")
 
 
 def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
@@ -90,13 +90,13 @@ def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
     run.emit({"count": number}, str(number))
 
 
-def _go_on_after(key: bytes, prefix: str, *, in_hex: bool) -> str:
+def _next_page_flags(key: bytes, prefix: str, *, in_hex: bool) -> str:
     """The flags for the next keys: in hexadecimal if ``key`` cannot be typed."""
     text = to_text(key, in_hex)
     if text.isprintable() and parse_key(text, in_hex) == key:
         return shlex.quote(f"--after={text}")
-    same = f" --prefix={os.fsencode(prefix).hex()}" if prefix else ""
-    return f"--hex{same} --after={key.hex()}"
+    prefix_flag = f" --prefix={os.fsencode(prefix).hex()}" if prefix else ""
+    return f"--hex{prefix_flag} --after={key.hex()}"
 
 
 def _pages(
@@ -106,12 +106,14 @@ def _pages(
     keys follow after each page."""
     left = limit or sys.maxsize
     while True:
-        answer = client.send(f"get --keys-only --limit={min(left, PAGE)}", first, end)
-        names = [base64.b64decode(entry["key"]) for entry in answer.get("kvs", ())]
-        rest = answer.get("count", 0) - len(names)
-        yield names, rest
+        response = client.send(
+            f"get --keys-only --limit={min(left, PAGE_SIZE)}", first, end
+        )
+        names = [base64.b64decode(entry["key"]) for entry in response.get("kvs", ())]
+        remaining = response.get("count", 0) - len(names)
+        yield names, remaining
         left -= len(names)
-        if not (names and rest and left):
+        if not (names and remaining and left):
             return
         first = names[-1] + b"\0"
 
@@ -122,11 +124,11 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
     Byte for byte, but on a terminal control characters as text.
     """
     name = parse_name(key, in_hex)
-    refuse_negative(revision)
+    validate_revision(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
     if not entries:
         hint = yaml_hint.for_missing_key(key, "") or "`inv keys`"
-        raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint=hint)
+        raise OpsError(f"there is no key {to_single_line(name, in_hex)}", hint=hint)
     (entry,) = entries
     raw = base64.b64decode(entry.get("value", ""))
     fields = ("create_revision", "mod_revision", "version")
@@ -152,13 +154,13 @@ def show_value(
         run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
         return
     entry = KeyValue(parse_key(key, in_hex), value, changed=0)
-    one = read_object(entry.key, value)
-    as_object = one and value.startswith(BINARY) and sys.stdout.isatty()
-    if one and as_object:
-        run.ui.data(describe(one))
+    k8s_object = read_object(entry.key, value)
+    as_object = k8s_object and value.startswith(BINARY) and sys.stdout.isatty()
+    if k8s_object and as_object:
+        run.ui.data(describe(k8s_object))
         run.ui.line(f"its {format_size(len(value))} are no text; a pipe gets them")
-    elif one and not one.may_be_foreign:
-        run.ui.line(one_line(describe(one)))
+    elif k8s_object and not k8s_object.may_be_foreign:
+        run.ui.line(one_line(describe(k8s_object)))
     if hint := yaml_hint.for_value(entry, source):
         run.ui.line(hint)
     if not sys.stdout.isatty():
@@ -176,7 +178,7 @@ def write_bytes(data: bytes) -> None:
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
     """Print the keys that begin with ``prefix``, with their values."""
     first, end = _key_range(parse_key(prefix, in_hex))
-    refuse_negative(revision)
+    validate_revision(revision)
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
 
 
@@ -188,11 +190,13 @@ def show_all(
     document = []
     hint = ""  # for the first object of Kubernetes
     for entry in entries:
-        document.append(_fields(_described(entry) if as_object else entry, in_hex))
+        document.append(
+            _fields(_with_object_summary(entry) if as_object else entry, in_hex)
+        )
         hint = hint or yaml_hint.for_value(entry, source)
-    if run.json and (unclear := sum(map(may_be_binary, document))):
+    if run.json and (ambiguous := sum(map(may_be_binary, document))):
         run.ui.warn(
-            f"{count(unclear, 'key')} with bytes that are no text: restore-keys cannot"
+            f"{count(ambiguous, 'key')} with bytes that are no text: restore-keys cannot"
             " read this; add --hex"
         )
 
@@ -205,10 +209,10 @@ def show_all(
     run.emit(document, show)
 
 
-def _described(entry: KeyValue) -> KeyValue:
+def _with_object_summary(entry: KeyValue) -> KeyValue:
     """With what it is in the place of a binary object of Kubernetes."""
-    one = entry.value.startswith(BINARY) and read_object(entry.key, entry.value)
-    return entry._replace(value=describe(one).encode()) if one else entry
+    k8s_object = entry.value.startswith(BINARY) and read_object(entry.key, entry.value)
+    return entry._replace(value=describe(k8s_object).encode()) if k8s_object else entry
 
 
 def _fields(entry: KeyValue, in_hex: bool) -> dict[str, Any]:
@@ -232,7 +236,7 @@ def may_be_binary(fields: Mapping[str, Any]) -> bool:
     return bool(escape) and not fields.get("text")
 
 
-def refuse_negative(revision: int) -> None:
+def validate_revision(revision: int) -> None:
     """etcd would answer with the present value, as if nothing had changed."""
     if revision < 0:
         raise UsageError(
@@ -258,7 +262,7 @@ def put(
     """Set a key; ``-`` reads the value from standard input, None only if that is a
     file. ``ttl``: etcd deletes the key after this time, such as 1h."""
     if value is None:
-        if not _is_whole_file(sys.stdin.buffer):
+        if not _is_unread_file(sys.stdin.buffer):
             raise UsageError(
                 "missing: 'value'", hint=f"`inv put {shlex.quote(key)} - < FILE`"
             )
@@ -267,11 +271,11 @@ def put(
         content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
     name = parse_name(key, in_hex)
     # an empty time is that of a script whose variable is not set
-    seconds = None if ttl is None else _seconds_of(ttl)
+    seconds = None if ttl is None else _parse_ttl(ttl)
     run.announce(KeyEdit(name))
-    command = "put" if seconds is None else f"put --lease={_new_lease(run, seconds)}"
+    command = "put" if seconds is None else f"put --lease={_grant_lease(run, seconds)}"
     revision = _write(run, command, name, content)["header"]["revision"]
-    text = f"{on_one_line(name, in_hex)} set at revision {revision}"
+    text = f"{to_single_line(name, in_hex)} set at revision {revision}"
     run.emit({"key": key, "revision": revision}, lambda: run.ui.data(text))
     # In a text of one line, such as a password, the line break is rarely meant.
     if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
@@ -281,7 +285,7 @@ def put(
         )
 
 
-def _is_whole_file(stream: BinaryIO) -> bool:
+def _is_unread_file(stream: BinaryIO) -> bool:
     """Whether this is a file from which nothing was read yet: `put KEY < FILE`, but not
     the list of keys in a loop of the shell."""
     with suppress(OSError, ValueError):  # it may be closed
@@ -290,19 +294,19 @@ def _is_whole_file(stream: BinaryIO) -> bool:
     return False
 
 
-def _seconds_of(ttl: str) -> float:
+def _parse_ttl(ttl: str) -> float:
     time = duration(f"{ttl}s" if ttl.isdecimal() else ttl)
     if not time:
         raise UsageError(f"--ttl is a time such as 90s, 15m or 1h, not {ttl!r}")
     return time.total_seconds()
 
 
-def _new_lease(run: Run, seconds: float) -> str:
-    words = ["lease", "grant", f"{seconds:.0f}", "--write-out=json"]
-    done = run_etcdctl(run, choose_host(run, CAN_COMMIT), words)
-    if done.rc:
-        raise OpsError(reason(done.stderr, done.rc), hint="`inv status`")
-    return f"{json.loads(done.stdout)['ID']:x}"
+def _grant_lease(run: Run, seconds: float) -> str:
+    argv = ["lease", "grant", f"{seconds:.0f}", "--write-out=json"]
+    result = run_etcdctl(run, choose_host(run, CAN_COMMIT), argv)
+    if result.rc:
+        raise OpsError(reason(result.stderr, result.rc), hint="`inv status`")
+    return f"{json.loads(result.stdout)['ID']:x}"
 
 
 def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) -> None:
@@ -319,11 +323,11 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     run.announce(KeyEdit(name, is_prefix=prefix))
     flag = " --prefix" if prefix else ""
     if prefix or run.dry_run:
-        answer = KeyClient(run).send(f"get --keys-only --limit=1{flag}", name)
-        matches = answer.get("count", 0)
+        response = KeyClient(run).send(f"get --keys-only --limit=1{flag}", name)
+        matches = response.get("count", 0)
         what = count(matches, "key")
         if prefix:
-            what += f" with the prefix {on_one_line(name, in_hex)}"
+            what += f" with the prefix {to_single_line(name, in_hex)}"
         if run.dry_run:
             line = f"delete {what}"
             run.emit(
@@ -335,9 +339,9 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     deleted = _write(run, f"del{flag}", name).get("deleted", 0)
     run.emit({"key": key, "deleted": deleted}, f"{deleted} deleted")
     if not deleted and prefix:
-        run.ui.warn(f"there is no key{that_begins_with(name, in_hex)}")
+        run.ui.warn(f"there is no key{prefix_clause(name, in_hex)}")
     elif not deleted:
-        shown = on_one_line(name, in_hex)
+        shown = to_single_line(name, in_hex)
         run.ui.warn(
             f"there is no key {shown}; to list the keys that begin with it:"
             f" `inv keys --prefix={as_argument(name)}`"
@@ -349,15 +353,17 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
     try:
         return KeyClient(run).send(command, key, *value)
     except OpsError as error:
-        failed = cause(error)
-        if isinstance(failed, Unreachable) or not re.search(UNCERTAIN, failed.message):
+        root_cause = cause(error)
+        if isinstance(root_cause, Unreachable) or not re.search(
+            UNCERTAIN, root_cause.message
+        ):
             raise
         verb, *flags = command.split()
-        look = "keys --prefix=" if "--prefix" in flags else "get "
-        raise extended(
+        check_command = "keys --prefix=" if "--prefix" in flags else "get "
+        raise extend_error(
             error,
             f"the {verb} may or may not have happened",
-            hint=f"to see it: `inv {look}{as_argument(key)}`",
+            hint=f"to see it: `inv {check_command}{as_argument(key)}`",
         ) from None
 
 

@@ -19,11 +19,11 @@ from etcdops.formats.kubernetes.export_manifest import (
 from etcdops.formats.kubernetes.object_names import (
     NO_KUBERNETES,
     has_objects,
-    name_of,
-    object_in_any_cluster,
-    place_in_any_cluster,
+    kubectl_name,
+    parse_any_object_key,
+    read_any_object,
 )
-from etcdops.formats.kubernetes.object_selector import Target, parse_target
+from etcdops.formats.kubernetes.object_selector import ObjectSelector, parse_selector
 from etcdops.output import count, one_line
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks
@@ -37,90 +37,92 @@ CURL = (
 KUBECTL_PROXY = "http://127.0.0.1:8001"
 
 
-class NeedsSchema(OpsError):
+class UnknownSchemaError(OpsError):
     """The object is stored as protobuf, and we do not know the fields of its kind."""
 
 
-class Printable(NamedTuple):
+class DecodedObject(NamedTuple):
     document: Document
     yaml: bytes
 
 
-def get_object(run: Run, source: Source, namespace: str, typed: str) -> None:
-    """Print the object ``typed``, such as secret/db, for `kubectl apply`."""
-    target = parse_target(namespace or None, typed)
+def get_object(run: Run, source: Source, namespace: str, object_spec: str) -> None:
+    """Print the object ``object_spec``, such as secret/db, for `kubectl apply`."""
+    target = parse_selector(namespace or None, object_spec)
     with open_reader(run, source) as reader:
         stored = _find_object(reader, source, target)
-    one = _decode(run, reader, source, stored, one_line(typed))
-    run.emit(one.document, lambda: key_tasks.write_bytes(one.yaml))
+    decoded = _decode(run, reader, source, stored, one_line(object_spec))
+    run.emit(decoded.document, lambda: key_tasks.write_bytes(decoded.yaml))
 
 
 def get_namespace(run: Run, source: Source, namespace: str) -> None:
     """Print all objects of a namespace that can be decoded, and name the others."""
     with open_reader(run, source) as reader:
-        changes = reader.last_changes(is_in_namespace(namespace, with_events=False))
+        changes = reader.last_changes(namespace_filter(namespace, with_events=False))
         entries = [change for change in changes if change.version]
         if not entries:
-            raise OpsError(why_no_objects(reader, namespace))
-    printed = []
-    need_schema: dict[str, NeedsSchema] = {}
+            raise OpsError(no_objects_message(reader, namespace))
+    decoded_objects = []
+    schema_errors: dict[str, UnknownSchemaError] = {}
     for entry in entries:
-        place = place_in_any_cluster(entry.key)
-        assert place
-        name = one_line(name_of(place, entry))
+        ref = parse_any_object_key(entry.key)
+        assert ref
+        name = one_line(kubectl_name(ref, entry))
         try:
-            printed.append(_decode(run, reader, source, entry, name))
-        except NeedsSchema as error:
-            need_schema[name] = error
+            decoded_objects.append(_decode(run, reader, source, entry, name))
+        except UnknownSchemaError as error:
+            schema_errors[name] = error
         except OpsError as error:
             run.ui.warn(f"left out: {error.message}; {error.hint}")
-    if need_schema:
-        name, example = next(iter(need_schema.items()))
+    if schema_errors:
+        name, example = next(iter(schema_errors.items()))
         run.ui.warn(
-            f"left out, because they are stored as protobuf: {', '.join(need_schema)}"
+            f"left out, because they are stored as protobuf: {', '.join(schema_errors)}"
         )
         run.ui.warn(f"--object names the way for each; for {name}: {example.hint}")
-    if not printed:
+    if not decoded_objects:
         raise OpsError(f"none of the {count(len(entries), 'object')} can be printed")
-    items = [one.document for one in printed]
+    items = [decoded.document for decoded in decoded_objects]
     run.emit(
         {"apiVersion": "v1", "kind": "List", "items": items},
-        lambda: key_tasks.write_bytes(b"---\n".join(one.yaml for one in printed)),
+        lambda: key_tasks.write_bytes(
+            b"---\n".join(decoded.yaml for decoded in decoded_objects)
+        ),
     )
 
 
-def is_in_namespace(namespace: str, *, with_events: bool) -> Callable[[bytes], bool]:
-    def is_in_it(key: bytes) -> bool:
-        place = place_in_any_cluster(key)
-        if not place or (place.resource == "events" and not with_events):
+def namespace_filter(namespace: str, *, with_events: bool) -> Callable[[bytes], bool]:
+    def matches(key: bytes) -> bool:
+        ref = parse_any_object_key(key)
+        if not ref or (ref.resource == "events" and not with_events):
             return False
-        return place.namespace == namespace
+        return ref.namespace == namespace
 
-    return is_in_it
+    return matches
 
 
-def why_no_objects(reader: SnapshotReader, namespace: str) -> str:
+def no_objects_message(reader: SnapshotReader, namespace: str) -> str:
     if not has_objects(reader.changes(lambda key: True)):
         return NO_KUBERNETES
     return (
         f"no object in the namespace {one_line(namespace)} at revision"
-        f" {reader.revision}; --revision takes {reader.history}"
+        f" {reader.revision}; --revision takes {reader.revision_range}"
     )
 
 
 def _decode(
     run: Run, reader: SnapshotReader, source: Source, stored: KeyValue, name: str
-) -> Printable:
+) -> DecodedObject:
     """``OpsError`` if it cannot be printed. Warns of the owners that it loses."""
     entry = decrypt(stored, reader.encryption_keys)
-    one = object_in_any_cluster(entry)
-    stored_bytes = f"inv get {as_argument(entry.key)} {source.flags}"
-    if one and one.opaque:
+    k8s_object = read_any_object(entry)
+    raw_command = f"inv get {as_argument(entry.key)} {source.flags}"
+    if k8s_object and k8s_object.opaque:
         raise OpsError(
-            f"{name} is {one.opaque}, which etcdops does not decode",
+            f"{name} is {k8s_object.opaque}, which etcdops does not decode",
             hint=(
                 "restore-keys writes it back into its cluster; for its bytes:"
-                f" `{stored_bytes}`"
+                f" `{raw_command}`"
             ),
         )
     try:
@@ -137,54 +139,58 @@ def _decode(
         if isinstance(error, RecursionError):
             why = "nested too deeply"
         raise OpsError(
-            f"{name} is {why}", hint=f"for its bytes: {stored_bytes}"
+            f"{name} is {why}", hint=f"for its bytes: {raw_command}"
         ) from None
     if not document:
-        raise _needs_schema(entry, name, stored_bytes)
-    for owner in one.owners if one else ():
+        raise _unknown_schema_error(entry, name, raw_command)
+    for owner in k8s_object.owners if k8s_object else ():
         run.ui.warn(
             f"{name}: its owner {one_line(f'{owner.kind} {owner.name}')} is left out:"
             " Kubernetes deletes an object whose owner is gone"
         )
-    return Printable(document, yaml)
+    return DecodedObject(document, yaml)
 
 
-def _needs_schema(entry: KeyValue, name: str, stored_bytes: str) -> NeedsSchema:
-    place = place_in_any_cluster(entry.key)
-    assert place
-    url = f"{KUBECTL_PROXY}{api_path(place, entry.value)}?dryRun=All"
-    return NeedsSchema(
+def _unknown_schema_error(
+    entry: KeyValue, name: str, raw_command: str
+) -> UnknownSchemaError:
+    ref = parse_any_object_key(entry.key)
+    assert ref
+    url = f"{KUBECTL_PROXY}{api_path(ref, entry.value)}?dryRun=All"
+    return UnknownSchemaError(
         f"{name} is stored as protobuf, of which etcdops decodes only Secrets and"
         " ConfigMaps",
         hint=(
             "restore-keys writes it back into its cluster; for YAML:"
-            f" `{stored_bytes} | auger decode`; or from the API server, while kubectl"
-            f" proxy runs: `{stored_bytes} | {CURL} {shlex.quote(url)}`"
+            f" `{raw_command} | auger decode`; or from the API server, while kubectl"
+            f" proxy runs: `{raw_command} | {CURL} {shlex.quote(url)}`"
         ),
     )
 
 
-def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyValue:
+def _find_object(
+    reader: SnapshotReader, source: Source, target: ObjectSelector
+) -> KeyValue:
     kind, namespace, name = target
-    ending = os.fsencode(f"/{name}")
+    suffix = os.fsencode(f"/{name}")
     existing = {}  # by their whole names
     deletion = None
     other_namespaces = []
-    for entry in reader.last_changes(lambda key: key.endswith(ending)):
-        place = place_in_any_cluster(entry.key)
-        one = object_in_any_cluster(entry)
-        if not place or not target.has_type(place, one.kind if one else ""):
+    for entry in reader.last_changes(lambda key: key.endswith(suffix)):
+        ref = parse_any_object_key(entry.key)
+        k8s_object = read_any_object(entry)
+        if not ref or not target.has_type(ref, k8s_object.kind if k8s_object else ""):
             continue
         # kubectl also ignores the namespace for an object of the whole cluster
-        if place.namespace not in (namespace, ""):
-            other_namespaces.append(place.namespace)
+        if ref.namespace not in (namespace, ""):
+            other_namespaces.append(ref.namespace)
         elif entry.version:
-            existing[name_of(place, entry)] = entry
+            existing[kubectl_name(ref, entry)] = entry
         else:
             deletion = entry
     what = f"{kind}/{name}"
     if len(existing) > 1 and what not in existing:
-        choices = " or ".join(_flag("object", whole) for whole in existing)
+        choices = " or ".join(_flag("object", full_name) for full_name in existing)
         raise UsageError(
             f"several groups have a {one_line(what)}", hint=f"write {choices}"
         )
@@ -199,7 +205,7 @@ def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyV
         hint = f"did you mean {' or '.join(flags)}?"
     elif not has_objects(reader.changes(lambda key: True)):
         hint = NO_KUBERNETES
-    raise reader.missing(one_line(what), deletion, hint)
+    raise reader.not_found_error(one_line(what), deletion, hint)
 
 
 def _flag(name: str, value: str) -> str:

@@ -15,16 +15,16 @@ from etcdops.atomic_file import file_errors
 from etcdops.config.yaml_reader import MAX_SIZE, RefusedYAML, new_reader
 from etcdops.errors import DamagedData, OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
+from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase
 from etcdops.formats.etcd_files.read_keys import read_changes, read_key
 from etcdops.formats.kubernetes.encryption import EncryptionKey, parse_keys
 from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import Tolerates
-from etcdops.recovery.snapshots.snapshot_ref import LocalFile, parse_stored
+from etcdops.recovery.snapshots.snapshot_file import Tolerance
+from etcdops.recovery.snapshots.snapshot_ref import LocalFile, parse_snapshot_ref
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.key_tasks import refuse_negative
+from etcdops.tasks.keys.key_tasks import validate_revision
 
 
 @dataclass(frozen=True)
@@ -44,8 +44,8 @@ class Source:
             "--revision": self.revision,
             "--encryption-config": self.encryption_config,
         }
-        words = [f"{flag}={value}" for flag, value in values.items() if value]
-        return shlex.join([*words, "--allow-damage"] if self.allows_damage else words)
+        argv = [f"{flag}={value}" for flag, value in values.items() if value]
+        return shlex.join([*argv, "--allow-damage"] if self.allows_damage else argv)
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class SnapshotReader:
         return self.snapshot.info.compact_revision or 1
 
     @property
-    def history(self) -> str:
+    def revision_range(self) -> str:
         """In words, which revisions can be read."""
         return f"the revisions {self.oldest_revision} to {self.snapshot.info.revision}"
 
@@ -80,7 +80,9 @@ class SnapshotReader:
             if is_wanted(change.key):
                 yield change
 
-    def missing(self, what: str, deletion: KeyValue | None, hint: str) -> OpsError:
+    def not_found_error(
+        self, what: str, deletion: KeyValue | None, hint: str
+    ) -> OpsError:
         """The error for a key or an object that is not there."""
         message = f"{self.snapshot.name} has no {what} at revision {self.revision}"
         if deletion and deletion.changed > self.oldest_revision:
@@ -91,7 +93,7 @@ class SnapshotReader:
 @contextmanager
 def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
     """Print results after the block: its end checks that the file has not changed."""
-    refuse_negative(source.revision)
+    validate_revision(source.revision)
     file = source.encryption_config
     keys = None if file is None else _read_encryption_keys(file)
     database = DamagedDatabase if source.allows_damage else Database
@@ -101,7 +103,7 @@ def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
         if not reader.oldest_revision <= reader.revision <= newest:
             other = "a newer" if reader.revision > newest else "an older"
             raise OpsError(
-                f"{snapshot.name} has only {reader.history}, not {reader.revision}",
+                f"{snapshot.name} has only {reader.revision_range}, not {reader.revision}",
                 hint=f"use {other} snapshot",
             )
         yield reader
@@ -109,16 +111,16 @@ def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
 
 @contextmanager
 def _open(run: Run, source: Source) -> Iterator[Snapshot]:
-    stored = parse_stored(source.snapshot)
+    stored = parse_snapshot_ref(source.snapshot)
     is_file = isinstance(stored, LocalFile)
-    tolerates = Tolerates.DAMAGE if source.allows_damage else Tolerates.NO_SHA256
+    tolerates = Tolerance.DAMAGE if source.allows_damage else Tolerance.NO_SHA256
     try:
         with open_snapshot(run, stored, tolerates) as snapshot:
             if not is_file:
                 run.ui.line(f"from {snapshot.name}")
             yield snapshot
     except DamagedData as error:
-        if is_file and not source.allows_damage and not isinstance(error, NoDatabase):
+        if is_file and not source.allows_damage and not isinstance(error, NotADatabase):
             advice = "to read what is readable, add --allow-damage"
             error.hint = "; ".join(filter(None, [error.hint, advice]))
         raise

@@ -8,20 +8,20 @@ from itertools import islice
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.key_format import (
     KeyValue,
-    on_one_line,
     parse_key,
+    to_single_line,
     to_text,
 )
 from etcdops.formats.etcd_files.key_table import KeyTable, key_table
 from etcdops.formats.kubernetes.encryption import decrypt
 from etcdops.formats.kubernetes.object_names import (
-    name_of,
-    place_in_any_cluster,
+    kubectl_name,
+    parse_any_object_key,
 )
 from etcdops.output.json_stream import print_json
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks, yaml_hint
-from etcdops.tasks.keys.snapshot_objects import is_in_namespace, why_no_objects
+from etcdops.tasks.keys.snapshot_objects import namespace_filter, no_objects_message
 from etcdops.tasks.keys.snapshot_reader import SnapshotReader, Source, open_reader
 
 
@@ -38,7 +38,7 @@ def keys(
 ) -> None:
     """List the keys that begin with ``prefix`` and follow ``after``; with ``namespace``
     the objects in them."""
-    key_tasks.refuse_negative_limit(limit)
+    key_tasks.validate_limit(limit)
     start = parse_key(prefix, in_hex)
     last_seen = parse_key(after, in_hex)
 
@@ -50,14 +50,14 @@ def keys(
             if namespace is None:
                 table.add(reader.changes(is_wanted))
             else:
-                is_listed = is_in_namespace(namespace, with_events=bool(prefix))
+                is_listed = namespace_filter(namespace, with_events=bool(prefix))
                 changes = reader.changes(lambda key: is_wanted(key) and is_listed(key))
                 table.add(changes, _object_name)
                 if not any(table.live_keys()):
-                    run.ui.warn(why_no_objects(reader, namespace))
+                    run.ui.warn(no_objects_message(reader, namespace))
         if only_count:
-            number = sum(1 for _ in table.live_keys())
-            run.emit({"count": number}, str(number))
+            key_count = sum(1 for _ in table.live_keys())
+            run.emit({"count": key_count}, str(key_count))
         elif run.json:
             print_json(
                 _fields(table, limit, in_hex, with_objects=namespace is not None)
@@ -67,36 +67,36 @@ def keys(
 
 
 def _object_name(change: KeyValue) -> str:
-    place = place_in_any_cluster(change.key)
-    assert place
+    ref = parse_any_object_key(change.key)
+    assert ref
     # JSON can have half of a surrogate pair, which SQLite does not take
-    return name_of(place, change).encode(errors="backslashreplace").decode()
+    return kubectl_name(ref, change).encode(errors="backslashreplace").decode()
 
 
 def _fields(
     table: KeyTable, limit: int, in_hex: bool, *, with_objects: bool
 ) -> Iterator[tuple[str, object]]:
-    rest = table.live_keys()
-    number = 0
+    remaining = table.live_keys()
+    key_count = 0
 
     def page() -> Iterator[str]:
-        nonlocal number
-        for key, _ in islice(rest, limit or None):
-            number += 1
+        nonlocal key_count
+        for key, _ in islice(remaining, limit or None):
+            key_count += 1
             yield to_text(key, in_hex)
 
     yield "keys", page()
-    yield "count", number + sum(1 for _ in rest)
+    yield "count", key_count + sum(1 for _ in remaining)
     if with_objects:
         yield "objects", (name for _, name in islice(table.live_keys(), limit or None))
 
 
 def _show(run: Run, table: KeyTable, prefix: str, limit: int, *, in_hex: bool) -> None:
-    rest = table.live_keys()
-    for key, name in islice(rest, limit or None):
-        run.ui.data(name or on_one_line(key, in_hex))
-    if limit and (more := sum(1 for _ in rest)):
-        key_tasks.warn_of_more(run, more, key, prefix, in_hex=in_hex)
+    remaining = table.live_keys()
+    for key, name in islice(remaining, limit or None):
+        run.ui.data(name or to_single_line(key, in_hex))
+    if limit and (more := sum(1 for _ in remaining)):
+        key_tasks.warn_truncated(run, more, key, prefix, in_hex=in_hex)
 
 
 def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
@@ -105,10 +105,10 @@ def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
     with open_reader(run, source) as reader:
         entry, created = reader.last_change_of(name)
     if not entry or not entry.version:
-        what = f"key {on_one_line(name, in_hex)}"
+        what = f"key {to_single_line(name, in_hex)}"
         hint = yaml_hint.for_missing_key(key, source.flags)
-        raise reader.missing(what, entry, hint or f"`inv keys {source.flags}`")
-    (entry,) = _for_output(run, reader, [entry])
+        raise reader.not_found_error(what, entry, hint or f"`inv keys {source.flags}`")
+    (entry,) = _decrypt_for_output(run, reader, [entry])
     revisions = {
         "create_revision": created,
         "mod_revision": entry.changed,
@@ -125,11 +125,11 @@ def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
     with open_reader(run, source) as reader:
         changes = reader.last_changes(lambda key: key.startswith(start))
     entries = [change for change in changes if change.version]
-    readable = _for_output(run, reader, entries)
+    readable = _decrypt_for_output(run, reader, entries)
     key_tasks.show_all(run, readable, in_hex=in_hex, source=source.flags)
 
 
-def _for_output(
+def _decrypt_for_output(
     run: Run, reader: SnapshotReader, entries: list[KeyValue]
 ) -> list[KeyValue]:
     """The entries, decrypted where that is possible. The others stay as they are
@@ -137,14 +137,14 @@ def _for_output(
 
     With --encryption-config, it is an error if that leaves nothing to read.
     """
-    printed = []
+    output = []
     first_error = None
     failures = 0
     for entry in entries:
         try:
-            printed.append(decrypt(entry, reader.encryption_keys))
+            output.append(decrypt(entry, reader.encryption_keys))
         except OpsError as error:
-            printed.append(entry)
+            output.append(entry)
             first_error = first_error or error
             failures += 1
     if first_error and failures == len(entries) and reader.encryption_keys is not None:
@@ -153,4 +153,4 @@ def _for_output(
         run.ui.warn(f"{first_error.message}; {first_error.hint}")
     if failures > 1:
         run.ui.warn(f"{failures:,} values are printed as they are stored, encrypted")
-    return printed
+    return output

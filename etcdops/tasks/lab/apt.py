@@ -18,10 +18,10 @@ from etcdops.tasks.lab.process import run
 # etcd 3.4.23, 3.5.16, and whatever comes next
 SUITES = ("bookworm", "trixie", "testing")
 DAY = 86400.0
-UPDATE_SECONDS = 120.0
+UPDATE_TIMEOUT = 120.0
 
-FOLDER = CACHE / "apt"
-_FRESH = "fresh"  # this file is as old as the lists
+APT_DIR = CACHE / "apt"
+_UPDATE_STAMP = "fresh"  # this file is as old as the lists
 
 # Without the hooks and preferences of the machine.
 _CONF = """\
@@ -48,45 +48,45 @@ def versions(package: str) -> list[str]:
 
     ``OpsError`` if no mirror answers or this machine is neither Debian nor Ubuntu.
     """
-    said = run(["apt-cache", f"--config-file={_conf()}", "madison", package])
-    return [line.split("|")[1].strip() for line in said.splitlines()]
+    output = run(["apt-cache", f"--config-file={_ensure_conf()}", "madison", package])
+    return [line.split("|")[1].strip() for line in output.splitlines()]
 
 
 def fetch(packages: Iterable[str], folder: Path) -> None:
     """Download packages (``NAME=VERSION`` or ``NAME/SUITE``) into ``folder``."""
     try:
-        download = ["apt-get", f"--config-file={_conf()}", "download", *packages]
+        download = ["apt-get", f"--config-file={_ensure_conf()}", "download", *packages]
         run(["env", f"--chdir={folder}", *download], seconds=300)
     except OpsError:
         # the mirror may have newer packages than the lists say
-        (FOLDER / _FRESH).unlink(missing_ok=True)
+        (APT_DIR / _UPDATE_STAMP).unlink(missing_ok=True)
         raise
 
 
-def _conf() -> Path:
+def _ensure_conf() -> Path:
     """Write an apt.conf for ``SUITES``, and update the lists once a day."""
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    conf = FOLDER / "apt.conf"
-    fresh = FOLDER / _FRESH
+    APT_DIR.mkdir(parents=True, exist_ok=True)
+    conf = APT_DIR / "apt.conf"
+    stamp = APT_DIR / _UPDATE_STAMP
     with file_lock(
-        FOLDER / "lock",
-        UPDATE_SECONDS,
+        APT_DIR / "lock",
+        UPDATE_TIMEOUT,
         "another run has been updating the lab's package lists",
     ):
-        if not fresh.exists() or time.time() - fresh.stat().st_mtime > DAY:
+        if not stamp.exists() or time.time() - stamp.stat().st_mtime > DAY:
             _update(conf)
-            fresh.touch()
+            stamp.touch()
     return conf
 
 
 def _update(conf: Path) -> None:
     for name in ("lists/partial", "archives/partial", "sources"):
-        (FOLDER / name).mkdir(parents=True, exist_ok=True)
-    (FOLDER / "status").touch()
-    (FOLDER / "sources" / "lab.list").write_text(debian.sources(SUITES))
-    conf.write_text(_CONF.format(folder=FOLDER))
+        (APT_DIR / name).mkdir(parents=True, exist_ok=True)
+    (APT_DIR / "status").touch()
+    (APT_DIR / "sources" / "lab.list").write_text(debian.sources(SUITES))
+    conf.write_text(_CONF.format(folder=APT_DIR))
     try:
-        run(["apt-get", f"--config-file={conf}", "update"], seconds=UPDATE_SECONDS)
+        run(["apt-get", f"--config-file={conf}", "update"], seconds=UPDATE_TIMEOUT)
     except OpsError:
-        if not any((FOLDER / "lists").glob("*_Packages*")):
+        if not any((APT_DIR / "lists").glob("*_Packages*")):
             raise  # otherwise the mirror only lacks one of the suites

@@ -18,51 +18,51 @@ from etcdops.atomic_file import sync_file
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.releases import (
-    NEWEST,
+    LATEST_PATCHES,
     architecture,
+    archive_root_dir,
+    binary_names,
     parse_version,
-    programs,
-    top_folder,
 )
 from etcdops.remote.hosts.release_archives import ReleaseArchives, open_url
 from etcdops.tasks.lab import apt
-from etcdops.tasks.lab.cache import CACHE, make_once
-from etcdops.tasks.lab.engine import Say
+from etcdops.tasks.lab.cache import CACHE, create_once
+from etcdops.tasks.lab.engine import ProgressReporter
 from etcdops.tasks.lab.process import run
 
 RELEASES = CACHE / "releases"
-ANSWER_SECONDS = 3.0
-MAKE_SECONDS = 900.0
+PROBE_TIMEOUT = 3.0
+BUILD_TIMEOUT = 900.0
 
 # makes the binaries of a version in a folder, and returns where they are
 Build = Callable[[str, Path], Path]
 
 
-def newest(say: Say) -> tuple[str, Path]:
+def newest(report: ProgressReporter) -> tuple[str, Path]:
     """The newest etcd that this machine can get, and its archive.
 
     A 3.6 or newer that is already here is taken without asking any server.
     """
-    here = _cached()
-    if here and parse_version(here[-1]) >= (3, 6):
-        return here[-1], _archive(here[-1])
-    failed = OpsError(
+    cached = _cached_versions()
+    if cached and parse_version(cached[-1]) >= (3, 6):
+        return cached[-1], _archive(cached[-1])
+    last_error = OpsError(
         "this machine can get no etcd at all: not from the official release or apt",
         hint=(
             "download an official archive yourself, and set release.archive in"
             " lab/config.yaml to its path"
         ),
     )
-    for version in reversed(_available()):
+    for version in reversed(_available_versions()):
         try:
-            return version, obtain(version, say)
+            return version, obtain(version, report)
         except OpsError as error:
-            say(f"etcd {version}: {error}")
-            failed = error
-    raise failed
+            report(f"etcd {version}: {error}")
+            last_error = error
+    raise last_error
 
 
-def obtain(version: str, say: Say, build: Build | None = None) -> Path:
+def obtain(version: str, report: ProgressReporter, build: Build | None = None) -> Path:
     """The archive of ``version`` in ``RELEASES``. If there is none, one process makes
     it, and the others wait.
 
@@ -71,35 +71,37 @@ def obtain(version: str, say: Say, build: Build | None = None) -> Path:
     cannot be made.
     """
 
-    def make(work: Path) -> Path:
-        packed = _make(version, work, say, build)
-        with packed.open("rb+") as file:
+    def create(work: Path) -> Path:
+        archive_path = _create_archive(version, work, report, build)
+        with archive_path.open("rb+") as file:
             sync_file(file)
         # earlier releases had a list there, and whatever it lacks would be refused
         (RELEASES / "SHA256SUMS").unlink(missing_ok=True)
-        return packed
+        return archive_path
 
-    return make_once(_archive(version), MAKE_SECONDS, "an etcd archive", make)
+    return create_once(_archive(version), BUILD_TIMEOUT, "an etcd archive", create)
 
 
-def _cached() -> list[str]:
+def _cached_versions() -> list[str]:
     """The versions that are here, the oldest first."""
-    paths = RELEASES.glob(f"{top_folder('*', own_architecture())}.tar.gz")
+    paths = RELEASES.glob(f"{archive_root_dir('*', local_architecture())}.tar.gz")
     versions = [path.name.split("-")[1].removeprefix("v") for path in paths]
     return sorted(versions, key=parse_version)
 
 
-def _available() -> list[str]:
+def _available_versions() -> list[str]:
     """The versions that this machine has or can download, the oldest first.
 
     The first call may take 3 s: it asks the official server once in each process, and
     the Debian mirror once a day.
     """
-    official = NEWEST.values() if _official_answers() else ()
-    return sorted({*_cached(), *official, *_packages()}, key=parse_version)
+    official = LATEST_PATCHES.values() if _is_official_server_reachable() else ()
+    return sorted(
+        {*_cached_versions(), *official, *_debian_packages()}, key=parse_version
+    )
 
 
-def _packages() -> dict[str, str]:
+def _debian_packages() -> dict[str, str]:
     """The versions of Debian's packages by the version of etcd: {"3.5.16":
     "3.5.16-4"}."""
     with contextlib.suppress(OpsError):  # not Debian, or a mirror that does not answer
@@ -113,16 +115,18 @@ def _packages() -> dict[str, str]:
 
 
 @functools.cache
-def _official_answers() -> bool:
+def _is_official_server_reachable() -> bool:
     """Whether the official server answers, so that nobody has to wait for long."""
-    url = ReleaseSection().url.format(version=NEWEST["3.7"], arch=own_architecture())
+    url = ReleaseSection().url.format(
+        version=LATEST_PATCHES["3.7"], arch=local_architecture()
+    )
     with contextlib.suppress(OpsError):
-        open_url(url, ANSWER_SECONDS).close()
+        open_url(url, PROBE_TIMEOUT).close()
         return True
     return False
 
 
-def own_architecture() -> str:
+def local_architecture() -> str:
     """etcd's name for this machine's processor, which the hosts have, too."""
     arch = architecture(platform.machine())
     if arch is None:
@@ -131,52 +135,54 @@ def own_architecture() -> str:
 
 
 def _archive(version: str) -> Path:
-    return RELEASES / f"{top_folder(version, own_architecture())}.tar.gz"
+    return RELEASES / f"{archive_root_dir(version, local_architecture())}.tar.gz"
 
 
-def _make(version: str, folder: Path, say: Say, build: Build | None) -> Path:
-    """Make the archive, in ``folder`` or on the same file system."""
-    if _official_answers():
-        say(f"etcd {version}: downloading the official release")
+def _create_archive(
+    version: str, directory: Path, report: ProgressReporter, build: Build | None
+) -> Path:
+    """Make the archive, in ``directory`` or on the same file system."""
+    if _is_official_server_reachable():
+        report(f"etcd {version}: downloading the official release")
         official = ReleaseArchives(ReleaseSection(), Path, RELEASES / "downloads")
-        return official.obtain(version, own_architecture()).path
-    if package := _packages().get(version):
-        say(f"etcd {version}: repacking Debian's packages")
-        built = _unpack(package, folder)
+        return official.obtain(version, local_architecture()).path
+    if package := _debian_packages().get(version):
+        report(f"etcd {version}: repacking Debian's packages")
+        built = _unpack(package, directory)
     elif build:
-        say(
+        report(
             f"etcd {version}: building it from the Go modules, which takes up to a"
             " minute"
         )
-        built = build(version, folder)
+        built = build(version, directory)
     else:
-        hint = f"it can get: {', '.join(_available()) or 'none'}"
+        hint = f"it can get: {', '.join(_available_versions()) or 'none'}"
         raise UsageError(f"this machine cannot get etcd {version}", hint=hint)
-    return pack(version, own_architecture(), built, folder)
+    return pack(version, local_architecture(), built, directory)
 
 
-def _unpack(package: str, folder: Path) -> Path:
+def _unpack(package: str, directory: Path) -> Path:
     names = ("etcd-server", "etcd-client")
-    apt.fetch([f"{name}={package}" for name in names], folder)
-    for archive in folder.glob("*.deb"):
-        run(["dpkg-deb", "--extract", archive, folder / "root"])
-    return folder / "root" / "usr" / "bin"
+    apt.fetch([f"{name}={package}" for name in names], directory)
+    for archive in directory.glob("*.deb"):
+        run(["dpkg-deb", "--extract", archive, directory / "root"])
+    return directory / "root" / "usr" / "bin"
 
 
-def pack(version: str, arch: str, binaries_in: Path, folder: Path) -> Path:
+def pack(version: str, arch: str, binary_dir: Path, directory: Path) -> Path:
     """Pack an archive like the official one.
 
     The same binaries always give the same bytes.
     """
-    top = top_folder(version, arch)
-    packed = folder / f"{top}.tar.gz"
-    packed.touch()  # tar fails if a folder changes while it packs it
+    top = archive_root_dir(version, arch)
+    archive_path = directory / f"{top}.tar.gz"
+    archive_path.touch()  # tar fails if a folder changes while it packs it
     run(
         [
             "tar",
             "--create",
             "--use-compress-program=gzip --no-name",
-            f"--file={packed}",
+            f"--file={archive_path}",
             "--format=ustar",
             "--mtime=@0",
             "--owner=0",
@@ -185,9 +191,9 @@ def pack(version: str, arch: str, binaries_in: Path, folder: Path) -> Path:
             "--mode=755",
             "--no-recursion",
             f"--transform=s,^[.],{top},",
-            f"--directory={binaries_in}",
+            f"--directory={binary_dir}",
             ".",
-            *(f"./{name}" for name in programs(version)),
+            *(f"./{name}" for name in binary_names(version)),
         ]
     )
-    return packed
+    return archive_path

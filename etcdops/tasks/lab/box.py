@@ -19,14 +19,18 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.lab import debian, image, process
-from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.cache import CACHE, create_once
 
 FILE_NAME = "etcd-lab.box"  # the Vagrantfile looks for it in its own folder
 BOXES = CACHE / "boxes"
 RELEASE = "bookworm"
-BUILD_SECONDS = 900
+BUILD_TIMEOUT = 900
 # The programs that a build needs, and their packages
-NEEDED = {"mmdebstrap": "mmdebstrap", "mke2fs": "e2fsprogs", "qemu-img": "qemu-utils"}
+REQUIRED_PACKAGES = {
+    "mmdebstrap": "mmdebstrap",
+    "mke2fs": "e2fsprogs",
+    "qemu-img": "qemu-utils",
+}
 
 DISK_GIB = 3
 SECTOR = 512
@@ -127,7 +131,7 @@ _VAGRANTFILE = 'Vagrant.configure("2") { |config| config.vm.guest = :debian }\n'
 
 def box(run: Run) -> None:
     """Put the box into the current folder, where the Vagrantfile finds it."""
-    _check_machine_and_folder()
+    _check_prerequisites()
     run.ui.step("Build the box")
     built = _build_once(run.ui.line)
     path = Path.cwd() / FILE_NAME
@@ -138,7 +142,7 @@ def box(run: Run) -> None:
     )
 
 
-def _check_machine_and_folder() -> None:
+def _check_prerequisites() -> None:
     if platform.machine() != "x86_64":
         raise Refused(
             f"the box is for x86_64, and this machine has {platform.machine()}",
@@ -162,20 +166,20 @@ def _check_machine_and_folder() -> None:
     debian.require_root_on_debian()
 
 
-def _build_once(say: Callable[[str], None]) -> Path:
+def _build_once(report: Callable[[str], None]) -> Path:
     digest = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()
     path = BOXES / f"{RELEASE}-{digest[:12]}.box"
 
     def build(work: Path) -> Path:
-        debian.install_missing(say, NEEDED)
-        say(f"installing Debian {RELEASE} on its disk (once)")
+        debian.install_missing(report, REQUIRED_PACKAGES)
+        report(f"installing Debian {RELEASE} on its disk (once)")
         root = image.bootstrap(RELEASE, PACKAGES, _CUSTOMIZE, work)
         disk = work / "disk.raw"
         _write_file_system(disk, root)
         _write_boot_loader(disk, root)
         return _pack(disk, work)
 
-    return make_once(path, BUILD_SECONDS, "the box", build)
+    return create_once(path, BUILD_TIMEOUT, "the box", build)
 
 
 def _write_file_system(disk: Path, root: Path) -> None:
@@ -191,7 +195,7 @@ def _write_file_system(disk: Path, root: Path) -> None:
         f"-d{root}",
     ]
     size = f"{PARTITION_SECTORS * SECTOR // 1024}k"
-    process.run(["mke2fs", *options, disk, size], seconds=BUILD_SECONDS)
+    process.run(["mke2fs", *options, disk, size], seconds=BUILD_TIMEOUT)
 
 
 def _write_boot_loader(disk: Path, root: Path) -> None:
@@ -226,7 +230,7 @@ def _pack(disk: Path, work: Path) -> Path:
     (content / "Vagrantfile").write_text(_VAGRANTFILE)
     process.run(
         ["qemu-img", "convert", "-O", "qcow2", "-c", disk, content / "box.img"],
-        seconds=BUILD_SECONDS,
+        seconds=BUILD_TIMEOUT,
     )
     packed = work / FILE_NAME
     with tarfile.open(packed, "w") as tar:

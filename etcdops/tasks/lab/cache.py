@@ -13,7 +13,7 @@ from etcdops.atomic_file import file_lock
 from etcdops.tasks.lab import overlay
 
 
-def _cache() -> Path:
+def _cache_dir() -> Path:
     if os.geteuid() == 0:
         return Path("/var/cache/etcdops-lab")
     return Path(
@@ -21,39 +21,39 @@ def _cache() -> Path:
     )
 
 
-CACHE = _cache()
+CACHE = _cache_dir()
 
 
 @contextmanager
-def locked_folder(folder: Path, seconds: float, holder: str) -> Iterator[None]:
-    """Make ``folder`` for its owner alone, and lock it as ``file_lock`` does."""
-    folder.mkdir(parents=True, exist_ok=True)
+def locked_dir(directory: Path, timeout: float, holder: str) -> Iterator[None]:
+    """Make ``directory`` for its owner alone, and lock it as ``file_lock`` does."""
+    directory.mkdir(parents=True, exist_ok=True)
     # or users of this machine could run set-uid programs of an image or a host
-    folder.chmod(0o700)
-    with file_lock(folder / "lock", seconds, holder):
+    directory.chmod(0o700)
+    with file_lock(directory / "lock", timeout, holder):
         yield
 
 
-def make_once(
-    path: Path, seconds: float, what: str, make: Callable[[Path], Path]
+def create_once(
+    path: Path, timeout: float, what: str, create: Callable[[Path], Path]
 ) -> Path:
     """Return ``path``. If it does not exist, one process makes it, and the others wait
-    for up to so many ``seconds``.
+    for up to so many ``timeout``.
 
-    ``make`` gets an empty folder for its work, and returns what becomes ``path``, when
+    ``create`` gets an empty folder for its work, and returns what becomes ``path``, when
     that is complete and on the disk.
     """
     if path.exists():
         return path
-    folder = path.parent
-    with locked_folder(folder, seconds, f"another run has been making {what}"):
+    directory = path.parent
+    with locked_dir(directory, timeout, f"another run has been making {what}"):
         if path.exists():
             return path
-        for unfinished in folder.glob("making-*"):  # left by a killed run
+        for unfinished in directory.glob("making-*"):  # left by a killed run
             overlay.remove(unfinished)
-        work = Path(tempfile.mkdtemp(prefix="making-", dir=folder))
+        work = Path(tempfile.mkdtemp(prefix="making-", dir=directory))
         try:
-            make(work).rename(path)
+            create(work).rename(path)
         finally:
             overlay.remove(work)
     return path

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from etcdops.errors import OpsError
 
-KILL_SECONDS = 10
-REMOVE_SECONDS = 5
+KILL_TIMEOUT = 10
+REMOVE_TIMEOUT = 5
 
 
 @dataclass(frozen=True)
@@ -27,12 +27,14 @@ class ControlGroup:
     path: str
 
     @property
-    def folder(self) -> Path:
+    def directory(self) -> Path:
         """Its folder in the unified hierarchy.
 
         ``OpsError`` if this machine has no such hierarchy.
         """
-        unified = [point for point, kind in _mounted().items() if kind == "cgroup2"]
+        unified = [
+            point for point, kind in _mounted_hierarchies().items() if kind == "cgroup2"
+        ]
         if not unified:
             raise OpsError(
                 "no cgroup2 file system is mounted, and systemd in a container"
@@ -49,24 +51,24 @@ class ControlGroup:
 
         A process joins it by writing 0 to ``folder/cgroup.procs``.
         """
-        self.folder.mkdir(parents=True, exist_ok=True)
-        if not (self.folder / "cgroup.kill").exists():
+        self.directory.mkdir(parents=True, exist_ok=True)
+        if not (self.directory / "cgroup.kill").exists():
             raise OpsError(
                 "this kernel cannot kill a control group",
                 hint="the lab needs Linux 5.14 or newer",
             )
 
-    def populated(self) -> bool:
+    def is_populated(self) -> bool:
         """Whether a process is in the group or below it."""
         with contextlib.suppress(FileNotFoundError):
-            return "populated 1\n" in (self.folder / "cgroup.events").read_text()
+            return "populated 1\n" in (self.directory / "cgroup.events").read_text()
         return False
 
-    def init(self) -> int:
+    def init_pid(self) -> int:
         """The process id of the host's init, 0 if there is none."""
-        for place in ("payload/init.scope", "payload"):
+        for subgroup in ("payload/init.scope", "payload"):
             with contextlib.suppress(OSError):
-                pids = (self.folder / place / "cgroup.procs").read_text().split()
+                pids = (self.directory / subgroup / "cgroup.procs").read_text().split()
                 # for a moment, other processes are there as well
                 if pid := next(filter(_is_init, pids), ""):
                     return int(pid)
@@ -78,16 +80,16 @@ class ControlGroup:
 
         That is not killed, so that it can clean up after the host.
         """
-        until = time.monotonic() + KILL_SECONDS
-        while self.populated():
-            payload = self.folder / "payload"
-            group = payload if payload.exists() else self.folder
+        deadline = time.monotonic() + KILL_TIMEOUT
+        while self.is_populated():
+            payload = self.directory / "payload"
+            group = payload if payload.exists() else self.directory
             with contextlib.suppress(OSError):  # it has ended already
                 (group / "cgroup.kill").write_text("1")
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise OpsError(
-                    f"the processes of the control group {self.folder} do not end",
-                    hint=f"systemd-cgls {self.folder}",
+                    f"the processes of the control group {self.directory} do not end",
+                    hint=f"systemd-cgls {self.directory}",
                 )
             time.sleep(0.01)
 
@@ -96,19 +98,19 @@ class ControlGroup:
 
         Its processes must have ended.
         """
-        until = time.monotonic() + REMOVE_SECONDS
-        for hierarchy in _mounted():
+        deadline = time.monotonic() + REMOVE_TIMEOUT
+        for hierarchy in _mounted_hierarchies():
             top = hierarchy / self.path
             while top.exists():
                 try:
                     # each one after those below it
-                    for folder in sorted((top, *top.rglob("*/")), reverse=True):
-                        folder.rmdir()
+                    for directory in sorted((top, *top.rglob("*/")), reverse=True):
+                        directory.rmdir()
                 except FileNotFoundError:
                     continue  # the kernel or systemd has removed it meanwhile
                 except OSError as error:
                     # busy until the kernel has removed the last process
-                    if time.monotonic() > until:
+                    if time.monotonic() > deadline:
                         raise OpsError(
                             f"cannot remove the control group {top}: {error.strerror}"
                         ) from None
@@ -131,7 +133,7 @@ def hierarchies(mountinfo: str) -> dict[Path, str]:
     return used
 
 
-def _mounted() -> dict[Path, str]:
+def _mounted_hierarchies() -> dict[Path, str]:
     return hierarchies(Path("/proc/self/mountinfo").read_text())
 
 

@@ -13,7 +13,7 @@ from etcdops.tasks.lab.nspawn import Nspawn
 from etcdops.tasks.lab.process import ENVIRONMENT
 
 # The command that installs Podman, for each package manager
-INSTALL = {
+INSTALL_COMMANDS = {
     "apt-get": "sudo apt-get install podman",
     "dnf": "sudo dnf install podman",
     "zypper": "sudo zypper install podman",
@@ -38,7 +38,7 @@ def choose_engine(name: str = "") -> Engine:
     raise Refused(
         "the lab needs Podman or Docker, and this machine has neither",
         kind="no-engine",
-        hint=_how_to_install(),
+        hint=_install_hint(),
     )
 
 
@@ -49,10 +49,10 @@ def _candidates(name: str) -> list[Engine]:
         raise UsageError(
             f"the lab has no engine '{name}'", hint=f"there are: {', '.join(engines)}"
         )
-    present = [engine for engine in in_order if engine.is_present()]
-    in_use = next((engine for engine in present if engine.owner_file.exists()), None)
+    available = [engine for engine in in_order if engine.is_available()]
+    in_use = next((engine for engine in available if engine.owner_file.exists()), None)
     if in_use is None:
-        return [engines[name]] if name else present
+        return [engines[name]] if name else available
     if name and name != in_use.name:
         raise Refused(
             f"there is a lab already, and {in_use.name} runs it",
@@ -65,13 +65,13 @@ def _candidates(name: str) -> list[Engine]:
     return [in_use]
 
 
-def _how_to_install() -> str:
+def _install_hint() -> str:
     if (platform.system(), platform.machine()) == ("Darwin", "x86_64"):
         return (
             "Podman 6 does not run on a Mac with an Intel processor; install Docker:"
             " https://docs.docker.com/desktop/"
         )
-    for manager, command in INSTALL.items():
+    for manager, command in INSTALL_COMMANDS.items():
         if shutil.which(manager, path=ENVIRONMENT["PATH"]):
             return f"`{command}`"
     return "install Podman: https://podman.io/docs/installation"

@@ -22,17 +22,17 @@ from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.releases import architecture
 from etcdops.tasks.lab import archives, debian
 from etcdops.tasks.lab.cache import CACHE
-from etcdops.tasks.lab.engine import Engine, LabHost, Power, Say
+from etcdops.tasks.lab.engine import Engine, LabHost, Power, ProgressReporter
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 
 RECIPE = paths.FILES / "lab"  # the Containerfile, and the files that it copies
-BUILD_SECONDS = 1800  # with the downloads, on a slow line
+BUILD_TIMEOUT = 1800  # with the downloads, on a slow line
 # Where the storage driver is vfs, a new container is a copy of the whole image.
-COMMAND_SECONDS = 300
+COMMAND_TIMEOUT = 300
 NAME = "etcdops-lab"  # of the network, the images, and the label with the release
 IPV4 = "198.18.41"  # beside the network of systemd-nspawn, so that both can be up
 FIRST_PORT = 22101
-PORT_SECONDS = 5  # a host that has just ended keeps its port for a moment
+PORT_RELEASE_TIMEOUT = 5  # a host that has just ended keeps its port for a moment
 HOST_KEY = "/etc/ssh/ssh_host_ed25519_key.pub"  # start.sh makes it
 
 _FLAGS = (
@@ -52,7 +52,7 @@ _FLAGS = (
     # For a reboot, see set-up.sh. The limit ends the tries of a host that cannot boot.
     "--restart=on-failure:99",
 )
-_ADMIT = """
+_AUTHORIZE_KEY_SCRIPT = """
 for file in /root/.ssh/authorized_keys /home/*/.ssh/authorized_keys; do
     grep -qxF "$1" "$file" || printf '%s\\n' "$1" >>"$file"
 done
@@ -62,27 +62,27 @@ done
 class ContainerEngine(Engine):
     """What Podman and Docker have in common, which is nearly all of their commands."""
 
-    how_to_start: str
+    start_hint: str
     network_flags: tuple[str, ...] = ()
     container_flags: tuple[str, ...] = ()
 
     def __init__(self) -> None:
-        self.folder = CACHE / self.name
+        self.directory = CACHE / self.name
 
     def run(
         self,
-        *words: str | Path,
+        *args: str | Path,
         log: Path | None = None,
-        seconds: float = COMMAND_SECONDS,
+        seconds: float = COMMAND_TIMEOUT,
     ) -> str:
         """The output of one of its commands."""
-        return run([self.name, *words], log=log, seconds=seconds)
+        return run([self.name, *args], log=log, seconds=seconds)
 
     @abstractmethod
-    def _system(self, info: Any) -> tuple[str, str]:
+    def _parse_info(self, info: Any) -> tuple[str, str]:
         """The version of control groups and the processor, from its ``info``."""
 
-    def is_present(self) -> bool:
+    def is_available(self) -> bool:
         return shutil.which(self.name, path=ENVIRONMENT["PATH"]) is not None
 
     def require_usable(self) -> None:
@@ -92,25 +92,25 @@ class ContainerEngine(Engine):
             info = json.loads(self.run("info", "--format={{json .}}", seconds=60))
         except OpsError as error:
             raise Refused(
-                error.message, kind="engine-does-not-answer", hint=self.how_to_start
+                error.message, kind="engine-does-not-answer", hint=self.start_hint
             ) from None
-        cgroups, processor = self._system(info)
+        cgroups, processor = self._parse_info(info)
         if cgroups != "2":
             raise Refused(
                 f"{self.name} runs with cgroup v1, and the lab's hosts need cgroup v2",
                 kind="cgroup-v1",
                 hint="boot Linux with the option cgroup_no_v1=all",
             )
-        if architecture(processor) != archives.own_architecture():
+        if architecture(processor) != archives.local_architecture():
             raise Refused(
                 f"{self.name} runs on {processor}, and this Python on"
-                f" {archives.own_architecture()}",
+                f" {archives.local_architecture()}",
                 kind="python-for-other-processor",
                 hint="use a Python for this machine's processor, without Rosetta",
             )
 
     def default_release(self) -> str:
-        return debian.USUAL_RELEASE
+        return debian.FALLBACK_RELEASE
 
     def hosts(self) -> list[ContainerHost]:
         names = self.run("ps", "--all", f"--filter=label={NAME}", "--format={{.Names}}")
@@ -119,12 +119,14 @@ class ContainerEngine(Engine):
             for name in sorted(names.split())
         ]
 
-    def prepare(self, say: Say) -> None:
+    def prepare(self, report: ProgressReporter) -> None:
         if not self._has_network():
             subnet = f"--subnet={IPV4}.0/24"
             self.run("network", "create", subnet, *self.network_flags, NAME)
 
-    def create(self, number: int, release: str, kind: str, say: Say) -> None:
+    def create(
+        self, number: int, release: str, kind: str, report: ProgressReporter
+    ) -> None:
         """Every host is of the kind ``plain``: the others need systemd-nspawn."""
         host = ContainerHost(number, self)
         address, port = host.sshd
@@ -140,7 +142,7 @@ class ContainerEngine(Engine):
             _platform_flag(),
             *_FLAGS,
             *self.container_flags,
-            self._image(release, say),
+            self._image(release, report),
         )
 
     def clean_up(self) -> None:
@@ -150,7 +152,7 @@ class ContainerEngine(Engine):
     def _has_network(self) -> bool:
         return NAME in self.run("network", "ls", "--format={{.Name}}").split()
 
-    def _image(self, release: str, say: Say) -> str:
+    def _image(self, release: str, report: ProgressReporter) -> str:
         """The name of the image with this release. If there is none, it is built.
 
         The name has the digest of the recipe, so another recipe makes another image.
@@ -158,7 +160,7 @@ class ContainerEngine(Engine):
         recipe = b"".join(path.read_bytes() for path in sorted(RECIPE.iterdir()))
         name = f"localhost/{NAME}:{release}-{hashlib.sha256(recipe).hexdigest()[:12]}"
         if not self.run("images", "--quiet", name).strip():
-            say(f"building the image of the hosts ({release}; once)")
+            report(f"building the image of the hosts ({release}; once)")
             self.run(
                 "build",
                 f"--tag={name}",
@@ -167,13 +169,13 @@ class ContainerEngine(Engine):
                 "--force-rm",
                 _platform_flag(),
                 RECIPE,
-                log=self.folder / "build.log",
-                seconds=BUILD_SECONDS,
+                log=self.directory / "build.log",
+                seconds=BUILD_TIMEOUT,
             )
         return name
 
 
-def _is_taken(address: tuple[str, int]) -> bool:
+def _is_port_in_use(address: tuple[str, int]) -> bool:
     with socket.socket() as probe:
         probe.settimeout(1)
         return probe.connect_ex(address) == 0
@@ -181,30 +183,30 @@ def _is_taken(address: tuple[str, int]) -> bool:
 
 def _platform_flag() -> str:
     """Many Macs are set to emulate amd64, in which systemd hangs or crashes."""
-    return f"--platform=linux/{archives.own_architecture()}"
+    return f"--platform=linux/{archives.local_architecture()}"
 
 
 class Podman(ContainerEngine):
     name = "podman"
-    how_to_start = (
+    start_hint = (
         "on a Mac: `podman machine init`; `podman machine start`; on Linux, install"
         " the package uidmap if it is missing"
     )
     network_flags = ("--disable-dns",)  # its DNS server is a package of its own
     container_flags = ("--systemd=always",)
 
-    def _system(self, info: Any) -> tuple[str, str]:
+    def _parse_info(self, info: Any) -> tuple[str, str]:
         return info["host"]["cgroupVersion"].removeprefix("v"), info["host"]["arch"]
 
 
 class Docker(ContainerEngine):
     name = "docker"
-    how_to_start = (
+    start_hint = (
         "start Docker; on Linux, your account must also be in the group docker. Or"
         " install Podman, which needs neither"
     )
 
-    def _system(self, info: Any) -> tuple[str, str]:
+    def _parse_info(self, info: Any) -> tuple[str, str]:
         return info.get("CgroupVersion", "1"), info["Architecture"]
 
 
@@ -251,8 +253,10 @@ class ContainerHost(LabHost):
     def console_hint(self) -> str:
         return f"{self.engine.name} logs {self.container}"
 
-    def admit(self, public_key: str) -> None:
-        self.engine.run("exec", self.container, "sh", "-c", _ADMIT, "sh", public_key)
+    def authorize_key(self, public_key: str) -> None:
+        self.engine.run(
+            "exec", self.container, "sh", "-c", _AUTHORIZE_KEY_SCRIPT, "sh", public_key
+        )
 
     def start(self) -> None:
         self.set_cable(plugged=True)
@@ -266,9 +270,9 @@ class ContainerHost(LabHost):
         If Podman 4.3 finds that out itself, it keeps the host's address taken, even
         after the container is deleted.
         """
-        until = time.monotonic() + PORT_SECONDS
-        while _is_taken(self.sshd):
-            if time.monotonic() > until:
+        deadline = time.monotonic() + PORT_RELEASE_TIMEOUT
+        while _is_port_in_use(self.sshd):
+            if time.monotonic() > deadline:
                 address, port = self.sshd
                 raise Refused(
                     f"another program listens at {address}:{port}, which its SSH needs",
@@ -278,11 +282,11 @@ class ContainerHost(LabHost):
                 )
             time.sleep(0.2)
 
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         # first: the port of a host that has ended may be another program's
         if self._inspect("State.Status") != "running":
-            raise self._did_not_start(self.engine.run("logs", self.container))
-        return self._sshd_answers()
+            raise self._start_error(self.engine.run("logs", self.container))
+        return self._sshd_responds()
 
     def power_off(self) -> None:
         if self._inspect("State.Running"):
@@ -291,8 +295,8 @@ class ContainerHost(LabHost):
 
     def set_cable(self, *, plugged: bool) -> None:
         if plugged != self._is_connected():
-            words = ["connect", f"--ip={self.address}"] if plugged else ["disconnect"]
-            self.engine.run("network", *words, NAME, self.container)
+            args = ["connect", f"--ip={self.address}"] if plugged else ["disconnect"]
+            self.engine.run("network", *args, NAME, self.container)
 
     def remove(self) -> None:
         # Podman would wait for a shutdown. A host that cannot boot may end by itself.
@@ -306,5 +310,5 @@ class ContainerHost(LabHost):
     def _inspect(self, field: str) -> Any:
         """What the engine knows of the container now, such as ``State.Status``."""
         template = "--format={{json ." + field + "}}"
-        said = self.engine.run("container", "inspect", template, self.container)
-        return json.loads(said)
+        output = self.engine.run("container", "inspect", template, self.container)
+        return json.loads(output)

@@ -14,7 +14,7 @@ from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 
 # The programs that the lab needs, and their packages
-NEEDED = {
+REQUIRED_PACKAGES = {
     "mmdebstrap": "mmdebstrap",
     "systemd-nspawn": "systemd-container",
     "ip": "iproute2",
@@ -24,7 +24,7 @@ NEEDED = {
 RELEASES = ("bullseye", "bookworm", "trixie", "forky")
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 # Ubuntu has no Debian release and no mirror of Debian, so its hosts get these.
-USUAL_RELEASE = "bookworm"
+FALLBACK_RELEASE = "bookworm"
 PUBLIC_MIRROR = "http://deb.debian.org/debian/"
 # Settings without which apt may not reach a mirror, such as a proxy. The image needs
 # them as well.
@@ -45,12 +45,12 @@ def require_root_on_debian() -> None:
 
 def default_release() -> str:
     """The Debian release that a host gets if nobody names another one: that of this
-    machine, such as ``trixie``, and on Ubuntu ``USUAL_RELEASE``.
+    machine, such as ``trixie``, and on Ubuntu ``FALLBACK_RELEASE``.
 
     ``Refused`` on other systems.
     """
     if _is_ubuntu():
-        return USUAL_RELEASE
+        return FALLBACK_RELEASE
     system = _os_release()
     if system.get("ID") == "debian" and system.get("VERSION_CODENAME"):
         return system["VERSION_CODENAME"]
@@ -77,7 +77,7 @@ def _os_release() -> dict[str, str]:
 
 
 def install_missing(
-    say: Callable[[str], None], programs: Mapping[str, str] = NEEDED
+    report: Callable[[str], None], programs: Mapping[str, str] = REQUIRED_PACKAGES
 ) -> None:
     """Install the packages of those ``programs`` that are missing, and Debian's keys,
     which Ubuntu does not have from the start."""
@@ -90,12 +90,12 @@ def install_missing(
     if not Path(KEYRING).exists():
         missing.append("debian-archive-keyring")
     if missing:
-        install(missing, say)
+        install(missing, report)
 
 
-def install(packages: Iterable[str], say: Callable[[str], None]) -> None:
+def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
     """Install these packages, without the ones that they recommend."""
-    say(f"installing {', '.join(packages)}")
+    report(f"installing {', '.join(packages)}")
     install = ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
     try:
         run(install, seconds=300)
@@ -107,14 +107,14 @@ def install(packages: Iterable[str], say: Callable[[str], None]) -> None:
 def sources(suites: Iterable[str]) -> str:
     """A list for apt with these suites of Debian: from the mirror that this machine
     uses, and on Ubuntu from Debian's own."""
-    address, keys = (PUBLIC_MIRROR, [KEYRING]) if _is_ubuntu() else _own_source()
+    address, keys = (PUBLIC_MIRROR, [KEYRING]) if _is_ubuntu() else _local_source()
     # Without this option, apt takes the keys that the machine trusts for all sources.
     signed_by = f"signed-by={','.join(keys)} " if keys else ""
     options = f"[{signed_by}target=Packages]"
     return "".join(f"deb {options} {address} {suite} main\n" for suite in suites)
 
 
-def _own_source() -> tuple[str, list[str]]:
+def _local_source() -> tuple[str, list[str]]:
     """The address of this machine's mirror of Debian, and the files with its keys if
     the machine names any."""
     mirror = _mirror()

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Literal
 
 from etcdops.errors import OpsError
-from etcdops.remote.ssh.command_result import last_words
+from etcdops.remote.ssh.command_result import last_lines
 
-Say = Callable[[str], None]
+ProgressReporter = Callable[[str], None]
 Power = Literal["on", "off", "cut"]  # cut: it runs without a network
 
 
@@ -71,18 +71,18 @@ class LabHost(ABC):
         """Tells the user where to read the output of its console."""
 
     @abstractmethod
-    def admit(self, public_key: str) -> None:
+    def authorize_key(self, public_key: str) -> None:
         """Let the owner of this key log in to every account. The host must be on."""
 
     @abstractmethod
     def start(self) -> None:
         """Power it on and connect it to the network, where that is needed.
 
-        ``ready`` says when it has booted.
+        ``is_ready`` says when it has booted.
         """
 
     @abstractmethod
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether sshd answers. ``OpsError`` if the container has ended."""
 
     @abstractmethod
@@ -97,18 +97,18 @@ class LabHost(ABC):
     def remove(self) -> None:
         """Power it off, and delete it with all its data."""
 
-    def _sshd_answers(self) -> bool:
+    def _sshd_responds(self) -> bool:
         with (
             contextlib.suppress(OSError),
-            socket.create_connection(self.sshd, timeout=0.2) as link,
+            socket.create_connection(self.sshd, timeout=0.2) as connection,
         ):
-            link.settimeout(1)
-            return link.recv(4) == b"SSH-"
+            connection.settimeout(1)
+            return connection.recv(4) == b"SSH-"
         return False
 
-    def _did_not_start(self, console: str) -> OpsError:
+    def _start_error(self, console: str) -> OpsError:
         return OpsError(
-            f"did not start: {last_words(console, 1) or 'its console is empty'}",
+            f"did not start: {last_lines(console, 1) or 'its console is empty'}",
             host=self.name,
             hint=self.console_hint,
         )
@@ -118,15 +118,15 @@ class Engine(ABC):
     """A program that runs hosts, with their network."""
 
     name: str  # as ``--engine`` takes it
-    folder: Path  # for the lock and the other files of its lab
+    directory: Path  # for the lock and the other files of its lab
 
     @property
     def owner_file(self) -> Path:
         """While there is a lab, this file names the project that has made it."""
-        return self.folder / "project"
+        return self.directory / "project"
 
     @abstractmethod
-    def is_present(self) -> bool:
+    def is_available(self) -> bool:
         """Whether this user has it on this machine. It may still be unusable."""
 
     @abstractmethod
@@ -142,11 +142,13 @@ class Engine(ABC):
         """The hosts that exist, in the order of their numbers."""
 
     @abstractmethod
-    def prepare(self, say: Say) -> None:
+    def prepare(self, report: ProgressReporter) -> None:
         """Make what all hosts need, such as the network, if it is missing."""
 
     @abstractmethod
-    def create(self, number: int, release: str, kind: str, say: Say) -> None:
+    def create(
+        self, number: int, release: str, kind: str, report: ProgressReporter
+    ) -> None:
         """Make a host that is off, and first its image if that is missing."""
 
     @abstractmethod

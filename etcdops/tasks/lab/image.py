@@ -15,12 +15,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from etcdops.tasks.lab import debian
-from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.host_kind import ENTERPRISE
 from etcdops.tasks.lab.process import run
 
 IMAGES = CACHE / "images"
-BUILD_SECONDS = 600
+BUILD_TIMEOUT = 600
 ACCOUNTS = {
     "root": "root",
     "ops": "home/ops",
@@ -53,7 +53,7 @@ force-unsafe-io
 # mmdebstrap mounts /sys and more in the image. A namespace of its own hides that from
 # this run, which may delete the folder. And if this run is killed, mmdebstrap and dpkg
 # end as well.
-_CONTAINED = (
+_ISOLATION_PREFIX = (
     "setpriv",
     "--pdeathsig",
     "KILL",
@@ -139,7 +139,7 @@ chmod 755 usr/bin/dnf
 """
 
 
-def ensure(say: Callable[[str], None], codename: str, kind: str = "plain") -> Path:
+def ensure(report: Callable[[str], None], codename: str, kind: str = "plain") -> Path:
     """The folder of the base image of this Debian release, for this kind of host.
 
     If there is none, it is built.
@@ -157,13 +157,13 @@ def ensure(say: Callable[[str], None], codename: str, kind: str = "plain") -> Pa
     base = IMAGES / f"{codename}-{digest[:12]}"
 
     def build(work: Path) -> Path:
-        say(f"building the base image ({codename}; once)")
+        report(f"building the base image ({codename}; once)")
         root = bootstrap(codename, packages, customize, work)
         # dpkg does not sync here, and after a crash the folder must not lack files
         os.sync()
         return root
 
-    return make_once(base, BUILD_SECONDS, "the base image", build)
+    return create_once(base, BUILD_TIMEOUT, "the base image", build)
 
 
 def bootstrap(codename: str, packages: str, customize: str, work: Path) -> Path:
@@ -183,7 +183,7 @@ def bootstrap(codename: str, packages: str, customize: str, work: Path) -> Path:
         (work / name).write_text(text)
     merge = [f"--hook-directory={_MERGED_USR}"] if _MERGED_USR.is_dir() else []
     argv: list[str | Path] = [
-        *_CONTAINED,
+        *_ISOLATION_PREFIX,
         "mmdebstrap",
         "--mode=root",
         "--variant=essential",
@@ -197,6 +197,6 @@ def bootstrap(codename: str, packages: str, customize: str, work: Path) -> Path:
         work / "root",
         work / "lab.list",
     ]
-    run(argv, log=work.parent / "build.log", seconds=BUILD_SECONDS)
+    run(argv, log=work.parent / "build.log", seconds=BUILD_TIMEOUT)
     (work / "root").chmod(0o755)
     return work / "root"

@@ -17,14 +17,14 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.tasks.lab import debian, network
-from etcdops.tasks.lab.cache import locked_folder
-from etcdops.tasks.lab.engine import Engine, LabHost, Say
+from etcdops.tasks.lab.cache import locked_dir
+from etcdops.tasks.lab.engine import Engine, LabHost, ProgressReporter
 from etcdops.tasks.lab.host_kind import KINDS
 from etcdops.tasks.lab.machine import new_ssh_key
 
-BOOT_SECONDS = 60
+BOOT_TIMEOUT = 60
 # the first `up` of another run installs packages and builds the image
-LOCK_SECONDS = 300
+LOCK_TIMEOUT = 300
 
 _CONFIG = """\
 # The container lab of this machine, written for each new lab.
@@ -48,15 +48,17 @@ backup:
 
 
 class Lab:
-    """The hosts that ``engine`` runs. ``folder`` is ``lab/`` of the project that uses
+    """The hosts that ``engine`` runs. ``directory`` is ``lab/`` of the project that uses
     them."""
 
-    def __init__(self, folder: Path, say: Say, engine: Engine) -> None:
+    def __init__(
+        self, directory: Path, report: ProgressReporter, engine: Engine
+    ) -> None:
         self.engine = engine
-        self._folder = folder
-        self._key = folder / "id_ed25519"  # every account of every host accepts it
-        self._known_hosts = folder / "known_hosts"
-        self._say = say
+        self._folder = directory
+        self._key = directory / "id_ed25519"  # every account of every host accepts it
+        self._known_hosts = directory / "known_hosts"
+        self._report = report
 
     def up(
         self, hosts: int = 3, releases: Sequence[str] = (), kinds: Sequence[str] = KINDS
@@ -67,18 +69,16 @@ class Lab:
         Hosts that exist stay as they are. New hosts get these Debian ``releases`` in
         turn (by default that of the engine) and these ``kinds`` in turn.
         """
-        if not 1 <= hosts <= network.MOST_HOSTS:
-            raise UsageError(
-                f"the lab has 1 to {network.MOST_HOSTS} hosts, not {hosts}"
-            )
+        if not 1 <= hosts <= network.MAX_HOSTS:
+            raise UsageError(f"the lab has 1 to {network.MAX_HOSTS} hosts, not {hosts}")
         releases = releases or (self.engine.default_release(),)
         if unknown := set(releases).difference(debian.RELEASES):
             raise UsageError(
                 f"the lab has no Debian '{', '.join(unknown)}' for its hosts",
                 hint=f"there are: {', '.join(debian.RELEASES)}",
             )
-        with self._changing():
-            self.engine.prepare(self._say)
+        with self._lock():
+            self.engine.prepare(self._report)
             existing = {host.number for host in self.status()}
             if not existing:
                 self.engine.owner_file.write_text(f"{self._folder.absolute()}\n")
@@ -86,7 +86,7 @@ class Lab:
                 if index + 1 not in existing:
                     release = releases[index % len(releases)]
                     kind = kinds[index % len(kinds)]
-                    self.engine.create(index + 1, release, kind, self._say)
+                    self.engine.create(index + 1, release, kind, self._report)
             all_hosts = self.status()
             self._start(all_hosts)
             self._exchange_keys(all_hosts)
@@ -97,9 +97,9 @@ class Lab:
 
         The image stays for the next time.
         """
-        with self._changing():
+        with self._lock():
             for host in self.status():
-                self._say(f"{host.name}: deleting")
+                self._report(f"{host.name}: deleting")
                 host.remove()
             self.engine.clean_up()
             self.engine.owner_file.unlink(missing_ok=True)
@@ -128,7 +128,7 @@ class Lab:
 
     def off(self, name: str) -> None:
         """Cut the power of a host, as a broken power supply does."""
-        with self._changing():
+        with self._lock():
             self._host(name).power_off()
 
     def on(self, name: str) -> None:
@@ -136,26 +136,26 @@ class Lab:
 
         Its disk is as it was.
         """
-        with self._changing():
+        with self._lock():
             host = self._host(name)
-            self.engine.prepare(self._say)
+            self.engine.prepare(self._report)
             self._start([host])
 
     def cut(self, name: str) -> None:
         """Disconnect a host from the network. It goes on running."""
-        with self._changing():
+        with self._lock():
             self._running_host(name).set_cable(plugged=False)
 
     def heal(self, name: str) -> None:
         """Connect a host to the network again."""
-        with self._changing():
+        with self._lock():
             self._running_host(name).set_cable(plugged=True)
 
     def _exchange_keys(self, hosts: Sequence[LabHost]) -> None:
         """Let the hosts accept the project's key, and let the project know theirs."""
         public_key = self._public_key()
         for host in hosts:
-            host.admit(public_key)
+            host.authorize_key(public_key)
         # no other hosts' keys: a host that was made again has a new one
         known = "".join(f"{host.known_host}\n" for host in hosts)
         atomic_file.write([NewFile(self._known_hosts, known.encode(), 0o644)])
@@ -179,17 +179,17 @@ class Lab:
         answers on each."""
         for host in hosts:
             host.start()
-        until = time.monotonic() + BOOT_SECONDS
+        deadline = time.monotonic() + BOOT_TIMEOUT
         for host in hosts:
-            while not host.ready():
-                if time.monotonic() > until:
+            while not host.is_ready():
+                if time.monotonic() > deadline:
                     raise OpsError(
-                        f"sshd did not answer within {BOOT_SECONDS} s of the start",
+                        f"sshd did not answer within {BOOT_TIMEOUT} s of the start",
                         host=host.name,
                         hint=host.console_hint,
                     )
                 time.sleep(0.02)
-            self._say(f"{host.name}: on, at {host.address}")
+            self._report(f"{host.name}: on, at {host.address}")
 
     def _host(self, name: str) -> LabHost:
         hosts = {host.name: host for host in self.status()}
@@ -208,10 +208,10 @@ class Lab:
             )
         return host
 
-    def _changing(self) -> contextlib.AbstractContextManager[None]:
+    def _lock(self) -> contextlib.AbstractContextManager[None]:
         """Let only one run at a time change the lab."""
         holder = "another run has been changing the lab"
-        return locked_folder(self.engine.folder, LOCK_SECONDS, holder)
+        return locked_dir(self.engine.directory, LOCK_TIMEOUT, holder)
 
 
 def config_text(hosts: Iterable[LabHost], version: str, archive: Path) -> str:
@@ -219,8 +219,8 @@ def config_text(hosts: Iterable[LabHost], version: str, archive: Path) -> str:
     its etcd from this ``archive``."""
     members = "\n".join(map(_member_line, hosts))
     # With {version}, an upgrade finds the other archives that are there.
-    where = str(archive.absolute()).replace(version, "{version}")
-    return _CONFIG.format(version=version, members=members, archive=where)
+    archive_pattern = str(archive.absolute()).replace(version, "{version}")
+    return _CONFIG.format(version=version, members=members, archive=archive_pattern)
 
 
 def _member_line(host: LabHost) -> str:

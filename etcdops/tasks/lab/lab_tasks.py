@@ -15,9 +15,9 @@ from etcdops.config.load import load_config
 from etcdops.errors import Refused
 from etcdops.program_name import remember_config
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup.backup import backup
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy import deploy
@@ -59,7 +59,7 @@ def up(
     """
     lab = open_lab(run, engine)
     hosts = _up(run, lab, count, re.findall(r"[^\s,]+", releases), plain=plain)
-    run.ui.result(f"to log in to {hosts[0].name}: `{_sudo()}{lab.login}`")
+    run.ui.result(f"to log in to {hosts[0].name}: `{_sudo_prefix()}{lab.login}`")
     run.ui.result(f"to use these hosts: `{_command('deploy')}`")
     listed = load_config(CONFIG).names
     for host in hosts:
@@ -77,7 +77,7 @@ def _member_options(host: LabHost) -> str:
     return options
 
 
-def _sudo() -> str:
+def _sudo_prefix() -> str:
     """What a command needs before it if the files in lab/ belong to root. sudo passes
     no ETCDOPS_CONFIG on."""
     return "sudo " if "SUDO_USER" in os.environ and os.geteuid() == 0 else ""
@@ -85,20 +85,20 @@ def _sudo() -> str:
 
 def _command(task: str) -> str:
     """What runs ``task`` on the cluster of the lab."""
-    return f"{_sudo()}inv -f {shlex.quote(str(CONFIG))} {task}"
+    return f"{_sudo_prefix()}inv -f {shlex.quote(str(CONFIG))} {task}"
 
 
 def _up(
     run: Run, lab: Lab, count: int, releases: Sequence[str] = (), *, plain: bool = False
 ) -> Sequence[LabHost]:
     run.ui.step(f"Start the lab with {lab.engine.name}")
-    fresh = not lab.status()
+    is_new_lab = not lab.status()
     hosts = lab.up(count, releases, ["plain"] if plain else KINDS)
-    if fresh or not CONFIG.exists():
+    if is_new_lab or not CONFIG.exists():
         _write_config(run, hosts[:count])
     # status would end with the errors of an earlier lab, and the demonstration with it
-    if fresh:
-        LastRun.path(load_config(CONFIG)).unlink(missing_ok=True)
+    if is_new_lab:
+        UpkeepRecord.path(load_config(CONFIG)).unlink(missing_ok=True)
     for host in hosts:
         run.ui.result("  ".join(_row(host).values()))
     return hosts
@@ -163,11 +163,11 @@ def demo(run: Run, engine: str = "") -> None:
     _up(run, lab, 3)
     remember_config(str(CONFIG))  # for the commands that the tasks print
     cluster = Run(CONFIG, run.ui, command=run.command, task="deploy")
-    with cluster.changing("lab.demo"):
+    with cluster.locked_operation("lab.demo"):
         if deploy.deploy(cluster):
             # It replaces the cluster of an earlier lab, which may have left backups.
             with open_repository(cluster) as repository:
-                begin_timeline(repository, "lab.demo")
+                start_timeline(repository, "lab.demo")
         cluster.ui.step("Write a key, and read it")
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
@@ -177,7 +177,7 @@ def demo(run: Run, engine: str = "") -> None:
         health.status(cluster)
     run.ui.result(
         f"to try the cluster: `{_command('status')}`; to delete it:"
-        f" `{_sudo()}inv lab.down`"
+        f" `{_sudo_prefix()}inv lab.down`"
     )
 
 
@@ -192,13 +192,13 @@ def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
 def _replace_config(run: Run, content: bytes) -> None:
     """Write config.yaml. One that somebody has changed is kept beside it."""
     original = CONFIG.with_name(".config.yaml.original")
-    ours = {content, original.read_bytes()} if original.exists() else {content}
-    if CONFIG.exists() and CONFIG.read_bytes() not in ours:
-        kept = CONFIG.with_name(
+    generated = {content, original.read_bytes()} if original.exists() else {content}
+    if CONFIG.exists() and CONFIG.read_bytes() not in generated:
+        saved_path = CONFIG.with_name(
             f"config.yaml.before-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
         )
-        atomic_file.move(CONFIG, kept)
+        atomic_file.move(CONFIG, saved_path)
         run.ui.warn(
-            f"the new hosts get a new {CONFIG}; the changed one is kept as {kept.name}"
+            f"the new hosts get a new {CONFIG}; the changed one is kept as {saved_path.name}"
         )
     atomic_file.write([NewFile(path, content, 0o644) for path in (CONFIG, original)])

@@ -51,12 +51,12 @@ class Machine(LabHost):
     hosts: Path
 
     @property
-    def folder(self) -> Path:
+    def directory(self) -> Path:
         return self.hosts / self.name
 
     @property
     def known_host(self) -> str:
-        key = (self.folder / f"upper/{HOST_KEY}.pub").read_text()
+        key = (self.directory / f"upper/{HOST_KEY}.pub").read_text()
         addresses = f"{self.address},{network.address6(self.number)}"
         return " ".join([addresses, *key.split()[:2]])
 
@@ -70,7 +70,7 @@ class Machine(LabHost):
 
     @property
     def power(self) -> Power:
-        if not self._group.populated():
+        if not self._group.is_populated():
             return "off"
         return "on" if network.cables().get(self.name, True) else "cut"
 
@@ -80,27 +80,27 @@ class Machine(LabHost):
 
     @property
     def kind(self) -> str:
-        file = self.folder / "kind"
+        file = self.directory / "kind"
         # a host of an earlier release
         return file.read_text() if file.exists() else "plain"
 
     @property
     def console_hint(self) -> str:
-        return f"see {self.folder}/console.log"
+        return f"see {self.directory}/console.log"
 
     def create(self, base: Path, kind: str) -> None:
         """Make the host from the image ``base``, with its own names, addresses and
         keys."""
         new = self.hosts / f".{self.name}"
         overlay.remove(new)
-        _make_folder(new / "upper")
+        _make_dir(new / "upper")
         overlay.mount(base, new)
         root = new / "root"
         second_address = f"{network.IPV4}.{self.number}"
         files = {**self._identity(), **host_kind.files(kind, base, second_address)}
         for name, content in files.items():
             path = root / name
-            _make_folder(path.parent)
+            _make_dir(path.parent)
             # a link in the image may lead to a file of this machine
             path.unlink(missing_ok=True)
             if isinstance(content, Path):
@@ -110,7 +110,7 @@ class Machine(LabHost):
                 path.chmod(0o600 if name == HOST_KEY else 0o644)
         (new / "base").write_text(str(base))
         (new / "kind").write_text(kind)
-        new.rename(self.folder)
+        new.rename(self.directory)
 
     def _identity(self) -> dict[str, str]:
         network_file = (
@@ -135,10 +135,10 @@ class Machine(LabHost):
             "etc/systemd/network/10-lab.network": network_file,
         }
 
-    def admit(self, public_key: str) -> None:
+    def authorize_key(self, public_key: str) -> None:
         self._mount()
         for home in image.ACCOUNTS.values():
-            keys = self.folder / "root" / home / ".ssh/authorized_keys"
+            keys = self.directory / "root" / home / ".ssh/authorized_keys"
             if public_key not in keys.read_text().splitlines():
                 with keys.open("a") as file:
                     file.write(f"{public_key}\n")
@@ -146,12 +146,20 @@ class Machine(LabHost):
     def start(self) -> None:
         if self.power == "cut":
             self.set_cable(plugged=True)
-        if self._group.populated():
+        if self._group.is_populated():
             return
         self._mount()
         self._group.create()
         subprocess.run(
-            ["sh", "-c", _RUN, "sh", self.folder, self._group.folder, network.BRIDGE],
+            [
+                "sh",
+                "-c",
+                _RUN,
+                "sh",
+                self.directory,
+                self._group.directory,
+                network.BRIDGE,
+            ],
             env={**ENVIRONMENT, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
             # the host must go on when this run or its terminal ends
             start_new_session=True,
@@ -159,14 +167,14 @@ class Machine(LabHost):
             check=True,
         )
 
-    def ready(self) -> bool:
-        if not self._group.populated():
-            console = self.folder / "console.log"
-            raise self._did_not_start(console.read_text(errors="replace"))
+    def is_ready(self) -> bool:
+        if not self._group.is_populated():
+            console = self.directory / "console.log"
+            raise self._start_error(console.read_text(errors="replace"))
         with contextlib.suppress(OSError):
-            routes = Path(f"/proc/{self._group.init()}/net/route").read_text()
+            routes = Path(f"/proc/{self._group.init_pid()}/net/route").read_text()
             # to connect before the host has its address would take a second (ARP)
-            return "host0" in routes and self._sshd_answers()
+            return "host0" in routes and self._sshd_responds()
         return False
 
     def power_off(self) -> None:
@@ -178,7 +186,7 @@ class Machine(LabHost):
 
     def remove(self) -> None:
         self.power_off()
-        overlay.remove(self.folder)
+        overlay.remove(self.directory)
 
     def _mount(self) -> None:
         if not self._base.is_dir():
@@ -190,11 +198,11 @@ class Machine(LabHost):
                     " `inv lab.up`"
                 ),
             )
-        overlay.mount(self._base, self.folder)
+        overlay.mount(self._base, self.directory)
 
     @property
     def _base(self) -> Path:
-        return Path((self.folder / "base").read_text())
+        return Path((self.directory / "base").read_text())
 
     @property
     def _group(self) -> ControlGroup:
@@ -212,10 +220,10 @@ def new_ssh_key(comment: str) -> tuple[str, str]:
     return private.decode(), f"{public.decode()} {comment}\n"
 
 
-def _make_folder(folder: Path) -> None:
+def _make_dir(directory: Path) -> None:
     """Make a folder, and those above it, that every user can read, whatever our umask
     is."""
-    if not folder.exists():
-        _make_folder(folder.parent)
-        folder.mkdir()
-        folder.chmod(0o755)
+    if not directory.exists():
+        _make_dir(directory.parent)
+        directory.mkdir()
+        directory.chmod(0o755)

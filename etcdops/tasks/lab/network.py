@@ -21,9 +21,9 @@ BRIDGE = "etcdops0"
 IPV4 = "198.18.40"
 IPV6 = "fd00:e7cd:40:"
 NETWORKS = (f"{IPV4}.0/24", f"{IPV6}:/64")
-MOST_HOSTS = 99  # addresses end in .101 to .199
+MAX_HOSTS = 99  # addresses end in .101 to .199
 # a higher metric than that of the bridge's route, which is used while the bridge is up
-_FAR = "4096"
+_FALLBACK_METRIC = "4096"
 
 
 def address(number: int) -> str:
@@ -59,9 +59,9 @@ def up() -> None:
     """
     interfaces = _interfaces()
     for name, interface in interfaces.items():
-        if name != BRIDGE and (theirs := taken(interface)):
+        if name != BRIDGE and (overlap := overlapping_network(interface)):
             raise Refused(
-                f"the interface {name} of this machine uses {theirs}, which includes"
+                f"the interface {name} of this machine uses {overlap}, which includes"
                 " addresses of the lab",
                 hint=(
                     "give it another network, or take it down; ip address show dev"
@@ -72,14 +72,14 @@ def up() -> None:
     # This comes first, and is never removed: packets for a host that is down must not
     # leave by the default route.
     for network in NETWORKS if has_ipv6() else NETWORKS[:1]:
-        _ip(f"route replace unreachable {network} metric {_FAR}")
+        _ip(f"route replace unreachable {network} metric {_FALLBACK_METRIC}")
     if BRIDGE not in interfaces:
         _ip(f"link add {BRIDGE} type bridge")
     _ip(f"address replace {IPV4}.1/24 dev {BRIDGE}")
     if has_ipv6():
         _ip(f"address replace {IPV6}:1/64 dev {BRIDGE} nodad")
     _ip(f"link set {BRIDGE} up")
-    for rule in _firewall():
+    for rule in _firewall_commands():
         try:
             run([*rule, "-C", *_FORWARD])
         except OpsError:
@@ -93,7 +93,7 @@ def down() -> None:
     """
     if cables():
         return
-    for rule in _firewall():
+    for rule in _firewall_commands():
         with contextlib.suppress(OpsError):  # there is none
             run([*rule, "-D", *_FORWARD])
     if BRIDGE in _interfaces():
@@ -125,14 +125,14 @@ def _interfaces() -> dict[str, dict[str, Any]]:
     return {interface["ifname"]: interface for interface in interfaces}
 
 
-def taken(interface: dict[str, Any]) -> str:
+def overlapping_network(interface: dict[str, Any]) -> str:
     """The network of an interface that overlaps with those of the lab, '' if there is
     none."""
-    ours = [*map(ipaddress.ip_network, NETWORKS)]
+    lab_networks = [*map(ipaddress.ip_network, NETWORKS)]
     for entry in interface["addr_info"]:
         address = f"{entry['local']}/{entry['prefixlen']}"
         network = ipaddress.ip_interface(address).network
-        if any(map(network.overlaps, ours)):
+        if any(map(network.overlaps, lab_networks)):
             return str(network)
     return ""
 
@@ -142,7 +142,7 @@ def taken(interface: dict[str, Any]) -> str:
 _FORWARD = ("FORWARD", "-i", BRIDGE, "-o", BRIDGE, "-j", "ACCEPT")
 
 
-def _firewall() -> list[list[str]]:
+def _firewall_commands() -> list[list[str]]:
     return [
         [program, "-w"]
         for program in ("iptables", "ip6tables")

@@ -9,7 +9,7 @@ from pathlib import Path
 from etcdops.errors import Refused
 from etcdops.tasks.lab import debian, image, network, overlay
 from etcdops.tasks.lab.cgroup import ControlGroup
-from etcdops.tasks.lab.engine import Engine, Say
+from etcdops.tasks.lab.engine import Engine, ProgressReporter
 from etcdops.tasks.lab.machine import Machine
 
 HOSTS = Path("/var/lib/etcdops-lab")
@@ -20,14 +20,14 @@ INOTIFY_INSTANCES = 2048
 
 
 class Nspawn(Engine):
-    """``folder`` has the hosts. Their control group has the same name."""
+    """``directory`` has the hosts. Their control group has the same name."""
 
     name = "nspawn"
 
-    def __init__(self, folder: Path = HOSTS) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path = HOSTS) -> None:
+        self.directory = directory
 
-    def is_present(self) -> bool:
+    def is_available(self) -> bool:
         try:
             self.require_usable()
         except Refused:
@@ -42,26 +42,30 @@ class Nspawn(Engine):
 
     def hosts(self) -> list[Machine]:
         return [
-            Machine(int(folder.name.removeprefix("etcd")), self.folder)
-            for folder in sorted(self.folder.glob("etcd[0-9][0-9]"))
+            Machine(int(directory.name.removeprefix("etcd")), self.directory)
+            for directory in sorted(self.directory.glob("etcd[0-9][0-9]"))
         ]
 
-    def prepare(self, say: Say) -> None:
-        debian.install_missing(say)
-        allow_inotify()
+    def prepare(self, report: ProgressReporter) -> None:
+        debian.install_missing(report)
+        raise_inotify_limit()
         network.up()
 
-    def create(self, number: int, release: str, kind: str, say: Say) -> None:
-        Machine(number, self.folder).create(image.ensure(say, release, kind), kind)
+    def create(
+        self, number: int, release: str, kind: str, report: ProgressReporter
+    ) -> None:
+        Machine(number, self.directory).create(
+            image.ensure(report, release, kind), kind
+        )
 
     def clean_up(self) -> None:
-        for unfinished in self.folder.glob(".etcd*"):
+        for unfinished in self.directory.glob(".etcd*"):
             overlay.remove(unfinished)
         network.down()
-        ControlGroup(self.folder.name).remove()
+        ControlGroup(self.directory.name).remove()
 
 
-def allow_inotify(limit: Path = INOTIFY_LIMIT) -> None:
+def raise_inotify_limit(limit: Path = INOTIFY_LIMIT) -> None:
     """Raise the kernel's limit of inotify instances, whose default is only enough for a
     dozen hosts.
 

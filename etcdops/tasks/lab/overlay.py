@@ -11,29 +11,29 @@ from etcdops.atomic_file import file_errors
 from etcdops.errors import OpsError
 from etcdops.tasks.lab.process import run
 
-SECONDS = 5  # to wait for a program that still uses a mount
+UNMOUNT_TIMEOUT = 5  # to wait for a program that still uses a mount
 
 
-def mounts_below(folder: Path) -> list[Path]:
-    """All mount points in ``folder``, and itself if it is one, the innermost first."""
+def mounts_below(directory: Path) -> list[Path]:
+    """All mount points in ``directory``, and itself if it is one, the innermost first."""
     table = Path("/proc/self/mountinfo")
     # macOS has no such table, and the lab mounts nothing there
     mounts = table.read_text().splitlines() if table.exists() else []
     points = [Path(mount.split()[4]) for mount in reversed(mounts)]
-    return [point for point in points if point.is_relative_to(folder.resolve())]
+    return [point for point in points if point.is_relative_to(directory.resolve())]
 
 
-def mount(base: Path, folder: Path) -> None:
+def mount(base: Path, directory: Path) -> None:
     """Mount ``folder/root``.
 
     It has the files of ``base``, and changes are stored in ``folder/upper``.
     """
-    root = folder / "root"
+    root = directory / "root"
     if mounts_below(root):
         return
     for part in ("upper", "work", "root"):
-        (folder / part).mkdir(exist_ok=True)
-    layers = f"lowerdir={base},upperdir={folder}/upper,workdir={folder}/work"
+        (directory / part).mkdir(exist_ok=True)
+    layers = f"lowerdir={base},upperdir={directory}/upper,workdir={directory}/work"
     try:
         run(["mount", "-t", "overlay", "-o", layers, "overlay", root])
     except OpsError as error:
@@ -46,19 +46,19 @@ def mount(base: Path, folder: Path) -> None:
         ) from None
 
 
-def remove(folder: Path) -> None:
-    """Unmount everything in ``folder``, then delete it.
+def remove(directory: Path) -> None:
+    """Unmount everything in ``directory``, then delete it.
 
     A container that has just ended may use it for a moment.
     """
-    if not folder.exists():
+    if not directory.exists():
         return
-    until = time.monotonic() + SECONDS
-    while points := mounts_below(folder):
+    deadline = time.monotonic() + UNMOUNT_TIMEOUT
+    while points := mounts_below(directory):
         try:
             run(["umount", points[0]])
         except OpsError:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise OpsError(
                     f"{points[0]} is still in use",
                     hint=(
@@ -67,5 +67,5 @@ def remove(folder: Path) -> None:
                     ),
                 ) from None
             time.sleep(0.05)
-    with file_errors(folder, "removed"):
-        shutil.rmtree(folder)
+    with file_errors(directory, "removed"):
+        shutil.rmtree(directory)

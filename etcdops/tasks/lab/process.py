@@ -20,9 +20,9 @@ ENVIRONMENT = {
     "DEBIAN_FRONTEND": "noninteractive",
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin",
 }
-GRACE = 10  # seconds in which apt-get can complete its work on dpkg's database
+GRACE_PERIOD = 10  # seconds in which apt-get can complete its work on dpkg's database
 # apt and Docker begin the line with the cause like this, and print others after it
-_CAUSES = ("E: ", "Error response from daemon")
+_ERROR_PREFIXES = ("E: ", "Error response from daemon")
 
 
 def run(
@@ -34,10 +34,10 @@ def run(
     ``log`` is a file for all of its output. If this call is interrupted, the program
     and its children end, too.
     """
-    words = [str(word) for word in argv]
+    args = [str(arg) for arg in argv]
     try:
         process = subprocess.Popen(
-            words,
+            args,
             env=ENVIRONMENT,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -48,37 +48,41 @@ def run(
             start_new_session=True,
         )
     except FileNotFoundError:
-        raise OpsError(f"{words[0]}: no such program on this machine") from None
+        raise OpsError(f"{args[0]}: no such program on this machine") from None
     try:
         out, err = process.communicate(timeout=seconds)
     except subprocess.TimeoutExpired:
-        raise OpsError(f"{_short(words)}: did not finish in {seconds:g} s") from None
+        raise OpsError(
+            f"{_abbreviate(args)}: did not finish in {seconds:g} s"
+        ) from None
     finally:
         if process.returncode is None:
-            _end(process)
+            _terminate(process)
     if log:
         log.write_text(out + err)
     if process.returncode:
         code = f"exit code {process.returncode}"
-        said = (err.strip() or out.strip() or code).splitlines()
-        why = next((line for line in said if line.startswith(_CAUSES)), said[-1])
+        lines = (err.strip() or out.strip() or code).splitlines()
+        reason = next(
+            (line for line in lines if line.startswith(_ERROR_PREFIXES)), lines[-1]
+        )
         raise OpsError(
-            f"{_short(words)}: {why}",
+            f"{_abbreviate(args)}: {reason}",
             hint=f"its whole output is in {log}" if log else "",
         )
     return out
 
 
-def _end(process: subprocess.Popen[str]) -> None:
+def _terminate(process: subprocess.Popen[str]) -> None:
     """End the program and its children: with SIGTERM, and after some seconds with
     SIGKILL."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
+    for signum in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
+            os.killpg(process.pid, signum)
         with contextlib.suppress(subprocess.TimeoutExpired):
-            process.communicate(timeout=GRACE)
+            process.communicate(timeout=GRACE_PERIOD)
 
 
-def _short(words: Sequence[str]) -> str:
-    text = shlex.join(words)
+def _abbreviate(args: Sequence[str]) -> str:
+    text = shlex.join(args)
     return text if len(text) <= 100 else f"{text[:97]}..."

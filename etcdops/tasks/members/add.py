@@ -18,15 +18,18 @@ from etcdops.config.settings import Member
 from etcdops.errors import HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import even_number, without_quorum
+from etcdops.formats.etcd.quorum_and_leader import (
+    even_size_warning,
+    members_without_quorum,
+)
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.members import member_list
 from etcdops.tasks.members.join import Join
-from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.members.member_list import ClusterSurvey
 
 
 def add_member(run: Run, name: str, address: str, ssh: str) -> None:
@@ -37,11 +40,11 @@ def add_member(run: Run, name: str, address: str, ssh: str) -> None:
             f"{name} is the only member in {run.config.path}",
             hint="to start a cluster: `inv deploy`",
         )
-    all_run = run.with_config(edit.config) if edit else run
-    survey = member_list.look(all_run, member.name)
+    full_run = run.with_config(edit.config) if edit else run
+    survey = member_list.survey_cluster(full_run, member.name)
     if error := survey.facts.errors.get(member.name):
         raise HostsFailed([error])
-    new_run, survey = without_later_members(all_run, survey, member.name)
+    new_run, survey = without_pending_members(full_run, survey, member.name)
     join = Join.plan(new_run, member, survey, survey.members, edit)
     _require_healthy(join)
     _add(join)
@@ -63,23 +66,25 @@ def next_name(names: Sequence[str]) -> str:
     return next(name for name in candidates if name not in names)
 
 
-def without_later_members(run: Run, survey: Survey, name: str) -> tuple[Run, Survey]:
+def without_pending_members(
+    run: Run, survey: ClusterSurvey, name: str
+) -> tuple[Run, ClusterSurvey]:
     """Leave out the members in config.yaml, other than ``name``, that the cluster does
     not have yet."""
 
     def is_listed(member: Member) -> bool:
-        known_by = (member.name, member.for_peers.host)
-        return any(member_list.find_any(survey.members, who) for who in known_by)
+        identifiers = (member.name, member.peer_endpoint.host)
+        return any(member_list.find_any(survey.members, who) for who in identifiers)
 
-    later = [
+    pending = [
         member.name
         for member in run.config.members
         if member.name != name and not is_listed(member)
     ]
-    if later:
-        run.ui.line(f"not added now, and not in the cluster yet: {', '.join(later)}")
-    survey = replace(survey, facts=survey.facts.without(later))
-    return run.only([other for other in run.names if other not in later]), survey
+    if pending:
+        run.ui.line(f"not added now, and not in the cluster yet: {', '.join(pending)}")
+    survey = replace(survey, facts=survey.facts.without(pending))
+    return run.only([other for other in run.names if other not in pending]), survey
 
 
 def _add(join: Join) -> None:
@@ -91,12 +96,12 @@ def _add(join: Join) -> None:
             f"nothing to do: {name} is a voter, and {run.config.path.name} has it"
         )
         return
-    if even := even_number(voters):
-        run.ui.warn(f"{even}: an odd number is better")
-    loss = join.look_at_old_data()
-    effects = [OnClients.INTERRUPTION]
+    if even_warning := even_size_warning(voters):
+        run.ui.warn(f"{even_warning}: an odd number is better")
+    loss = join.check_old_data()
+    effects = [ClientImpact.INTERRUPTION]
     if (
-        carry_out(run, _steps(join), lambda: _ask(join, loss), effects=effects)
+        execute_plan(run, _steps(join), lambda: _confirm(join, loss), effects=effects)
         is not None
     ):
         run.ui.result(
@@ -117,34 +122,36 @@ def _steps(join: Join) -> list[Step]:
         join.certificates(replaces_keys=replaces_keys),
         join.download(),
         *join.steps(f"the cluster is as before, without {join.name}"),
-        firewall.sparing(join.run.config, join.survey.members, None).remove,
+        firewall.without_unsafe_removals(
+            join.run.config, join.survey.members, None
+        ).remove,
     ]
 
 
-def _ask(join: Join, loss: str) -> None:
+def _confirm(join: Join, loss: str) -> None:
     """Ask before something is lost that a person has made, and say what an earlier run
     has left. ``loss``: what only the data on its host has."""
     name = join.name
     entry = join.entry
-    what = ""
-    if entry.mistake and entry.remove_first:
-        what = (
-            f"Member {entry.remove_first.id:x} {entry.mistake}: remove it, and add"
+    question = ""
+    if entry.misconfiguration and entry.remove_first:
+        question = (
+            f"Member {entry.remove_first.id:x} {entry.misconfiguration}: remove it, and add"
             f" {name} correctly"
         )
     elif entry.clean_first and join.survey.facts[name].view.has_quorum:
-        what = (
+        question = (
             f"{name} serves in the cluster from before a restore or recovery: stop it,"
             " and set its data aside, with all that clients have written there since"
         )
     elif loss:
-        what = f"{loss}: set that data aside"
+        question = f"{loss}: set that data aside"
     elif entry.listed or entry.remove_first:
         join.run.ui.line(
             f"an earlier run has begun to add {name}; this run finishes it"
         )
-    if what:
-        join.run.confirm(what, join.survey.facts)
+    if question:
+        join.run.confirm(question, join.survey.facts)
 
 
 def _new_member(
@@ -203,11 +210,11 @@ def _require_healthy(join: Join) -> None:
     old = [name for name in join.run.names if name != join.name]
     health = check_health(old, views.map(without_new))
     if not health:
-        lost = without_quorum(views)
+        lost = members_without_quorum(views)
         replacing = [f"if {name} is lost: `inv replace-member {name}`" for name in lost]
-        ways = ["`inv start`", *replacing] if lost else ["`inv status`"]
+        hints = ["`inv start`", *replacing] if lost else ["`inv status`"]
         raise Refused(
             f"a member can only be added to a healthy cluster: {health}",
-            hint=health.hint(*ways),
+            hint=health.hint(*hints),
             kind="unhealthy",
         )

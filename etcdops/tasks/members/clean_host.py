@@ -35,21 +35,21 @@ MEMBER_FILES = (
     paths.IDENTITY,
 )
 # Not all of /etc/etcd: on a host that was adopted, other programs may have keys there.
-BY_HAND = (
+MANUAL_CLEANUP = (
     f"`systemctl disable --now etcd etcdops-backup.timer`; `rm -f {paths.CONF}"
     f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.CLIENT_CA}"
     f" {paths.PEER_CA} {paths.REVOKED}`"
 )
 
 
-def why_not(config: Config, fact: HostFacts) -> str:
+def skip_reason(config: Config, fact: HostFacts) -> str:
     """Why the host must not be cleaned, or ''."""
     if fact.view.waits_for_disk:
         return "waits for its disk"
     if fact.is_running and not fact.is_ours:
         return f"runs an etcd that etcdops did not set up ({fact.executable})"
     return next(
-        (reason.message for reason in preflight.host.is_other_member(config, fact)), ""
+        (reason.message for reason in preflight.host.member_mismatch(config, fact)), ""
     )
 
 
@@ -107,26 +107,26 @@ def clean(run: Run, name: str, fact: HostFacts) -> None:
     except HostsFailed as error:
         run.ui.warn(
             f"{cause(error)}; so its etcd may still be installed; when that is mended,"
-            f" run there: {BY_HAND}"
+            f" run there: {MANUAL_CLEANUP}"
         )
 
 
 def remove_member(run: Run, name: str) -> None:
     run.ui.step(f"Stop etcd on {name} for good, and set its data aside")
     id_ = f"{run.now():%Y%m%dT%H%M%SZ}-{name}"
-    done = run.fleet.on(
+    result = run.fleet.on(
         name,
         lambda host: host.run(host_scripts.CLEAN_HOST, id_, *MEMBER_FILES),
     )
     where = f"its data, if it had any, is in {paths.STATE_DIR}/aside-{id_} there"
-    run.ui.line(done.stdout.strip() or where)
+    run.ui.line(result.stdout.strip() or where)
 
 
 def facts_after(fact: HostFacts) -> HostFacts:
     """The facts that the host will have once the member has been removed."""
     # These are removed if they are empty.
-    folders = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
-    gone = {*MEMBER_FILES, *folders}
+    directories = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
+    gone = {*MEMBER_FILES, *directories}
     rest = {path: entry for path, entry in fact.paths.items() if path not in gone}
     return replace(
         fact,
@@ -135,7 +135,7 @@ def facts_after(fact: HostFacts) -> HostFacts:
         ca_files={},
         data="",
         misplaced_data="",
-        log_folder="",
+        wal_path="",
         paths=rest,
         unit=UnitFact(),
         running={},
@@ -147,5 +147,5 @@ def warn_unreachable(run: Run, name: str) -> None:
     """Say how to clean a host that did not answer, in case it comes back."""
     run.ui.warn(
         f"{name} did not answer, so its etcd is still installed; when the host is back,"
-        f" run there: {BY_HAND}"
+        f" run there: {MANUAL_CLEANUP}"
     )

@@ -28,26 +28,28 @@ from etcdops.remote.cluster import (
     host_changes,
     revoke_member,
 )
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import apply, desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.remote.hosts.resources import Change, Enabled, diff
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, do_all, lines_of
-from etcdops.remote.ssh import Host, seconds_for
+from etcdops.remote.runs.steps import Step, plan_lines, run_steps
+from etcdops.remote.ssh import Host, timeout_for_size
 from etcdops.tasks.backup.schedule import schedule
 from etcdops.tasks.members import clean_host, member_list
-from etcdops.tasks.members.join_state import Entry, find_entry, runs_as
-from etcdops.tasks.members.member_list import TEMPORARY, Members, Survey
+from etcdops.tasks.members.join_state import JoinState, find_join_state, runs_as
+from etcdops.tasks.members.member_list import TRANSIENT_ERRORS, ClusterSurvey, Members
 
 # Seconds for a learner that makes progress and never catches up. A large database gets
 # more.
-LONGEST = 6 * 3600.0
+MAX_SYNC_TIME = 6 * 3600.0
 # If etcd ends, systemd starts it again.
-RESTART_SECONDS = 20  # how long to wait for that
+RESTART_TIMEOUT = 20  # how long to wait for that
 MAX_STARTS = 3  # and how often
-IN_SYNC = 0.9  # of the leader's entries: etcd does not promote a learner with fewer
+IN_SYNC_RATIO = (
+    0.9  # of the leader's entries: etcd does not promote a learner with fewer
+)
 
 
 @dataclass(frozen=True)
@@ -56,8 +58,8 @@ class Join:
 
     run: Run  # on the cluster with the new member
     member: Member
-    survey: Survey
-    entry: Entry
+    survey: ClusterSurvey
+    entry: JoinState
     token: str
     edit: Edit | None  # None if config.yaml has the member already
 
@@ -66,7 +68,7 @@ class Join:
         cls,
         run: Run,
         member: Member,
-        survey: Survey,
+        survey: ClusterSurvey,
         members: Members,
         edit: Edit | None,
     ) -> Join:
@@ -79,8 +81,10 @@ class Join:
         reasons = preflight.for_new_member(
             run.config, name, survey.facts, {listed.id for listed in members}, token
         )
-        preflight.refuse([*reasons, *member_list.unfit_pki(run, member, survey.facts)])
-        entry = find_entry(run.config, members, member, survey.facts[name])
+        preflight.refuse(
+            [*reasons, *member_list.pki_mismatches(run, member, survey.facts)]
+        )
+        entry = find_join_state(run.config, members, member, survey.facts[name])
         return cls(run, member, survey, entry, token, edit)
 
     @property
@@ -130,11 +134,11 @@ class Join:
             and revoke_member.can_issue(self.run)
         )
 
-    def look_at_old_data(self) -> str:
+    def check_old_data(self) -> str:
         """Refuse if its host has the last copy of writes, and would set it aside."""
         is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
         return (
-            last_copy.refuse_to_set_aside(self.run, self.name) if is_set_aside else ""
+            last_copy.refuse_if_last_copy(self.run, self.name) if is_set_aside else ""
         )
 
     def changes(self) -> Sequence[Change]:
@@ -185,17 +189,20 @@ class Join:
             fetch()
         return Step([], fetch)
 
-    def steps(self, undone: str) -> list[Step]:
+    def steps(self, rollback_message: str) -> list[Step]:
         """Make it a voter.
 
-        ``undone`` describes the cluster if that failed and the new member was removed
+        ``rollback_message`` describes the cluster if that failed and the new member was removed
         again.
         """
         run = self.run
         name = self.name
-        joining = self._joining()
+        joining = self._join_steps()
         return [
-            Step(lines_of(joining), lambda: self._do_or_undo(joining, undone)),
+            Step(
+                plan_lines(joining),
+                lambda: self._run_or_roll_back(joining, rollback_message),
+            ),
             Step(
                 [],
                 lambda: member_list.wait_until_known(
@@ -203,7 +210,7 @@ class Join:
                 ),
             ),
             *self._scheduled_backups(),
-            *member_list.write_everywhere(
+            *member_list.propagation_steps(
                 run, self.other_hosts, self.edit, f"{name} at {self.member.address}"
             ),
         ]
@@ -221,13 +228,13 @@ class Join:
         except OpsError as error:
             self.run.ui.warn(f"{self.name} makes no scheduled backups yet: {error}")
 
-    def _joining(self) -> list[Step]:
+    def _join_steps(self) -> list[Step]:
         """The steps until it is a voter, which can be undone."""
         run = self.run
         name = self.name
         entry = self.entry
         via = self.others[0]
-        steps = [Step([], self._warn_of_bugs)]
+        steps = [Step([], self._warn_known_bugs)]
         if entry.remove_first:
             steps.append(
                 member_list.removal(run, self.others, entry.remove_first, name)
@@ -253,22 +260,22 @@ class Join:
         lines = promote if entry.listed else [add, *promote]
         return [*steps, Step(lines, self._start_and_promote)]
 
-    def _do_or_undo(self, joining: Sequence[Step], undone: str) -> None:
+    def _run_or_roll_back(self, joining: Sequence[Step], rollback_message: str) -> None:
         try:
-            do_all(joining)
+            run_steps(joining)
         except BaseException as error:
             with self.run.interrupts.defer(f"{self.name} was being removed again"):
-                outcome = self._undo(undone)
+                outcome = self._roll_back(rollback_message)
             if isinstance(error, OpsError):
                 failure = cause(error)
                 failure.hint = outcome
                 raise failure from None
             raise
 
-    def _warn_of_bugs(self) -> None:
+    def _warn_known_bugs(self) -> None:
         version = self.run.config.cluster.version
         for bug in known_bugs(version):
-            if bug.when_adding_members:
+            if bug.affects_adding_members:
                 self.run.ui.warn(f"etcd {version} {bug.what}; {bug.fixed_in} does not")
 
     def _find(self, members: Members) -> ClusterMember | None:
@@ -284,9 +291,9 @@ class Join:
     def _add(self) -> None:
         if self.entry.listed is None:
             self.run.ui.step(f"Add {self.name} to the cluster as a learner")
-        words = ("add", self.name, "--learner", f"--peer-urls={self.url}")
+        args = ("add", self.name, "--learner", f"--peer-urls={self.url}")
         member_list.change(
-            self.run, self.others, words, self._find, f"does not add {self.name}"
+            self.run, self.others, args, self._find, f"does not add {self.name}"
         )
 
     def _start_and_promote(self) -> None:
@@ -300,44 +307,49 @@ class Join:
         self._add()
         run.ui.step(f"Start {name}, and wait until it is in sync")
         run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
-        began = advanced = time.monotonic()
+        started_at = last_progress_at = time.monotonic()
         copied = (0, 0)
-        ends = 0  # how often its etcd has ended
+        exit_count = 0  # how often its etcd has ended
         with run.ui.transfer("copy to") as progress:
             while True:
-                learner = self._look_at_learner()
+                learner = self._poll_learner()
                 now = time.monotonic()
-                if learner.is_in_sync and self._make_voter(learner):
-                    run.ui.line(f"in sync after {now - began:.1f} s, and a voter")
+                if learner.is_in_sync and self._promote(learner):
+                    run.ui.line(f"in sync after {now - started_at:.1f} s, and a voter")
                     return
                 if not learner.fact.is_running:
-                    ends += 1
-                    self._require_start(RESTART_SECONDS if ends < MAX_STARTS else 1)
+                    exit_count += 1
+                    self._require_start(
+                        RESTART_TIMEOUT if exit_count < MAX_STARTS else 1
+                    )
                 # It comes further as long as its WAL or its database grows.
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
-                    advanced = now
-                size_of_all = learner.furthest.db_size if learner.furthest else 0
-                longest = LONGEST + seconds_for(size_of_all)
-                if now - advanced > run.timeout or now - began > longest:
+                    last_progress_at = now
+                total_size = learner.furthest.db_size if learner.furthest else 0
+                time_limit = MAX_SYNC_TIME + timeout_for_size(total_size)
+                if (
+                    now - last_progress_at > run.timeout
+                    or now - started_at > time_limit
+                ):
                     self._require_reachable()
                     self._require_start(1)
                     raise HostError(
-                        f"is not in sync after {now - began:.0f} s", host=name
+                        f"is not in sync after {now - started_at:.0f} s", host=name
                     )
-                progress(name, learner.size, size_of_all)
-                time.sleep(health_gate.POLL)
+                progress(name, learner.size, total_size)
+                time.sleep(health_gate.POLL_INTERVAL)
 
-    def _look_at_learner(self) -> Learner:
-        fact, size = self.run.fleet.on(self.name, _look)
-        views = ask_members(self.run, self.others)
+    def _poll_learner(self) -> Learner:
+        fact, size = self.run.fleet.on(self.name, _read_learner_host)
+        views = query_members(self.run, self.others)
         statuses = [
             view.status for view in views.values() if view.has_quorum and view.status
         ]
         furthest = max(statuses, key=lambda status: status.index, default=None)
         return Learner(fact, size, self._find(member_list.listed(views)), furthest)
 
-    def _make_voter(self, learner: Learner) -> bool:
+    def _promote(self, learner: Learner) -> bool:
         """Promote a learner that is in sync; False if etcd finds that it still lags."""
         assert learner.listed
         # From now on the unit does not start etcd without data: a voter must never
@@ -349,17 +361,19 @@ class Join:
         # A voter that the others cannot reach would go unnoticed until one of them must
         # send it a snapshot.
         self._require_reachable()
-        words = ("promote", f"{learner.listed.id:x}")
+        args = ("promote", f"{learner.listed.id:x}")
         try:
             member_list.change(
                 self.run,
                 self.others,
-                words,
+                args,
                 self._is_voter,
                 f"does not promote {self.name}",
             )
         except HostError as error:
-            if re.search(f"{messages.IS_NOT_IN_SYNC}|{TEMPORARY}", error.message):
+            if re.search(
+                f"{messages.IS_NOT_IN_SYNC}|{TRANSIENT_ERRORS}", error.message
+            ):
                 return False
             raise
         return True
@@ -383,18 +397,18 @@ class Join:
     def _identity_changes(self, fact: HostFacts) -> Sequence[Change]:
         return diff([*desired.identity_file(self._desired(fact)), Enabled()], fact)
 
-    def _undo(self, undone: str) -> str:
+    def _roll_back(self, rollback_message: str) -> str:
         """Remove it again, unless it is a voter; return what the state is then."""
         run = self.run
         name = self.name
         run.reconnect()  # Ctrl-C has closed every connection
         run.ui.step(f"Remove {name} again")
         try:
-            outcome = self._remove() or undone
+            outcome = self._remove() or rollback_message
         except OpsError as failure:
             run.ui.warn(str(failure))
             # else config.yaml does not know its name yet
-            who = self.member.for_peers.host if self.edit else name
+            who = self.member.peer_endpoint.host if self.edit else name
             outcome = (
                 f"{name} is not removed yet; to remove it, which loses no data:"
                 f" `inv remove-member {who}`; or, to finish adding it: the same"
@@ -409,7 +423,7 @@ class Join:
         run = self.run
         name = self.name
         for _ in range(2):
-            views = ask_members(run, self.others)
+            views = query_members(run, self.others)
             members = member_list.listed(views)
             if listed := self._find(members):
                 break
@@ -427,14 +441,16 @@ class Join:
                 " rest"
             )
         if listed:
-            able = [other for other, view in views.items() if view.has_quorum]
-            member_list.removal(run, able, listed, name).do()
+            with_quorum = [other for other, view in views.items() if view.has_quorum]
+            member_list.removal(run, with_quorum, listed, name).do()
         clean_host.remove_member(run, name)
         ports.remove_all_rules(run, name).do()
-        rest = run.only([other for other in run.names if other != name])
+        remaining_run = run.only([other for other in run.names if other != name])
         with suppress(HostsFailed):  # the next deploy removes the rules that are left
-            firewall = ports.plan_rules(rest, self.others)
-            firewall.sparing(rest.config, members, listed).remove.do()
+            firewall = ports.plan_rules(remaining_run, self.others)
+            firewall.without_unsafe_removals(
+                remaining_run.config, members, listed
+            ).remove.do()
         return ""
 
 
@@ -465,9 +481,11 @@ class Learner:
         if not (self.furthest and self.furthest.leader):
             return False  # its identity file could not be written
         if self.fact.view.status is None:
-            return messages.OF_NO_LEARNER in self.fact.view.error
+            return messages.UNSUPPORTED_FOR_LEARNER in self.fact.view.error
         newest = self.furthest.index
-        return runs_as(self.fact, self.listed) and self.applied >= IN_SYNC * newest
+        return (
+            runs_as(self.fact, self.listed) and self.applied >= IN_SYNC_RATIO * newest
+        )
 
     @property
     def fact_with_status(self) -> HostFacts:
@@ -478,7 +496,7 @@ class Learner:
         return replace(self.fact, view=replace(self.fact.view, status=status))
 
 
-def _look(host: Host) -> tuple[HostFacts, int]:
+def _read_learner_host(host: Host) -> tuple[HostFacts, int]:
     """The facts, and how many bytes of data the learner has.
 
     Its WAL does not count: etcd reserves 64 MB for each of its files.

@@ -19,14 +19,16 @@ from etcdops.tasks.members.member_list import addresses, peer_url
 
 
 @dataclass(frozen=True)
-class Entry:
+class JoinState:
     """How a new member gets into the cluster."""
 
     # it is in the member list, and can continue from there
     listed: ClusterMember | None = None
     # it is in the member list, but has to be added again
     remove_first: ClusterMember | None = None
-    mistake: str = ""  # what was wrong with ``remove_first``, if a person has added it
+    misconfiguration: str = (
+        ""  # what was wrong with ``remove_first``, if a person has added it
+    )
     clean_first: str = ""  # what has to be removed from its host
 
     @property
@@ -34,9 +36,9 @@ class Entry:
         return self.listed is not None and self.listed.is_voter
 
 
-def find_entry(
+def find_join_state(
     config: Config, members: Sequence[ClusterMember], member: Member, fact: HostFacts
-) -> Entry:
+) -> JoinState:
     """Decide how ``member`` gets in from where it is; ``Refused`` if another member, or
     data, is in its way.
 
@@ -47,29 +49,33 @@ def find_entry(
     url = peer_url(config, member)
     by_name = [listed for listed in members if listed.name == member.name]
     by_address = [
-        listed for listed in members if member.for_peers.host in addresses(listed)
+        listed for listed in members if member.peer_endpoint.host in addresses(listed)
     ]
     listed = next(iter(by_name + by_address), None)
     for other in members:
         if other != listed and not other.is_voter:
-            raise _unfinished(other)
+            raise _unfinished_join_error(other)
     if listed is None:
-        return Entry(clean_first=leftovers(fact))
-    mistake = ""
+        return JoinState(clean_first=leftovers(fact))
+    misconfiguration = ""
     if listed.started:
         _refuse_other_member(listed, member, url, fact)
     elif listed.peer_urls != (url,):
-        mistake = (
+        misconfiguration = (
             f"was added at {', '.join(listed.peer_urls)} instead of {url}, and has"
             " never started"
         )
     is_untouched = not (listed.started or fact.data or fact.identity)
-    if not mistake and (is_untouched or runs_as(fact, listed)):
-        return Entry(listed=listed)
-    return Entry(remove_first=listed, mistake=mistake, clean_first=leftovers(fact))
+    if not misconfiguration and (is_untouched or runs_as(fact, listed)):
+        return JoinState(listed=listed)
+    return JoinState(
+        remove_first=listed,
+        misconfiguration=misconfiguration,
+        clean_first=leftovers(fact),
+    )
 
 
-def _unfinished(other: ClusterMember) -> Refused:
+def _unfinished_join_error(other: ClusterMember) -> Refused:
     """etcd adds one member at a time."""
     kind = "a learner" if other.learner else "a member that has never started"
     who = other.name_or_id
@@ -92,7 +98,7 @@ def _refuse_other_member(
     does not run here."""
     if listed.name != member.name:
         raise fact.refused(
-            f"{member.for_peers.host} is the address of member {listed.name}",
+            f"{member.peer_endpoint.host} is the address of member {listed.name}",
             f"choose another address; or, to replace {listed.name} by it:"
             f" `inv replace-member {listed.name} --with={member.name}`",
             kind="address-taken",

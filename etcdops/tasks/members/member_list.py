@@ -27,15 +27,15 @@ from etcdops.formats.etcd import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import (
     Facts,
     HostFacts,
-    different_names,
+    differing_keys,
     read_facts,
     views_of,
 )
@@ -47,19 +47,19 @@ from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.clients import application
 
 # etcd refuses a change until its members have been connected for 5 s
-RETRY_SECONDS = 15.0
+RETRY_TIMEOUT = 15.0
 CONNECTION_LOST = "connection lost"
-TEMPORARY = f"{CONNECTION_LOST}|{messages.UNCERTAIN}|{messages.IS_NOT_READY}"
-HINT = "`inv status`; then run the same command again"
+TRANSIENT_ERRORS = f"{CONNECTION_LOST}|{messages.UNCERTAIN}|{messages.IS_NOT_READY}"
+RETRY_HINT = "`inv status`; then run the same command again"
 
 Members = tuple[ClusterMember, ...]
 
 
 @dataclass(frozen=True)
-class Survey:
+class ClusterSurvey:
     """``members``: the member list, from the member that has applied most."""
 
-    facts: Answers[HostFacts]
+    facts: HostResults[HostFacts]
     members: Members
 
     @property
@@ -90,10 +90,10 @@ def healthy_ids(views: Views) -> set[int]:
 
 
 def peer_url(config: Config, member: Member) -> str:
-    return member.for_peers.url("https" if config.cluster.tls else "http")
+    return member.peer_endpoint.url("https" if config.cluster.tls else "http")
 
 
-def unfit_pki(run: Run, member: Member, facts: Facts) -> list[Refused]:
+def pki_mismatches(run: Run, member: Member, facts: Facts) -> list[Refused]:
     """What is wrong between pki.dir, which has the files of ``member``, and the
     hosts."""
     if not run.config.cluster.tls:
@@ -102,7 +102,7 @@ def unfit_pki(run: Run, member: Member, facts: Facts) -> list[Refused]:
     return [
         reason
         for fact in facts.values()
-        for reason in preflight.trusted_cas.unfit(fact, pki)
+        for reason in preflight.trusted_cas.pki_mismatch(fact, pki)
     ]
 
 
@@ -138,24 +138,24 @@ def find_any(members: Sequence[ClusterMember], who: str) -> ClusterMember | None
     return None
 
 
-def look(run: Run, changed: str) -> Survey:
+def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
     """Look at every host. ``changed``: the member that comes or goes.
 
     ``Refused`` if no other member has a quorum, if a host belongs to another cluster or
     has an unfinished restore, or if the alarm CORRUPT is raised and the other members
     hold different data.
     """
-    run.announce_look()
+    run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
-    older = {*preflight.member_list.hosts_of_older_cluster(facts)} - {changed}
+    older = {*preflight.member_list.hosts_in_old_cluster(facts)} - {changed}
     facts = facts.without(older)
     others = facts.without([changed])
     preflight.refuse_other_members(run.config, others)
     preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
-    if preflight.split_brain.of_hosts(others):
+    if preflight.split_brain.detect_split(others):
         preflight.refuse(preflight.split_brain.separate_clusters(facts))
     views = views_of(others)
-    survey = Survey(facts, listed(views))
+    survey = ClusterSurvey(facts, listed(views))
     if not survey.members:
         health = check_health(run.config.names, survey.views)
         raise Refused(
@@ -170,9 +170,11 @@ def look(run: Run, changed: str) -> Survey:
         _check_same_data(run, changed)
     # a new member would lack the CAs and names that somebody has added on the others
     if any(fact.ca_files for fact in facts.values()):
-        by_hand = host_changes.made_by_hand(run, facts)
-        needed = [made for made in by_hand if made.locks_out]
-        host_changes.warn_of_hand_edits(run, {}, needed)
+        manual_changes = host_changes.find_unmanaged_files(run, facts)
+        needed = [
+            manual_change for manual_change in manual_changes if manual_change.locks_out
+        ]
+        host_changes.warn_of_drift(run, {}, needed)
     return survey
 
 
@@ -215,7 +217,7 @@ def _check_same_data(run: Run, changed: str) -> None:
 def change(
     run: Run,
     names: Sequence[str],
-    words: Sequence[str],
+    args: Sequence[str],
     is_done: Callable[[Members], object],
     error: str,
 ) -> Members:
@@ -227,10 +229,10 @@ def change(
     """
     via = names[0]
     message = ""
-    ends = time.monotonic() + RETRY_SECONDS
-    with run.ui.line_after(health_gate.FIRST_MESSAGE, f"waiting: {via} {error} yet"):
+    deadline = time.monotonic() + RETRY_TIMEOUT
+    with run.ui.line_after(health_gate.MESSAGE_DELAY, f"waiting: {via} {error} yet"):
         while True:
-            views = ask_members(run, names)
+            views = query_members(run, names)
             lists = {
                 name: view.members
                 for name, view in views.items()
@@ -239,21 +241,21 @@ def change(
             for members in lists.values():
                 if is_done(members):
                     return members
-            is_final = message and not re.search(TEMPORARY, message)
-            if is_final or time.monotonic() >= ends:
+            is_final = message and not re.search(TRANSIENT_ERRORS, message)
+            if is_final or time.monotonic() >= deadline:
                 why = message or "its list of members does not show it yet"
-                raise HostError(f"{error}: {why}", host=via, hint=HINT)
+                raise HostError(f"{error}: {why}", host=via, hint=RETRY_HINT)
             # etcd forwards a promotion to the leader without the login
             leaders = [name for name in lists if views[name].is_leader]
             via = next(iter([*leaders, *lists]), via)
-            message = run_command(run, via, words)
-            time.sleep(health_gate.POLL)
+            message = run_command(run, via, args)
+            time.sleep(health_gate.POLL_INTERVAL)
 
 
-def run_command(run: Run, via: str, words: Sequence[str]) -> str:
+def run_command(run: Run, via: str, args: Sequence[str]) -> str:
     """Run `etcdctl member WORDS` on one host, and return its error message, or ''."""
-    answers = run.fleet.try_all(lambda host: etcdctl(host, "member", *words), [via])
-    for failure in answers.errors.values():
+    results = run.fleet.try_all(lambda host: etcdctl(host, "member", *args), [via])
+    for failure in results.errors.values():
         if isinstance(failure, EtcdctlFailed):
             return failure.why
         return f"{CONNECTION_LOST}: {failure.message}"
@@ -266,9 +268,9 @@ def has_url(id_: int, url: str, members: Members) -> bool:
 
 def set_peer_url(run: Run, names: Sequence[str], id_: int, url: str, name: str) -> None:
     """Change the URL at which the others reach the member ``name``, or ``id_``."""
-    words = ("update", f"{id_:x}", f"--peer-urls={url}")
+    args = ("update", f"{id_:x}", f"--peer-urls={url}")
     is_set = partial(has_url, id_, url)
-    change(run, names, words, is_set, f"does not take {url} for {name}")
+    change(run, names, args, is_set, f"does not take {url} for {name}")
 
 
 def removal(run: Run, names: Sequence[str], member: ClusterMember, name: str) -> Step:
@@ -294,10 +296,10 @@ def wait_until_known(
     ``is_done``. Alarms do not matter."""
     run.ui.step("Check the cluster")
 
-    def missing(views: Views) -> Sequence[Reason]:
+    def blockers(views: Views) -> Sequence[Reason]:
         reasons = [
             *why_unhealthy.unhealthy_members(views),
-            *cluster_health.without_one_leader(views),
+            *cluster_health.leader_problems(views),
         ]
         known = [is_done(view.members or ()) for view in views.values()]
         if not all(known):
@@ -305,11 +307,13 @@ def wait_until_known(
         return reasons
 
     health_gate.wait_until(
-        run, lambda: run.fleet.try_all(health_gate.ask_ignoring_alarms, names), missing
+        run,
+        lambda: run.fleet.try_all(health_gate.query_ignoring_alarms, names),
+        blockers,
     )
 
 
-def warn_of_silent_hosts(run: Run, facts: Answers[HostFacts]) -> None:
+def warn_unreachable_hosts(run: Run, facts: HostResults[HostFacts]) -> None:
     """Say what these hosts need when they are back: the new list of members, and the
     revocation list."""
     for name, error in facts.errors.items():
@@ -318,12 +322,12 @@ def warn_of_silent_hosts(run: Run, facts: Answers[HostFacts]) -> None:
         )
 
 
-def handover(run: Run, name: str, *, leads: bool) -> Step:
+def leadership_transfer(run: Run, name: str, *, leads: bool) -> Step:
     """If ``name`` is the leader, move the lead to another voter, which is faster than
     an election. ``leads``: whether it is the leader so far."""
 
     def hand_over() -> None:
-        views = ask_members(run)
+        views = query_members(run)
         if quorum_and_leader.find_leader(views) == name:
             successor = leader.successor(views, name)
             run.ui.step(f"Hand the lead to {successor}")
@@ -346,14 +350,14 @@ def change_hosts(
     """
 
     def push() -> None:
-        now = changes()
-        run.ui.changes(title, now)
-        host_changes.push(run, now, facts)
+        current_changes = changes()
+        run.ui.changes(title, current_changes)
+        host_changes.push(run, current_changes, facts)
 
     return Step(host_lines(changes()), push)
 
 
-def write_everywhere(
+def propagation_steps(
     run: Run, others: Facts, edit: Edit | None, edited: str
 ) -> list[Step]:
     """Write the new list of members to the hosts ``others``, and at last to
@@ -365,11 +369,11 @@ def write_everywhere(
     steps = [change_hosts(run, title, lambda: initial_cluster_changes(run, others))]
     if edit:
         steps.append(Step([f"here  {edit.path.name}: {edited}"], edit.write))
-    return [*steps, Step([], partial(_warn_of_old_addresses, run))]
+    return [*steps, Step([], partial(_warn_stale_addresses, run))]
 
 
-def _warn_of_old_addresses(run: Run) -> None:
-    if names := application.with_old_addresses(run.config, run.keystore):
+def _warn_stale_addresses(run: Run) -> None:
+    if names := application.with_stale_endpoints(run.config, run.keystore):
         run.ui.warn(
             f"{', '.join(names)}: the members' addresses have changed; to write the"
             " new ones, which you then copy to the application's host:"
@@ -390,7 +394,7 @@ def initial_cluster_changes(run: Run, others: Facts) -> Changes:
     changes = {}
     for name, want in host_changes.desired_states(run, others).items():
         conf = desired.etcd_conf(want)
-        different = different_names(want.facts.conf, parse_conf(conf.decode()))
+        different = differing_keys(want.facts.conf, parse_conf(conf.decode()))
         expected = {"ETCD_INITIAL_CLUSTER", *desired.REVOCATION_SETTINGS}
         if different and expected.issuperset(different):
             listed = desired.revocation_list(want)

@@ -20,18 +20,18 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import certificates, host_changes
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change, diff
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, lines_of
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
 from etcdops.tasks.members import member_list
 
 UNUSED_PORT = 1  # no etcd listens there
@@ -43,11 +43,11 @@ class Move:
 
     run: Run  # on the cluster with the new address
     member: Member
-    facts: Answers[HostFacts]
+    facts: HostResults[HostFacts]
     listed: ClusterMember  # as in the member list, or else as in its own data
     # The others have no quorum without it. So it must start before the member list can
     # change.
-    is_needed: bool
+    is_needed_for_quorum: bool
     edit: edit_config.Edit | None
 
     @property
@@ -63,11 +63,11 @@ class Move:
         return member_list.peer_url(self.run.config, self.member)
 
     @property
-    def changed_through(self) -> list[str]:
+    def via_members(self) -> list[str]:
         """The members through which the member list is changed; itself only if the
         others cannot do it alone."""
         others = self.facts.without([self.name])
-        if self.is_needed:
+        if self.is_needed_for_quorum:
             running = [name for name, fact in others.items() if fact.is_running]
             return [*running, self.name]
         return [name for name, fact in others.items() if fact.view.has_quorum]
@@ -90,7 +90,7 @@ class Move:
         run = self.run
         name = self.name
         verb = self.systemctl_verb
-        via = self.changed_through[0]
+        via = self.via_members[0]
         updates = self.updates(member_list.listed(views_of(self.facts)))
         update = Step(
             [
@@ -102,18 +102,20 @@ class Move:
         change = member_list.change_hosts(run, "Change", lambda: {name: self.changes()})
         start = Step([f"{name}  systemctl {verb} etcd"], lambda: self._start(verb))
         steps = [certificates.step(run.only([name]), self.facts)]
-        if self.is_needed:
+        if self.is_needed_for_quorum:
             steps += [change, *([start] if verb else []), update]
         elif verb:
             leads = self.fact.view.is_leader
-            handover = member_list.handover(run, name, leads=leads)
-            steps += [update, change, handover, start]
+            leadership_transfer = member_list.leadership_transfer(
+                run, name, leads=leads
+            )
+            steps += [update, change, leadership_transfer, start]
         else:
             steps += [update, change]
         return [
             *steps,
             Step([], self._wait_until_known),
-            *member_list.write_everywhere(
+            *member_list.propagation_steps(
                 run,
                 self.facts.without([name]),
                 self.edit,
@@ -128,7 +130,7 @@ class Move:
     def _wait_until_known(self) -> None:
         member_list.wait_until_known(
             self.run,
-            [*self.changed_through, self.name],
+            [*self.via_members, self.name],
             partial(member_list.has_url, self.listed.id, self.url),
             f"{self.name} is at {self.member.address}",
         )
@@ -139,7 +141,9 @@ class Move:
         etcd gives no URL to two members, not even while two hosts change addresses. So
         the other one first gets a URL that nobody has, until it is moved itself.
         """
-        listed = next((it for it in members if it.id == self.listed.id), self.listed)
+        listed = next(
+            (entry for entry in members if entry.id == self.listed.id), self.listed
+        )
         if listed.peer_urls == (self.url,):
             return []
         old = HostPort.of(listed.peer_urls[0])
@@ -152,11 +156,9 @@ class Move:
 
     def _update_list(self) -> None:
         # without this member, there may have been no quorum to tell the list
-        views = ask_members(self.run, self.changed_through)
+        views = query_members(self.run, self.via_members)
         for id_, url in self.updates(member_list.listed(views)):
-            member_list.set_peer_url(
-                self.run, self.changed_through, id_, url, self.name
-            )
+            member_list.set_peer_url(self.run, self.via_members, id_, url, self.name)
 
 
 def move_member(run: Run, name: str, address: str) -> None:
@@ -187,43 +189,43 @@ def _move(move: Move) -> None:
     ]
     firewall = ports.check_and_plan(run, in_place, move.name)
     members = member_list.listed(views_of(move.facts))
-    firewall = firewall.sparing(run.config, members, move.listed)
+    firewall = firewall.without_unsafe_removals(run.config, members, move.listed)
     steps = [firewall.add, *move.steps(), firewall.remove]
-    if not lines_of(steps):
+    if not plan_lines(steps):
         run.ui.result(f"nothing to do: {where}, and all members know it")
         return
-    member_list.warn_of_silent_hosts(run, move.facts)
+    member_list.warn_unreachable_hosts(run, move.facts)
     restarts = move.systemctl_verb == "restart"
-    effect = OnClients.RESTARTS if restarts else OnClients.INTERRUPTION
-    if carry_out(run, steps, lambda: _ask(move), effects=[effect]) is not None:
+    effect = ClientImpact.RESTARTS if restarts else ClientImpact.INTERRUPTION
+    if execute_plan(run, steps, lambda: _confirm(move), effects=[effect]) is not None:
         run.ui.result(f"{where}, is healthy, and all members know it")
 
 
-def _ask(move: Move) -> None:
+def _confirm(move: Move) -> None:
     """Ask before the cluster stops for a moment."""
-    if move.is_needed and move.fact.view.has_quorum and move.systemctl_verb:
-        what = (
+    if move.is_needed_for_quorum and move.fact.view.has_quorum and move.systemctl_verb:
+        question = (
             f"Without {move.name} the others have no quorum: the cluster stops while it"
             " is restarted"
         )
-        move.run.confirm(what, move.facts)
+        move.run.confirm(question, move.facts)
 
 
 def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) -> Move:
     """Look at every host; ``Refused`` with every reason at once."""
     name = member.name
-    run.announce_look()
+    run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
     if error := facts.errors.get(name):
-        way = f"if its address is another: `inv move-member {name} --address=IP`"
+        hint = f"if its address is another: `inv move-member {name} --address=IP`"
         raise HostsFailed(
             [error],
-            hint=f"SSH must reach {name} at {member.ssh or member.address}; {way}",
+            hint=f"SSH must reach {name} at {member.ssh or member.address}; {hint}",
         )
-    host_changes.warn_of_hand_edits(run, {name: facts[name]})
+    host_changes.warn_of_drift(run, {name: facts[name]})
     reasons = [
         *preflight.for_moved_member(run.config, old, member, facts),
-        *member_list.unfit_pki(run, member, facts),
+        *member_list.pki_mismatches(run, member, facts),
     ]
     if run.config.cluster.tls:
         reasons += _rejected_connections(run, old, member, facts)
@@ -243,15 +245,15 @@ def _rejected_connections(
     script = host_scripts.COMMON.then(
         'for each; do report "$each" "$(source_to "$each")"; done'
     )
-    done = run.fleet.on(
+    result = run.fleet.on(
         member.name,
-        lambda host: host.run(script, *(other.for_peers.host for other in others)),
+        lambda host: host.run(script, *(other.peer_endpoint.host for other in others)),
     )
-    values = Report(done.stdout)
+    values = Report(result.stdout)
     sources = {
         other.name: source
         for other in others
-        if (source := values[other.for_peers.host])
+        if (source := values[other.peer_endpoint.host])
     }
     by_name = {
         address
@@ -260,7 +262,7 @@ def _rejected_connections(
         for address in fact.resolved.get(dns_name, ())
     }
     names = {*run.keystore.peer_names(member, run.now()), *by_name, old.address}
-    yield from preflight.tls.connects_from_unnamed_address(
+    yield from preflight.tls.source_address_not_in_certificate(
         member.name, sources, names, "the same command again"
     )
 
@@ -275,9 +277,9 @@ def _find_listed(
     members = member_list.listed(views_of(facts))
     id_ = int(facts[name].identity["member_id"], 16)
     old_url = facts[name].conf.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", "")
-    assumed = ClusterMember(id_, name, (old_url,), (), learner=False)
+    fallback = ClusterMember(id_, name, (old_url,), (), learner=False)
     listed = next(
-        (entry for entry in members if entry.id == id_), None if members else assumed
+        (entry for entry in members if entry.id == id_), None if members else fallback
     )
     if listed is None or listed.learner:
         raise facts[name].refused(
@@ -287,7 +289,7 @@ def _find_listed(
             f" `inv add-member {name} --address={member.address}`",
             kind="not-a-voter",
         )
-    address = member.for_peers.host
+    address = member.peer_endpoint.host
     for other in members:
         # else its host has another address by now, too
         stays = other.name not in facts or facts[other.name].has_address(address)
@@ -298,9 +300,9 @@ def _find_listed(
     serving = sum(
         fact.view.has_quorum for other, fact in facts.items() if other != name
     )
-    is_needed = serving < quorum(voters)
-    if is_needed:
+    is_needed_for_quorum = serving < quorum(voters)
+    if is_needed_for_quorum:
         preflight.refuse(
-            preflight.data.stays_without_quorum(run.config, facts, name, voters)
+            preflight.data.quorum_unreachable(run.config, facts, name, voters)
         )
-    return listed, is_needed
+    return listed, is_needed_for_quorum

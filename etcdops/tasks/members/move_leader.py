@@ -7,17 +7,17 @@ from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd import quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.remote.cluster.leader import hand_over, successor
-from etcdops.remote.cluster.query_members import ask_members
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.cluster.query_members import query_members
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 
 
 def move_leader(run: Run, to: str) -> None:
     """Make member ``to`` the leader, or else the most up-to-date voter."""
     if to:
         run.config.member(to)
-    views = ask_members(run)
+    views = query_members(run)
     leader = quorum_and_leader.find_leader(views)
     if not leader:
         health = check_health(run.config.names, views)
@@ -38,6 +38,6 @@ def move_leader(run: Run, to: str) -> None:
     change = f"etcdctl move-leader: {target} leads"
     step = Step.on([leader], change, lambda: hand_over(run, views, target))
     if (
-        seconds := carry_out(run, [step], effects=[OnClients.INTERRUPTION])
+        seconds := execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION])
     ) is not None:
         run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")

@@ -18,15 +18,15 @@ from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.output import count
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import host_changes, revoke_member
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts.facts import Facts, HostFacts
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.members import clean_host, member_list
 
-FEW = {
+LOW_REDUNDANCY_WARNINGS = {
     2: "two members are left: the cluster stops when either of them is down",
     1: (
         "one member is left: the cluster stops when it is down, and its disk has the"
@@ -41,9 +41,9 @@ class Removal:
 
     run: Run  # on the cluster with the member
     name: str
-    survey: member_list.Survey
+    survey: member_list.ClusterSurvey
     member: ClusterMember | None  # None if it is not in the member list
-    why_not_clean: str  # why its host is left as it is, or ''
+    cleanup_skip_reason: str  # why its host is left as it is, or ''
     edit: edit_config.Edit | None  # None if config.yaml does not have the member
 
     @property
@@ -54,7 +54,7 @@ class Removal:
         )
 
     @property
-    def own(self) -> HostFacts | None:
+    def host_facts(self) -> HostFacts | None:
         """The facts of its host, if that answers."""
         return self.survey.facts.get(self.name)
 
@@ -68,41 +68,47 @@ class Removal:
         member = self.member
         steps = []
         if member:
-            steps += leaving(run, run, self.survey, member, name, self.own)
+            steps += leave_steps(run, run, self.survey, member, name, self.host_facts)
         had_certificates = (
-            not member or member.started or revoke_member.has_keys(run, name, self.own)
+            not member
+            or member.started
+            or revoke_member.has_keys(run, name, self.host_facts)
         )
         if had_certificates:
-            steps += revoke_member.steps(run, name, self.others, self.own)
-        if not self.why_not_clean:
+            steps += revoke_member.steps(run, name, self.others, self.host_facts)
+        if not self.cleanup_skip_reason:
             fact = self.survey.facts[name]
             lines = clean_host.lines(name, fact)
             steps.append(Step(lines, lambda: clean_host.clean(run, name, fact)))
             steps.append(ports.remove_all_rules(run, name))
         elif name in self.survey.facts.errors:
             steps.append(Step([], lambda: clean_host.warn_unreachable(run, name)))
-        rest = run.only([other for other in run.names if other != name])
-        firewall = ports.plan_rules(rest, self.others)
-        steps.append(firewall.sparing(rest.config, self.survey.members, member).remove)
-        steps += member_list.write_everywhere(
-            rest, self.others, self.edit, f"without {name}"
+        remaining = run.only([other for other in run.names if other != name])
+        firewall = ports.plan_rules(remaining, self.others)
+        steps.append(
+            firewall.without_unsafe_removals(
+                remaining.config, self.survey.members, member
+            ).remove
+        )
+        steps += member_list.propagation_steps(
+            remaining, self.others, self.edit, f"without {name}"
         )
         return steps
 
 
-def leaving(
+def leave_steps(
     run: Run,
     old_run: Run,
-    survey: member_list.Survey,
+    survey: member_list.ClusterSurvey,
     member: ClusterMember,
     name: str,
-    own: HostFacts | None,
+    host_facts: HostFacts | None,
 ) -> list[Step]:
-    """A member leaves the cluster. ``old_run``: on the cluster with it; ``own``: the
+    """A member leaves the cluster. ``old_run``: on the cluster with it; ``host_facts``: the
     facts of its host, if that answers."""
     steps = [Step([], lambda: require_still_removable(run, survey, member, name))]
-    if own and own.view.is_leader:
-        steps.append(member_list.handover(old_run, name, leads=True))
+    if host_facts and host_facts.view.is_leader:
+        steps.append(member_list.leadership_transfer(old_run, name, leads=True))
     return [*steps, member_list.removal(run, survey.others(name), member, name)]
 
 
@@ -119,34 +125,34 @@ def remove_member(run: Run, name: str) -> None:
         )
     members: member_list.Members = ()
     if name not in run.names:
-        members = member_list.listed(ask_members(run))
+        members = member_list.listed(query_members(run))
         if not members:
             run.config.member(name)  # raises: nobody knows more than config.yaml
     unknown = member_list.find_any(members, name)
     if unknown and unknown.name in run.names:
         name = unknown.name
     if name in run.names:
-        last_copy.refuse_to_set_aside(run, name)
+        last_copy.refuse_if_last_copy(run, name)
         removal = _plan(run, name)
     elif unknown:
         removal = _plan_unknown(run, unknown)
-        if not removal.why_not_clean:
-            last_copy.refuse_to_set_aside(removal.run, removal.name)
-    elif nameless := _nameless(run.config, members):
-        place = f"{nameless.id:x} at {', '.join(nameless.peer_urls)}"
+        if not removal.cleanup_skip_reason:
+            last_copy.refuse_if_last_copy(removal.run, removal.name)
+    elif unnamed := _find_unnamed(run.config, members):
+        place = f"{unnamed.id:x} at {', '.join(unnamed.peer_urls)}"
         raise Refused(
             f"no member is called {name}, and one has never started and has no name"
             f" yet: {place}",
             hint=(
                 f"if that is {name}, which has no data yet:"
-                f" `inv remove-member {nameless.id:x}`; then run the same command"
+                f" `inv remove-member {unnamed.id:x}`; then run the same command"
                 " again"
             ),
             kind="nameless-member",
         )
     elif revoke_member.has_keys(run, name):  # earlier releases did not revoke them
         removal = Removal(
-            run, name, member_list.look(run, name), None, "is unknown", None
+            run, name, member_list.survey_cluster(run, name), None, "is unknown", None
         )
     else:
         run.ui.result(
@@ -159,28 +165,30 @@ def remove_member(run: Run, name: str) -> None:
 
 def _remove(run: Run, removal: Removal) -> None:
     name = removal.name
-    revoke_member.refuse_older_list(run, removal.others)
-    revoke_member.warn_of_other_copy(run, name, removal.own, removal.others)
+    revoke_member.refuse_stale_crl(run, removal.others)
+    revoke_member.warn_of_other_copy(run, name, removal.host_facts, removal.others)
     _warn(run, removal)
     cluster = run.config.cluster.name
     question = f"Remove member {name} from cluster {cluster} for good"
-    done = carry_out(
+    elapsed = execute_plan(
         run,
         removal.steps(),
         lambda: run.confirm(question, removal.survey.facts),
-        effects=[OnClients.INTERRUPTION],
+        effects=[ClientImpact.INTERRUPTION],
     )
-    if done is None:
+    if elapsed is None:
         return
     are = "is" if removal.voters_left == 1 else "are"
-    says = f", and {run.config.path.name} is updated" if removal.edit else ""
+    config_note = f", and {run.config.path.name} is updated" if removal.edit else ""
     run.ui.result(
-        f"{name} is removed: {count(removal.voters_left, 'member')} {are} left{says}"
+        f"{name} is removed: {count(removal.voters_left, 'member')} {are} left{config_note}"
     )
     revoke_member.warn_of_old_members(run, name, removal.others)
 
 
-def _nameless(config: Config, members: Sequence[ClusterMember]) -> ClusterMember | None:
+def _find_unnamed(
+    config: Config, members: Sequence[ClusterMember]
+) -> ClusterMember | None:
     """A member that has never started, and that is none of config.yaml."""
     known = {member_list.peer_url(config, member) for member in config.members}
     for member in members:
@@ -198,13 +206,13 @@ def _plan(run: Run, name: str) -> Removal:
             hint="to stop the cluster and keep its data: `inv stop`",
             kind="only-member",
         )
-    survey = member_list.look(run, name)
+    survey = member_list.survey_cluster(run, name)
     member = member_list.find(config, survey.members, name)
     if member:
         require_removable(survey, survey.healthy_ids, member, name)
     edit = edit_config.remove_member(config, name)
     return Removal(
-        run, name, survey, member, _why_not_clean(config, survey, name), edit
+        run, name, survey, member, _cleanup_skip_reason(config, survey, name), edit
     )
 
 
@@ -214,42 +222,46 @@ def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
     config = run.config
     address = next(iter(member_list.addresses(member)))
     name = member.name_or_id
-    same = [other.name for other in config.members if other.for_peers.host == address]
-    if not same:
+    same_address = [
+        other.name for other in config.members if other.peer_endpoint.host == address
+    ]
+    if not same_address:
         new = member_from_options(config.cluster, name, address)
         run = run.with_members([*config.members, new])
-    survey = member_list.look(run, name)
+    survey = member_list.survey_cluster(run, name)
     require_removable(survey, survey.healthy_ids, member, name)
-    if same:
-        why_not_clean = f"has the address of {same[0]}"
+    if same_address:
+        cleanup_skip_reason = f"has the address of {same_address[0]}"
     else:
-        why_not_clean = _why_not_clean(config, survey, name)
+        cleanup_skip_reason = _cleanup_skip_reason(config, survey, name)
         token = host_changes.find_token(config, survey.facts.without([name]))
-        if not why_not_clean and survey.facts[name].token != token:
-            why_not_clean = "has no files of this cluster"
-    return Removal(run, name, survey, member, why_not_clean, None)
+        if not cleanup_skip_reason and survey.facts[name].token != token:
+            cleanup_skip_reason = "has no files of this cluster"
+    return Removal(run, name, survey, member, cleanup_skip_reason, None)
 
 
-def _why_not_clean(config: Config, survey: member_list.Survey, name: str) -> str:
+def _cleanup_skip_reason(
+    config: Config, survey: member_list.ClusterSurvey, name: str
+) -> str:
     if error := survey.facts.errors.get(name):
         return f"does not answer ({error.message})"
-    return clean_host.why_not(config, survey.facts[name])
+    return clean_host.skip_reason(config, survey.facts[name])
 
 
 def require_still_removable(
-    run: Run, survey: member_list.Survey, member: ClusterMember, name: str
+    run: Run, survey: member_list.ClusterSurvey, member: ClusterMember, name: str
 ) -> None:
     """``Refused`` if the cluster would stop without ``member`` by now.
 
     The operator may have been asked for hours, and etcd itself lets a member go while
     another one hangs.
     """
-    views = ask_members(run, survey.others(name))
+    views = query_members(run, survey.others(name))
     require_removable(survey, member_list.healthy_ids(views), member, name)
 
 
 def require_removable(
-    survey: member_list.Survey,
+    survey: member_list.ClusterSurvey,
     healthy_ids: Collection[int],
     member: ClusterMember,
     name: str,
@@ -259,17 +271,17 @@ def require_removable(
     Only the remaining voters count, so that a dead member can be removed while enough
     of the others are healthy.
     """
-    rest = [
+    remaining = [
         other for other in survey.members if not other.learner and other.id != member.id
     ]
-    healthy = sum(other.id in healthy_ids for other in rest)
-    needed = quorum(len(rest))
+    healthy = sum(other.id in healthy_ids for other in remaining)
+    needed = quorum(len(remaining))
     if member.learner or healthy >= needed:
         return
     why = (
-        f"only {healthy} of the {count(len(rest), 'voter')} that would be left can"
+        f"only {healthy} of the {count(len(remaining), 'voter')} that would be left can"
         f" commit, and {needed} must: the cluster would stop"
-        if rest
+        if remaining
         else "it is the only voter, and a cluster needs at least one"
     )
     raise Refused(
@@ -281,10 +293,12 @@ def require_removable(
 
 
 def _warn(run: Run, removal: Removal) -> None:
-    if removal.edit and removal.voters_left in FEW:
-        run.ui.warn(FEW[removal.voters_left])
-    member_list.warn_of_silent_hosts(run, removal.survey.facts.without([removal.name]))
-    if removal.why_not_clean:
+    if removal.edit and removal.voters_left in LOW_REDUNDANCY_WARNINGS:
+        run.ui.warn(LOW_REDUNDANCY_WARNINGS[removal.voters_left])
+    member_list.warn_unreachable_hosts(
+        run, removal.survey.facts.without([removal.name])
+    )
+    if removal.cleanup_skip_reason:
         run.ui.warn(
-            f"{removal.name} {removal.why_not_clean}, so its host is not changed"
+            f"{removal.name} {removal.cleanup_skip_reason}, so its host is not changed"
         )

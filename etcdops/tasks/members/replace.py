@@ -19,19 +19,19 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.formats.etcd import why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
-from etcdops.formats.etcd.releases import adds_members_only_if_all_run
+from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.members import add, clean_host, member_list
 from etcdops.tasks.members.join import Join
 from etcdops.tasks.members.join_state import runs_with_quorum
-from etcdops.tasks.members.remove import leaving, require_removable
+from etcdops.tasks.members.remove import leave_steps, require_removable
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class Replacement:
     old: Member
     # the old member in the member list; None once it has left
     listed: ClusterMember | None
-    own: HostFacts | None  # of the old member's host, if that answers
+    old_host_facts: HostFacts | None  # of the old member's host, if that answers
     join: Join
 
     @property
@@ -58,7 +58,7 @@ class Replacement:
             join.entry.listed or not revoke_member.can_issue(join.run)
         )
 
-    def why_not_clean(self, fact: HostFacts) -> str:
+    def cleanup_skip_reason(self, fact: HostFacts) -> str:
         """Why the old member's host must not be cleaned, or ''.
 
         Its address, or its alias in the SSH configuration, may lead to the host of
@@ -76,28 +76,36 @@ class Replacement:
                 f"has an address that leads to the host of {id_}, a member of the"
                 " cluster"
             )
-        return clean_host.why_not(self.join.run.config, fact)
+        return clean_host.skip_reason(self.join.run.config, fact)
 
     def steps(self, firewall: ports.RuleChanges = ports.NO_CHANGES) -> list[Step]:
         old = self.old
-        own = self.own
+        old_host_facts = self.old_host_facts
         join = self.join
         run = join.run
         keeps_keys = self.keeps_keys
         # the new member has the same name: its keys are made when the old ones are away
         replaces_keys = not keeps_keys and old.name == join.name
         steps = [firewall.add]
-        if own and not keeps_keys:
+        if old_host_facts and not keeps_keys:
             # before new ones are made: it says which ones are the old member's
-            steps.append(Step([], lambda: revoke_member.note_other_copies(run, [own])))
+            steps.append(
+                Step(
+                    [], lambda: revoke_member.record_other_copies(run, [old_host_facts])
+                )
+            )
         if not replaces_keys:
             steps.append(join.certificates(replaces_keys=False))
         steps.append(join.download())
         if self.listed:
-            steps += leaving(run, self.old_run, join.survey, self.listed, old.name, own)
+            steps += leave_steps(
+                run, self.old_run, join.survey, self.listed, old.name, old_host_facts
+            )
         steps.append(firewall.remove)
         if not keeps_keys:
-            steps += revoke_member.steps(run, old.name, join.other_hosts, own)
+            steps += revoke_member.steps(
+                run, old.name, join.other_hosts, old_host_facts
+            )
         if replaces_keys:
             steps.append(join.certificates(replaces_keys=True))
         joining = join.steps(
@@ -106,23 +114,27 @@ class Replacement:
         )
         if join.member.address == old.address:
             return [*steps, *joining]
-        cleaning = Step(self._cleaned(), self.clean)
-        if own is None:  # perhaps it is back when the new member has joined
+        cleaning = Step(self._cleanup_lines(), self.clean)
+        if old_host_facts is None:  # perhaps it is back when the new member has joined
             return [*steps, *joining, cleaning]
-        if not self.why_not_clean(own):
+        if not self.cleanup_skip_reason(old_host_facts):
             steps.append(ports.remove_all_rules(self.old_run, old.name))
         # an interrupted run finds the old host only while config.yaml has its address
         return [*steps, cleaning, *joining]
 
-    def _cleaned(self) -> list[str]:
+    def _cleanup_lines(self) -> list[str]:
         """What ``clean`` changes on the old member's host."""
         where = f"{self.old.name} ({self.old.address})"
-        if self.own is None:
+        if self.old_host_facts is None:
             return [
                 f"{where}  if it answers by then: systemctl disable --now etcd, and"
                 " remove its files"
             ]
-        return [] if self.why_not_clean(self.own) else clean_host.lines(where, self.own)
+        return (
+            []
+            if self.cleanup_skip_reason(self.old_host_facts)
+            else clean_host.lines(where, self.old_host_facts)
+        )
 
     def clean(self) -> None:
         """Remove the old member from its host, if that answers by now and is still the
@@ -132,7 +144,7 @@ class Replacement:
         fact = run.fleet.try_all(read_facts, [name]).get(name)
         if fact is None:
             clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
-        elif why := self.why_not_clean(fact):
+        elif why := self.cleanup_skip_reason(fact):
             run.ui.warn(f"{name} {why}, so its host is not changed")
         else:
             clean_host.clean(run, name, fact)
@@ -185,7 +197,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             ),
             kind="only-member",
         )
-    last_copy.refuse_to_set_aside(run, old)
+    last_copy.refuse_if_last_copy(run, old)
     new_run = run.with_config(edit.config) if edit else run
     _replace(_plan(new_run, run, known, member, edit))
 
@@ -193,47 +205,49 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
 def _plan(
     run: Run, old_run: Run, old: Member, member: Member, edit: Edit | None
 ) -> Replacement:
-    survey = member_list.look(run, member.name)
-    run, survey = add.without_later_members(run, survey, member.name)
+    survey = member_list.survey_cluster(run, member.name)
+    run, survey = add.without_pending_members(run, survey, member.name)
     if error := survey.facts.errors.get(member.name):
-        way = f"to use another host: `inv replace-member {old.name} ADDRESS`"
-        raise HostsFailed([error], hint=way)
+        hint = f"to use another host: `inv replace-member {old.name} ADDRESS`"
+        raise HostsFailed([error], hint=hint)
     fact = survey.facts[member.name]
-    own = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
-    was = (old.name, member_list.peer_url(run.config, old))
-    will_be = (member.name, member_list.peer_url(run.config, member))
-    moves = any(
+    old_host_facts = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
+    old_identity = (old.name, member_list.peer_url(run.config, old))
+    new_identity = (member.name, member_list.peer_url(run.config, member))
+    moves_data = any(
         [
-            *preflight.host.data_in_other_folder(run.config, fact),
+            *preflight.host.data_dir_mismatch(run.config, fact),
             # it serves only until it stops
-            *preflight.data.data_is_gone(fact, survey.facts),
+            *preflight.data.data_missing(fact, survey.facts),
             *fact.next_start.lost,
         ]
     )
-    listed = find_replaced(survey.members, was, will_be, fact, to_other_folder=moves)
+    listed = find_replaced(
+        survey.members, old_identity, new_identity, fact, to_other_dir=moves_data
+    )
     if listed:
         require_removable(survey, survey.healthy_ids, listed, old.name)
-        if own:
-            _warn_if_needless(run, old, own, listed)
+        if old_host_facts:
+            _warn_if_unnecessary(run, old, old_host_facts, listed)
     members = tuple(other for other in survey.members if other != listed)
     join = Join.plan(run, member, survey, members, edit)
     if member.address != old.address:
-        join.look_at_old_data()
+        join.check_old_data()
     if not join.entry.listed:
         staying = [other for other in members if other != join.entry.remove_first]
         preflight.refuse(
             preflight.member_list.at_unknown_addresses(run.config, staying)
         )
         _refuse_if_others_are_down(join, staying)
-    return Replacement(old_run, old, listed, own, join)
+    return Replacement(old_run, old, listed, old_host_facts, join)
 
 
-def _warn_if_needless(
+def _warn_if_unnecessary(
     run: Run, old: Member, fact: HostFacts, listed: ClusterMember
 ) -> None:
     """Say what may be better than to replace ``old``. ``fact``: of its host."""
     view = fact.view
-    if fact.next_start.lost or view.lacks_data:
+    if fact.next_start.lost or view.is_missing_data:
         return
     if runs_with_quorum(fact, listed):
         run.ui.warn(
@@ -253,7 +267,7 @@ def find_replaced(
     new: tuple[str, str],
     fact: HostFacts,
     *,
-    to_other_folder: bool = False,
+    to_other_dir: bool = False,
 ) -> ClusterMember | None:
     """Find the member that a new one replaces; None if it has left. ``old`` and
     ``new``: name and peer URL.
@@ -261,7 +275,7 @@ def find_replaced(
     If both have the same name, an interrupted replacement may have added the new one
     already. That is the one at the new URL, unless it has started and ``fact``, the
     facts of the new host, say that it does not run there, or that it runs with its data
-    in another folder than the new one will have (``to_other_folder``).
+    in another folder than the new one will have (``to_other_dir``).
     """
     old_name, old_url = old
     new_name, new_url = new
@@ -269,7 +283,7 @@ def find_replaced(
     for listed in member_list.named(members, old_name, old_url):
         if new_name != old_name or new_url not in listed.peer_urls:
             return listed
-        runs_there = runs_with_quorum(fact, listed) and not to_other_folder
+        runs_there = runs_with_quorum(fact, listed) and not to_other_dir
         if listed.is_voter and is_new_host and not runs_there:
             return listed
     return None
@@ -279,7 +293,7 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
     """An old etcd would let the lost member go, and then refuse the new one because
     another voter is down."""
     version = join.survey.facts[join.others[0]].running_version
-    if not version or not adds_members_only_if_all_run(version):
+    if not version or not needs_all_voters_to_add_member(version):
         return
     for listed in members:
         if not listed.learner and listed.id not in join.survey.healthy_ids:
@@ -310,13 +324,15 @@ def _replace(plan: Replacement) -> None:
     others = join.survey.views.without([join.name])
     for reason in why_unhealthy.unhealthy_members(others):
         run.ui.warn(f"another member is not healthy: {reason}")
-    member_list.warn_of_silent_hosts(run, join.survey.facts)
+    member_list.warn_unreachable_hosts(run, join.survey.facts)
     if not plan.keeps_keys:
-        revoke_member.warn_of_other_copy(run, old.name, plan.own, join.other_hosts)
+        revoke_member.warn_of_other_copy(
+            run, old.name, plan.old_host_facts, join.other_hosts
+        )
     elif run.config.cluster.tls and not join.entry.listed:
         run.ui.warn(
             f"{old.name} keeps its keys, because the key of the CA is not here;"
-            f" {revoke_member.NEW_CAS}"
+            f" {revoke_member.ROTATE_CA_HINT}"
         )
     new = f"{join.name} at {join.member.address}"
     cluster = run.config.cluster.name
@@ -325,14 +341,16 @@ def _replace(plan: Replacement) -> None:
         " from the others"
     )
     firewall = ports.check_and_plan(run, join.survey.facts, join.name)
-    firewall = firewall.sparing(run.config, join.survey.members, plan.listed)
-    done = carry_out(
+    firewall = firewall.without_unsafe_removals(
+        run.config, join.survey.members, plan.listed
+    )
+    elapsed = execute_plan(
         run,
         plan.steps(firewall),
         lambda: run.confirm(question, join.survey.facts),
-        effects=[OnClients.INTERRUPTION],
+        effects=[ClientImpact.INTERRUPTION],
     )
-    if done is None:
+    if elapsed is None:
         return
     healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
     run.ui.result(f"{new} is a voter in the place of {old.name}: {healthy}")

@@ -29,12 +29,12 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 
 ENABLED = f"{paths.ENABLED_TIMERS}/etcdops-metrics.timer"
 INSTALLED = (paths.METRICS_TIMER, ENABLED, paths.METRICS_SERVICE, paths.METRICS)
 MANAGED = (paths.LIBRARY, paths.ENABLED_TIMERS, *INSTALLED)
-ARGUMENT = "--collector.textfile.directory"
+TEXTFILE_FLAG = "--collector.textfile.directory"
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class HostMetrics(HostFacts):
 
     textfiles: str
     exists: bool
-    timer_runs: bool
+    is_timer_active: bool
 
 
 def install(run: Run) -> None:
@@ -56,15 +56,17 @@ def install(run: Run) -> None:
     """
     hosts = _read_hosts(run)
     preflight.refuse(
-        reason for host in hosts.values() for reason in not_ready(run.config, host)
+        reason
+        for host in hosts.values()
+        for reason in install_refusals(run.config, host)
     )
-    step = _install(run, hosts)
-    carry_out(run, [step], effects=())
+    step = _install_step(run, hosts)
+    execute_plan(run, [step], effects=())
     if not run.dry_run:
-        folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
+        directories = ", ".join(sorted({host.textfiles for host in hosts.values()}))
         run.ui.result(
             f"{'done' if step.lines else 'nothing to do'}: each host writes"
-            f" {folders}/etcdops.prom every minute"
+            f" {directories}/etcdops.prom every minute"
         )
 
 
@@ -74,18 +76,18 @@ def update(run: Run, names: Sequence[str]) -> Step:
     Where neither that nor a running node-exporter names a folder, nothing changes.
     A timer that stays as it is never stops deploy, which may be repairing the member.
     """
-    asked = _read_hosts(run, names)
-    hosts = {name: host for name, host in asked.items() if host.textfiles}
+    all_hosts = _read_hosts(run, names)
+    hosts = {name: host for name, host in all_hosts.items() if host.textfiles}
     for name, host in hosts.items():
         if diff(resources(run.config, name, host.textfiles), host):
-            preflight.refuse(_unusable_folder(host))
-    return _install(run, hosts)
+            preflight.refuse(_textfile_dir_refusals(host))
+    return _install_step(run, hosts)
 
 
-def _install(run: Run, hosts: Mapping[str, HostMetrics]) -> Step:
+def _install_step(run: Run, hosts: Mapping[str, HostMetrics]) -> Step:
     timers = {
         name: HostTimer(
-            host, resources(run.config, name, host.textfiles), host.timer_runs
+            host, resources(run.config, name, host.textfiles), host.is_timer_active
         )
         for name, host in hosts.items()
     }
@@ -112,7 +114,7 @@ def remove(run: Run) -> None:
         lines,
         lambda host: host.run(host_scripts.REMOVE_METRICS),
     )
-    carry_out(run, [step], effects=())
+    execute_plan(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
             "done: the hosts export no more metrics" if step.lines else "nothing to do"
@@ -121,7 +123,9 @@ def remove(run: Run) -> None:
 
 def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
-    state = host_scripts.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
+    state = host_scripts.METRICS_STATE.with_variables(
+        TEXTFILES=run.config.monitoring.textfiles
+    )
     hosts = run.fleet.all(
         lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state)), names
     )
@@ -135,20 +139,20 @@ def parse(report: Report, facts: HostFacts) -> HostMetrics:
         **vars(facts),
         textfiles=report.get("textfiles", ""),
         exists="exists" in report,
-        timer_runs=report.get("timer") == "active",
+        is_timer_active=report.get("timer") == "active",
     )
 
 
-def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
+def install_refusals(config: Config, host: HostMetrics) -> Iterator[Refused]:
     yield from preflight.host.nothing_to_start(config, host)
-    yield from _unusable_folder(host)
+    yield from _textfile_dir_refusals(host)
 
 
-def _unusable_folder(host: HostMetrics) -> Iterator[Refused]:
+def _textfile_dir_refusals(host: HostMetrics) -> Iterator[Refused]:
     if not host.textfiles:
         yield host.refused(
             "node-exporter does not run, or reads no files",
-            f"start it with {ARGUMENT}=FOLDER (on Debian, only install"
+            f"start it with {TEXTFILE_FLAG}=FOLDER (on Debian, only install"
             " prometheus-node-exporter), or set monitoring.textfiles to the folder that"
             " it reads",
             kind="no-node-exporter",
@@ -157,13 +161,13 @@ def _unusable_folder(host: HostMetrics) -> Iterator[Refused]:
         yield host.refused(
             f"node-exporter reads {host.textfiles!r}, which no unit of ours can name",
             "start it with a folder of letters, digits, '.', '_' and '-' for"
-            f" {ARGUMENT}",
+            f" {TEXTFILE_FLAG}",
             kind="unusable-textfile-folder",
         )
     elif not host.exists:
         yield host.refused(
             f"{host.textfiles} does not exist",
-            f"create it, and start node-exporter with {ARGUMENT}={host.textfiles}",
+            f"create it, and start node-exporter with {TEXTFILE_FLAG}={host.textfiles}",
             kind="no-textfile-folder",
         )
 

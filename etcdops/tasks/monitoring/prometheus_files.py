@@ -21,13 +21,13 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import application, certificate
 from etcdops.tasks.clients.application import Application
 
-DEFAULT = "monitoring"  # the folder, beside config.yaml
+DEFAULT_DIR = "monitoring"  # the folder, beside config.yaml
 EXPORTER_PORT = 9100  # of node-exporter, unless somebody has changed it
 README = "README.md"
 # Prometheus has a certificate as an application has, and no user or role.
 CLIENT = Application(name=PROMETHEUS, prefix="/")
 # the files of that certificate: name here, name in pki.dir, mode
-COPIES = (
+CERTIFICATE_FILES = (
     ("ca.pem", "ca.pem", 0o644),
     (f"{PROMETHEUS}.pem", "client.pem", 0o644),
     (f"{PROMETHEUS}-key.pem", "client-key.pem", 0o600),
@@ -42,18 +42,18 @@ TEMPLATES = (
 )
 
 
-def write_monitoring(run: Run, folder: str) -> None:
+def write_monitoring(run: Run, directory: str) -> None:
     """Write the files that are missing or different, with a certificate for Prometheus
     if the cluster uses TLS."""
     config = run.config
-    path = Path(folder).absolute() if folder else config.resolve(DEFAULT)
+    path = Path(directory).absolute() if directory else config.resolve(DEFAULT_DIR)
     copies: list[NewFile] = []
     renew_from = None
     if needs_certificate(config):
         copies, renew_from = _issue(run, path)
-    texts = files(config, renew_from)
-    _refuse_other_folder(path, texts[README])
-    atomic_file.secret_folder(path)
+    texts = render_files(config, renew_from)
+    _refuse_unrelated_dir(path, texts[README])
+    atomic_file.create_secret_dir(path)
     with atomic_file.locked(path):
         new = [NewFile(path / name, data, 0o644) for name, data in texts.items()]
         changed = atomic_file.outdated([*new, *copies])
@@ -65,38 +65,40 @@ def write_monitoring(run: Run, folder: str) -> None:
         run.ui.result(f"nothing to do: {path} is up to date")
 
 
-def _issue(run: Run, folder: Path) -> tuple[list[NewFile], datetime]:
-    """The files of a good certificate for ``folder``, and when to renew it."""
-    _take_over(folder, run.keystore)
+def _issue(run: Run, directory: Path) -> tuple[list[NewFile], datetime]:
+    """The files of a good certificate for ``directory``, and when to renew it."""
+    _import_legacy_certificate(directory, run.keystore)
     certificate.issue(run.keystore, CLIENT, run.now())
-    source = application.folder_of(run.keystore, PROMETHEUS)
+    source = application.client_dir(run.keystore, PROMETHEUS)
     copies = [
-        NewFile(folder / name, (source / original).read_bytes(), mode)
-        for name, original, mode in COPIES
+        NewFile(directory / name, (source / original).read_bytes(), mode)
+        for name, original, mode in CERTIFICATE_FILES
     ]
     return copies, renewal.renew_from(inspect((source / "client.pem").read_bytes()))
 
 
-def _take_over(folder: Path, keystore: Keystore) -> None:
-    """Put a certificate that an older release made only in ``folder`` into pki.dir,
+def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
+    """Put a certificate that an older release made only in ``directory`` into pki.dir,
     too.
 
     If the key of the CA is elsewhere, there would be no new one.
     """
-    own = application.folder_of(keystore, PROMETHEUS)
-    if (own / "client.pem").exists() or not keystore.folder.exists():
+    certificate_dir = application.client_dir(keystore, PROMETHEUS)
+    if (certificate_dir / "client.pem").exists() or not keystore.directory.exists():
         return
-    with atomic_file.locked(keystore.folder):
+    with atomic_file.locked(keystore.directory):
         atomic_file.write(
             [
-                NewFile(own / original, (folder / name).read_bytes(), mode)
-                for name, original, mode in COPIES
-                if (folder / name).exists()
+                NewFile(
+                    certificate_dir / original, (directory / name).read_bytes(), mode
+                )
+                for name, original, mode in CERTIFICATE_FILES
+                if (directory / name).exists()
             ]
         )
 
 
-def _refuse_other_folder(path: Path, readme: bytes) -> None:
+def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
     """``Refused`` if ``path`` has files, but not those of an earlier run for this
     cluster.
 
@@ -108,9 +110,10 @@ def _refuse_other_folder(path: Path, readme: bytes) -> None:
         # a killed run leaves some
         names = [file.name for file in path.iterdir() if not file.name.startswith(".")]
     title = readme.partition(b"\n")[0]
-    readme_there = path / README
+    existing_readme = path / README
     if names and not (
-        readme_there.exists() and readme_there.read_bytes().startswith(title + b"\n")
+        existing_readme.exists()
+        and existing_readme.read_bytes().startswith(title + b"\n")
     ):
         raise Refused(
             f"{path}: has other files, and monitoring would replace those with the"
@@ -125,7 +128,7 @@ def targets(config: Config) -> dict[str, str]:
     metrics, also to other hosts."""
     port = _metrics_port(config)
     return {
-        member.name: str(HostPort(member.address, port or member.for_clients.port))
+        member.name: str(HostPort(member.address, port or member.client_endpoint.port))
         for member in config.members
     }
 
@@ -142,7 +145,9 @@ def _metrics_port(config: Config) -> int:
     return int(match[2]) if match else 0
 
 
-def files(config: Config, renew_from: datetime | None = None) -> dict[str, bytes]:
+def render_files(
+    config: Config, renew_from: datetime | None = None
+) -> dict[str, bytes]:
     """All files but the certificate, by their names.
 
     ``renew_from``: when the certificate is to be renewed.
@@ -176,7 +181,7 @@ def files(config: Config, renew_from: datetime | None = None) -> dict[str, bytes
     return {**texts, dashboard.name: dashboard.read_bytes()}
 
 
-def expires_soon(config: Config, now: datetime) -> str:
+def renewal_reason(config: Config, now: datetime) -> str:
     """Why the certificate of Prometheus must be renewed; '' if it need not be, or is
     not used any more."""
     keystore = Keystore(config.resolve(config.pki.dir), config.pki)
@@ -193,7 +198,7 @@ def expires_soon(config: Config, now: datetime) -> str:
 def _is_used(config: Config, keystore: Keystore) -> bool:
     """Whether Prometheus has a certificate that was not revoked. Older releases kept it
     only in the folder for Prometheus."""
-    if (application.folder_of(keystore, PROMETHEUS) / "client.pem").exists():
+    if (application.client_dir(keystore, PROMETHEUS) / "client.pem").exists():
         return True
-    copy = keystore.read(config.resolve(f"{DEFAULT}/{PROMETHEUS}.pem"))
-    return copy is not None and not revocation.is_revoked(keystore.folder, copy)
+    copy = keystore.read(config.resolve(f"{DEFAULT_DIR}/{PROMETHEUS}.pem"))
+    return copy is not None and not revocation.is_revoked(keystore.directory, copy)

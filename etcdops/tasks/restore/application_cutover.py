@@ -12,9 +12,9 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd_state import snapshots
-from etcdops.recovery.execution.restored_snapshot import rewritten
-from etcdops.recovery.replay.edit import editing
-from etcdops.recovery.replay.etcd_locator import Sites
+from etcdops.recovery.execution.restored_snapshot import edited_snapshot
+from etcdops.recovery.replay.edit import edit_snapshot
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import hooks, state_keys
@@ -26,11 +26,11 @@ from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import passwords
 from etcdops.tasks.restore.old_cluster import OldCluster
-from etcdops.tasks.restore.passwords import InSnapshot
+from etcdops.tasks.restore.passwords import PasswordMatch
 
 
 @dataclass(frozen=True)
-class Handover:
+class ApplicationCutover:
     """``restored``: the applications' keys in the snapshot. ``present``: those in the
     old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni.
 
@@ -61,8 +61,8 @@ class Handover:
         is_copy: bool = False,
         old_passwords: Container[str] = (),
     ) -> Self:
-        restored = state_keys.in_snapshot(snapshot.path)
-        handover = cls(
+        restored = state_keys.read_from_snapshot(snapshot.path)
+        cutover = cls(
             run,
             old,
             snapshot,
@@ -71,18 +71,24 @@ class Handover:
             is_copy=is_copy,
             old_passwords=old_passwords,
         )
-        return handover.after_look_at(old)
+        return cutover.refreshed(old)
 
-    def after_look_at(self, old: OldCluster) -> Self:
+    def refreshed(self, old: OldCluster) -> Self:
         """With the keys that the cluster has now, if it tells them."""
-        folders = clusters_in(self.restored)
-        reading = state_keys.in_cluster(self.run, *folders) if old.with_quorum else None
+        prefixes = clusters_in(self.restored)
+        reading = (
+            state_keys.read_from_cluster(self.run, *prefixes)
+            if old.with_quorum
+            else None
+        )
         return replace(self, old=old, present=reading.keys if reading else self.present)
 
     @cached_property
-    def postgres(self) -> list[patroni.Kept]:
+    def postgres(self) -> list[patroni.PreservedCluster]:
         return (
-            [] if self.as_it_is else patroni.to_keep(self.present or {}, self.restored)
+            []
+            if self.as_it_is
+            else patroni.clusters_to_preserve(self.present or {}, self.restored)
         )
 
     @cached_property
@@ -114,20 +120,20 @@ class Handover:
             if not application.is_revoked(keystore, client.name)
         ]
 
-    def lets_in(self, name: str) -> bool:
+    def allows_user(self, name: str) -> bool:
         """Whether the snapshot has this user, or needs none."""
         known = snapshots.users_in(self.snapshot.path)
         return name.encode() in known.users or not known.is_enabled
 
     @cached_property
-    def _passwords(self) -> dict[str, InSnapshot]:
+    def _passwords(self) -> dict[str, PasswordMatch]:
         return passwords.compare(self.run.keystore, self.snapshot.path)
 
     @property
     def known_passwords(self) -> list[str]:
         """The applications whose password after the restore has been in pki.dir."""
         known = self._passwords
-        names = [name for name in known if known[name] is not InSnapshot.UNKNOWN]
+        names = [name for name in known if known[name] is not PasswordMatch.UNKNOWN]
         return names + [client.name for client in self._to_recreate]
 
     @cached_property
@@ -135,7 +141,7 @@ class Handover:
         return [
             client
             for client in application.read_all(self.run.keystore)
-            if self._passwords.get(client.name) is InSnapshot.FORMER
+            if self._passwords.get(client.name) is PasswordMatch.FORMER
             and client.name not in self.old_passwords
         ]
 
@@ -182,19 +188,19 @@ class Handover:
         snapshot = self.snapshot
         if not self.postgres:
             return snapshot
-        with editing(Sites(self.run, work), snapshot) as editor:
-            for folder, values in patroni.keys_by_folder(self.postgres).items():
-                editor.replace(folder, values)
+        with edit_snapshot(EtcdLocator(self.run, work), snapshot) as editor:
+            for prefix, values in patroni.keys_by_prefix(self.postgres).items():
+                editor.replace(prefix, values)
             editor.drop_history()  # or a watch could still see an old leader
-            return rewritten(snapshot, editor.save(work / "for-patroni.db"))
+            return edited_snapshot(snapshot, editor.save(work / "for-patroni.db"))
 
     def finish(self) -> list[Reason]:
         """In the restored cluster. Returns what is left to do."""
-        with self.when_restored():
+        with self.warn_on_failure():
             return self._finish(self.run.without_password())
 
     @contextmanager
-    def when_restored(self) -> Iterator[None]:
+    def warn_on_failure(self) -> Iterator[None]:
         """Say what a failure or Ctrl-C in the block leaves behind."""
         try:
             yield
@@ -209,13 +215,13 @@ class Handover:
     def _finish(self, run: Run) -> list[Reason]:
         for client in self._with_newer_password:
             command = users_and_roles.new_password(client)
-            password = application.password_of(run.keystore, client.name)
+            password = application.read_password(run.keystore, client.name)
             try:
                 users_and_roles.change(run, run.names[0], [command], password)
             except OpsError as error:  # Patroni must be resumed nevertheless
                 what = f"{client.name} has the password of the snapshot"
-                way = f"`inv client.renew {client.name} --password`"
-                run.go_on_despite(str(error), Reason(what, way))
+                hint = f"`inv client.renew {client.name} --password`"
+                run.warn_and_continue(str(error), Reason(what, hint))
         for client in self._to_recreate:
             self._recreate(run, client)
         to_do = [
@@ -227,11 +233,13 @@ class Handover:
             for name in self._passwords
             if name not in self.known_passwords
         ]
-        postgres = [one for one in self.postgres if one.runs_here or not self.is_copy]
+        postgres = [
+            kept for kept in self.postgres if kept.runs_here or not self.is_copy
+        ]
         if postgres:
-            to_do += hooks.show(run, patroni.resume(run, postgres))
+            to_do += hooks.report_recovery(run, patroni.resume(run, postgres))
         if self._kubernetes:
-            to_do += hooks.show(run, self._kubernetes.wait(run))
+            to_do += hooks.report_recovery(run, self._kubernetes.wait(run))
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
 
@@ -240,13 +248,13 @@ class Handover:
         name = client.name
         try:
             member, access = users_and_roles.read(run, [name])
-            for refusal in users_and_roles.reasons_against(client, access):
+            for refusal in users_and_roles.conflict_refusals(client, access):
                 raise refusal
             commands = users_and_roles.plan(client, access)
-            password = application.password_of(run.keystore, name)
+            password = application.read_password(run.keystore, name)
             users_and_roles.change(run, member, commands, password)
         except OpsError as error:  # Patroni must be resumed nevertheless
             missing = Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
-            run.go_on_despite(str(error), missing)
-            if not self.lets_in(name):
+            run.warn_and_continue(str(error), missing)
+            if not self.allows_user(name):
                 self.failed_users.append(missing)

@@ -6,15 +6,15 @@ import shlex
 from dataclasses import dataclass
 
 from etcdops.formats.etcd.key_format import as_argument
-from etcdops.formats.kubernetes.keys import CLAIMS, IN_EACH_NAMESPACE
-from etcdops.formats.kubernetes.object_selector import target_of
-from etcdops.formats.kubernetes.objects import Object
-from etcdops.formats.kubernetes.restore_order import Objects, Relations, is_there
+from etcdops.formats.kubernetes.keys import CLAIMS, NAMESPACE_DEFAULTS
+from etcdops.formats.kubernetes.object_selector import selector_for
+from etcdops.formats.kubernetes.objects import KubernetesObject
+from etcdops.formats.kubernetes.restore_order import ObjectGraph, Objects, is_live
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 
 
 @dataclass(frozen=True)
-class Commands:
+class RestoreHints:
     """``selection``: the words that say what this run restores. The other fields say
     from where.
 
@@ -33,39 +33,45 @@ class Commands:
         """This run once more, without --overwrite."""
         return self._restore_keys(self.selection)
 
-    def with_family(self, one: Object) -> str:
+    def with_family(self, k8s_object: KubernetesObject) -> str:
         """Writes this object and what it has owned, and looks at its owners."""
         if (self.backup or "").endswith(".json"):  # only a prefix can read that
             return self.again
-        return self._restore_keys(target_of(one).flags)
+        return self._restore_keys(selector_for(k8s_object).flags)
 
-    def restore(self, one: Object) -> str:
+    def restore(self, k8s_object: KubernetesObject) -> str:
         """Writes only this object."""
-        if one.opaque and not one.is_container:
-            return self.with_family(one)
-        return self._restore_keys(f"{key_argument(one.key, self.in_hex)} --exact")
+        if k8s_object.opaque and not k8s_object.is_container:
+            return self.with_family(k8s_object)
+        return self._restore_keys(
+            f"{key_argument(k8s_object.key, self.in_hex)} --exact"
+        )
 
-    def replace(self, one: Object) -> str:
-        return f"{self.restore(one).removesuffix('`')} --overwrite`"
+    def replace(self, k8s_object: KubernetesObject) -> str:
+        return f"{self.restore(k8s_object).removesuffix('`')} --overwrite`"
 
-    def way_out(self, one: Object, old: Relations, present: Objects) -> str:
+    def conflict_hint(
+        self, k8s_object: KubernetesObject, old: ObjectGraph, current: Objects
+    ) -> str:
         """How to get an old object that must not replace the present one. It can only
         come back with its owners, so this begins at the topmost one that is gone."""
-        top, *owners = old.lineage(one)
+        top, *owners = old.lineage(k8s_object)
         for owner in owners:
-            if is_there(owner, present):
+            if is_live(owner, current):
                 break
             top = owner
-        resource, namespace, name = top.place
-        if (resource, name) in IN_EACH_NAMESPACE:
+        resource, namespace, name = top.ref
+        if (resource, name) in NAMESPACE_DEFAULTS:
             return "Kubernetes makes this one itself; name the others with --object"
-        if old.may_lack_owners(top):
+        if old.may_have_unread_owners(top):
             return f"this also looks at its owners: {self.with_family(top)}"
-        if top.key not in present:
+        if top.key not in current:
             return f"restore its owner first: {self.with_family(top)}"
-        caution = _about_old_volumes(top, old, present)
-        where = [f"--namespace={namespace}"] if namespace else []
-        delete = shlex.join(["kubectl", "delete", *where, f"{resource}/{name}"])
+        caution = _old_volume_caveat(top, old, current)
+        namespace_flags = [f"--namespace={namespace}"] if namespace else []
+        delete = shlex.join(
+            ["kubectl", "delete", *namespace_flags, f"{resource}/{name}"]
+        )
         return (
             f"to give up the present {top.kind} with all that it owns and"
             f" stores{caution}: `{delete}`; then {self.with_family(top)}"
@@ -84,12 +90,14 @@ class Commands:
         return f"`inv restore-keys {arguments}`"
 
 
-def _about_old_volumes(top: Object, old: Relations, present: Objects) -> str:
+def _old_volume_caveat(
+    top: KubernetesObject, old: ObjectGraph, current: Objects
+) -> str:
     """So that nobody gives up a volume for a claim that has none any more."""
     volumes = [volume for _, volume in old.volumes(old.family(top))]
-    if not all(is_there(volume, present) for volume in volumes):
+    if not all(is_live(volume, current) for volume in volumes):
         return ", although the old volume is gone"
-    if top.place.resource == CLAIMS and not volumes:  # they are outside of the prefix
+    if top.ref.resource == CLAIMS and not volumes:  # they are outside of the prefix
         return ", if kubectl get pv still shows the old volume"
     return ""
 

@@ -11,8 +11,8 @@ from etcdops.formats.etcd.releases import BUMP, can_bump_revision
 from etcdops.output import Progress
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, Limit, seconds_for
-from etcdops.remote.ssh.compression import packed
+from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
+from etcdops.remote.ssh.compression import compress_file
 from etcdops.remote.ssh.timeouts import Timeout
 
 # Seconds for a step that stops etcd. The kubelet gives the API server 30 s, and
@@ -21,26 +21,28 @@ STOP_TIMEOUT = 240
 READ_TIMEOUT = 100  # seconds to read a database; a large one gets more
 
 
-def first_revision(version: str, seen: int, now: float) -> int:
+def first_revision(version: str, known_revision: int, now: float) -> int:
     """The revision that a restored cluster begins with, so that no watcher gets one
     twice.
 
     It is the time in microseconds. No cluster writes that fast, so it is higher than
     any revision of an earlier restore, even if nobody is left who knows those.
-    ``seen``: the newest revision that anybody knows. It is higher only if a clock is or
+    ``known_revision``: the newest revision that anybody knows. It is higher only if a clock is or
     was wrong. 0 where the release cannot raise revisions.
     """
     if not can_bump_revision(version):
         return 0
     time = int(now * 1_000_000)
-    return time if time > seen else seen + BUMP
+    return time if time > known_revision else known_revision + BUMP
 
 
 def stored_revision(host: Host, size: int) -> int:
     """The newest revision in the database of a member that does not run, 0 if it cannot
     be read. The database has ``size`` bytes."""
-    seconds = READ_TIMEOUT + seconds_for(size)
-    report = Report(step(host, "revision", str(seconds), timeout=Limit(seconds)))
+    seconds = READ_TIMEOUT + timeout_for_size(size)
+    report = Report(
+        step(host, "revision", str(seconds), timeout=TimeoutPolicy(seconds))
+    )
     return int(report.get("revision") or 0)
 
 
@@ -48,14 +50,14 @@ def stage(
     host: Host,
     id_: str,
     snapshot: Snapshot,
-    log_folder: str,
+    wal_path: str,
     command: Sequence[str],
     progress: Progress,
 ) -> None:
     """Send the snapshot and restore it with ``command`` beside the old data, while etcd
     runs on.
 
-    ``log_folder``: for the write-ahead log, if that is on a disk of its own.
+    ``wal_path``: for the write-ahead log, if that is on a disk of its own.
     """
     info = snapshot.info
     step(
@@ -64,10 +66,12 @@ def stage(
         id_,
         str(info.size),
         info.sha256,
-        log_folder,
+        wal_path,
         *command,
-        stdin=packed(snapshot.path, lambda done: progress(host.name, done, info.size)),
-        timeout=Limit.for_transfer(info.size),
+        stdin=compress_file(
+            snapshot.path, lambda sent: progress(host.name, sent, info.size)
+        ),
+        timeout=TimeoutPolicy.for_transfer(info.size),
     )
 
 
@@ -89,11 +93,11 @@ def step(
         "commit",
         "drop",
     ],
-    *words: str,
+    *args: str,
     stdin: bytes | Iterable[bytes] = b"",
     timeout: Timeout = None,
 ) -> str:
-    """Take one step of a restore, and return what it reports. ``words`` begin with the
+    """Take one step of a restore, and return what it reports. ``args`` begin with the
     id of the restore.
 
     ``halt`` stops etcd, and lets none start until the restore ends. ``swap`` puts the
@@ -111,7 +115,7 @@ def step(
     return host.run(
         host_scripts.RESTORE,
         name,
-        *words,
+        *args,
         stdin=stdin,
         timeout=timeout,
     ).stdout

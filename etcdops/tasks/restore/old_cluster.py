@@ -12,8 +12,8 @@ from etcdops.formats.etcd.etcdctl_output import EndpointStatus
 from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses_of
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
-from etcdops.formats.etcd.split_brain import Split
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.split_brain import SplitBrain
+from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts import preflight, runtime_support
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
@@ -24,7 +24,7 @@ from etcdops.remote.runs.run import Run
 class OldCluster:
     """The facts of every host that answers, and what restores have left there."""
 
-    facts: Answers[HostFacts]
+    facts: HostResults[HostFacts]
 
     @property
     def restores(self) -> dict[str, RestoreState]:
@@ -64,9 +64,9 @@ class OldCluster:
         return {status.cluster_id for status in self.statuses.values()}
 
     @property
-    def split(self) -> Split | None:
+    def split(self) -> SplitBrain | None:
         """The separate clusters that its hosts have become."""
-        return preflight.split_brain.of_hosts(self.facts)
+        return preflight.split_brain.detect_split(self.facts)
 
     @property
     def recorded_id(self) -> str:
@@ -89,16 +89,16 @@ class OldCluster:
         stopped = [fact.database_size for fact in self.facts.values()]
         return max([0, *running, *stopped])
 
-    def warning_of_newer_data(self, backup: Manifest | None) -> str:
+    def newer_data_warning(self, backup: Manifest | None) -> str:
         """Return a warning if a restore would replace data that no member reports."""
         names = [name for name, fact in self.facts.items() if fact.has_data]
         if self.statuses or not names:
             return ""
         if self.damaged and backup and backup.cluster_id == self.recorded_id:
-            way = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
+            command = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
             return (
                 f"the WALs on {', '.join(self.damaged)} may have later writes than this"
-                f" snapshot; to keep them, use this instead: {way}"
+                f" snapshot; to keep them, use this instead: {command}"
             )
         return (
             f"the data on disk on {', '.join(names)} may be newer than this backup, and"
@@ -108,7 +108,7 @@ class OldCluster:
             f" `inv restore {names[0] if len(names) == 1 else 'MEMBER'}`"
         )
 
-    def given_up(self, config: Config) -> list[str]:
+    def abandoned_members(self, config: Config) -> list[str]:
         """The members that a new cluster on these hosts will not have, with their
         addresses if config.yaml does not have them."""
         others = preflight.member_list.members_not_in_config(config, self.facts)
@@ -201,12 +201,12 @@ def read(run: Run) -> OldCluster:
         )
     errors = [*old.facts.errors.values()]
     if errors and all(isinstance(error, Unreachable) for error in errors):
-        raise HostsFailed(errors, hint=way_without_lost_hosts(run.config, old))
+        raise HostsFailed(errors, hint=lost_hosts_hint(run.config, old))
     old.facts.raise_errors()
     return old
 
 
-def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
+def lost_hosts_hint(config: Config, old: OldCluster) -> str:
     """What to do if hosts do not answer.
 
     If they are a quorum of the cluster, they would serve the old data when they are
@@ -220,7 +220,7 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
             "if they are lost for good, remove them, which loses no data:"
             f" {'; then '.join(removals)}; then the same command again"
         )
-    needed = quorum(preflight.member_list.members_at_start(config, old.facts))
+    needed = quorum(preflight.member_list.expected_member_count(config, old.facts))
     if len(old.facts.errors) >= needed and old.survivors:
         return (
             "switch them on: when they are back, they serve the old data by"
@@ -233,7 +233,7 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
     )
 
 
-def only_on_hosts(names: str) -> Reason:
+def unsaved_data_reason(names: str) -> Reason:
     """What is left to do if the data of these members has not been saved."""
     return Reason(
         f"no rescue backup has the old data of {names}, which is only set aside there",
@@ -241,11 +241,11 @@ def only_on_hosts(names: str) -> Reason:
     )
 
 
-def warn_of_given_up(run: Run, old: OldCluster) -> None:
+def warn_abandoned_members(run: Run, old: OldCluster) -> None:
     """Say who is not in the new cluster, and must not come back."""
-    if given_up := old.given_up(run.config):
+    if abandoned_members := old.abandoned_members(run.config):
         run.ui.warn(
-            f"not in the new cluster: {', '.join(given_up)}; their old etcd must never"
+            f"not in the new cluster: {', '.join(abandoned_members)}; their old etcd must never"
             " start again, because clients could write there; to revoke the keys of"
             " each: `inv remove-member NAME`; then, for each new host:"
             " `inv add-member NAME --address=IP`"
@@ -276,5 +276,5 @@ def read_reachable(run: Run) -> OldCluster:
 
 
 def _read(run: Run) -> OldCluster:
-    run.announce_look()
+    run.announce_inspection()
     return OldCluster(run.fleet.try_all(read_facts))

@@ -13,7 +13,7 @@ from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import application
 
 
-class InSnapshot(Enum):
+class PasswordMatch(Enum):
     """What the password of an application in a snapshot is to pki.dir."""
 
     PRESENT = auto()
@@ -21,23 +21,23 @@ class InSnapshot(Enum):
     UNKNOWN = auto()  # it may be newer
 
 
-def compare(keystore: Keystore, snapshot: Path) -> dict[str, InSnapshot]:
+def compare(keystore: Keystore, snapshot: Path) -> dict[str, PasswordMatch]:
     """For each application that has a password both in pki.dir and in the snapshot."""
     hashes = password_hashes_in(snapshot)
     result = {}
     for client in application.read_all(keystore):
         name = client.name
-        present = application.password_of(keystore, name).encode()
+        current = application.read_password(keystore, name).encode()
         hashed = hashes.get(name.encode())
-        if not (client.kind.uses_gateway and present and hashed):
+        if not (client.kind.uses_gateway and current and hashed):
             continue
-        former = passwords.of_application(keystore.folder, name) - {present}
-        if _matches(present, hashed):
-            result[name] = InSnapshot.PRESENT
+        former = passwords.known_passwords(keystore.directory, name) - {current}
+        if _matches(current, hashed):
+            result[name] = PasswordMatch.PRESENT
         elif any(_matches(password, hashed) for password in former):
-            result[name] = InSnapshot.FORMER
+            result[name] = PasswordMatch.FORMER
         else:
-            result[name] = InSnapshot.UNKNOWN
+            result[name] = PasswordMatch.UNKNOWN
     return result
 
 

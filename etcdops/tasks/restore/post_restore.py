@@ -16,16 +16,16 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.store import legacy_manifests
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, do_all
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.steps import Step, run_steps
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import export_metrics
 
-NOT_HANDED_OVER = Reason("nobody has looked at the applications", "`inv doctor`")
+APPLICATIONS_UNCHECKED = Reason("nobody has looked at the applications", "`inv doctor`")
 NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
 NO_ARCHIVE = Reason(
     "the WAL is not archived any more", "`inv config backup.continuous.keep DURATION`"
@@ -38,7 +38,7 @@ def steps(
     repository: Repository,
     facts: Facts,
     stored: Catalog,
-    hand_over: Callable[[], Sequence[Reason]],
+    finish_cutover: Callable[[], Sequence[Reason]],
     timers: Collection[str] = (),
     *,
     may_be_new: bool = False,
@@ -47,28 +47,30 @@ def steps(
     that, and list what is left to the operator. None of it can fail the restore.
 
     ``facts``: of the hosts before it. ``stored``: the store before it.
-    ``hand_over`` returns what is left to do for the applications. ``may_be_new``: the
+    ``finish_cutover`` returns what is left to do for the applications. ``may_be_new``: the
     ``facts`` do not tell whether the hosts had a cluster before. ``timers``: the tasks
     whose timers the hosts had, as far as the store knows.
     """
     run = repository.run
-    lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
-    had_schedule = len(lacking) < len(facts)
+    without_timer = [
+        name for name in facts if paths.BACKUP_TIMER not in facts[name].paths
+    ]
+    had_schedule = len(without_timer) < len(facts)
     had_metrics = False
     if may_be_new or not any(fact.identity for fact in facts.values()):
         had_schedule |= "snapshot.schedule" in timers
         had_schedule |= was_scheduled(stored.own_backups)
         had_metrics = "export-metrics" in timers
-    left = list(_left_to_do(run, had_schedule))
+    follow_ups = list(_follow_ups(run, had_schedule))
     with_data = [timeline for timeline in stored.followed if timeline.bases]
     was_archived = any(timeline.archive for timeline in with_data[:1])
     if was_archived and not run.config.backup.continuous:
-        left.insert(0, NO_ARCHIVE)
+        follow_ups.insert(0, NO_ARCHIVE)
 
     def back_up() -> None:
         restored = run.without_password()
         manifest = new_backup.backup_without_pruning(
-            restored, ask_members(restored), repository
+            restored, query_members(restored), repository
         )
         run.ui.line(manifest.file)
         send_records(repository)  # the store may have been empty until now
@@ -77,19 +79,19 @@ def steps(
         try:
             work()
         except OpsError as error:
-            run.go_on_despite(error.summary, missing)
+            run.warn_and_continue(error.summary, missing)
 
-    def look_at_applications() -> None:
-        run.left_to_do[:0] = hand_over()  # they are the most urgent
+    def check_applications() -> None:
+        run.left_to_do[:0] = finish_cutover()  # they are the most urgent
 
     return [
-        Step([], lambda: attempt(look_at_applications, NOT_HANDED_OVER)),
+        Step([], lambda: attempt(check_applications, APPLICATIONS_UNCHECKED)),
         Step(
             ["here  store a backup of the new cluster"],
             lambda: attempt(back_up, NO_BACKUP),
         ),
         Step.on(
-            lacking if had_schedule else [],
+            without_timer if had_schedule else [],
             "schedule backups again",
             lambda: attempt(
                 lambda: schedule.schedule(run.without_password(), {}),
@@ -103,19 +105,19 @@ def steps(
                 lambda: export_metrics.install(run.without_password()), NO_METRICS
             ),
         ),
-        Step([], lambda: run.left_to_do.extend(left)),
+        Step([], lambda: run.left_to_do.extend(follow_ups)),
     ]
 
 
-def catch_up(
+def finish_interrupted(
     repository: Repository,
     facts: Facts,
-    hand_over: Callable[[], Sequence[Reason]] = lambda: [NOT_HANDED_OVER],
+    finish_cutover: Callable[[], Sequence[Reason]] = lambda: [APPLICATIONS_UNCHECKED],
     timers: Collection[str] = (),
 ) -> None:
     """Do the ``steps`` of a run that was killed when its cluster already served."""
     stored = repository.catalog()
-    do_all(steps(repository, facts, stored, hand_over, timers, may_be_new=True))
+    run_steps(steps(repository, facts, stored, finish_cutover, timers, may_be_new=True))
     ports.for_restore(repository.run.without_password(), facts).remove.do()
 
 
@@ -124,10 +126,10 @@ def was_scheduled(backups: Sequence[Manifest]) -> bool:
     newest = next((backup for backup in backups if backup.purpose == "backup"), None)
     if newest is None:
         return False
-    return newest.scheduled or legacy_manifests.was_made_by_host(newest)
+    return newest.scheduled or legacy_manifests.is_scheduled_backup(newest)
 
 
-def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
+def _follow_ups(run: Run, had_schedule: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
         yield Reason(
             "the CAs are new, so no client gets in with its old certificate",
@@ -137,7 +139,7 @@ def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
         yield Reason(
             "the hosts make no backups by themselves", "`inv snapshot.schedule`"
         )
-    upkeep = LastRun.read(run.config)
+    upkeep = UpkeepRecord.read(run.config)
     if not upkeep or not upkeep.next_by:
         yield Reason(
             "upkeep has not run by itself on this machine", "`inv upkeep.schedule`"

@@ -31,31 +31,31 @@ from etcdops.errors import (
     Reason,
     Refused,
     Unreachable,
-    raise_local,
+    raise_local_error,
 )
 from etcdops.formats.etcd.quorum_and_leader import quorum
-from etcdops.formats.etcd.runtime import OWN, Runtime
+from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import Progress, format_size
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.timeline_switch import begin_timeline
-from etcdops.recovery.snapshots.create import warn_of_v2_keys
+from etcdops.recovery.repository.timeline_switch import start_timeline
+from etcdops.recovery.snapshots.create import warn_about_v2_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import certificates, host_changes
-from etcdops.remote.cluster.query_members import ask_member
+from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.hosts.preflight.settings import exceeds_quota
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import (
     host_steps,
@@ -64,50 +64,52 @@ from etcdops.tasks.restore import (
     recover_from_wal,
     swap_data,
 )
-from etcdops.tasks.restore.application_cutover import Handover
-from etcdops.tasks.restore.old_cluster import OldCluster, only_on_hosts
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
 from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
 )
 from etcdops.tasks.restore.swap_data import DataSwap
 
-FOR_PATRONI = "restore Patroni paused, without its leader and nodes, if the data has it"
+PATRONI_PLAN_LINE = (
+    "restore Patroni paused, without its leader and nodes, if the data has it"
+)
 
 
 def recover(run: Run) -> None:
     """Make a new cluster of what the survivors hold, on all hosts that can be
     reached."""
     hosts = old_cluster.read_reachable(run)
-    part = run.only(list(hosts.facts))
+    reachable_run = run.only(list(hosts.facts))
     if hosts.unfinished_swap:
-        if not _end_unfinished(run, part, hosts):
+        if not _resolve_interrupted_swap(run, reachable_run, hosts):
             return
         hosts = old_cluster.read_reachable(run)
     not_lost = list(quorum_not_lost(run, hosts))
     if not_lost and hosts.stopped_by_recover:
-        _cancel(run, part, hosts, not_lost[0])
+        _cancel(run, reachable_run, hosts, not_lost[0])
         return
-    preflight.refuse(_reasons_against(run, part, hosts, not_lost))
+    preflight.refuse(_refusals(run, reachable_run, hosts, not_lost))
     firewall = ports.for_restore(run, hosts.facts)
-    _show(run, hosts)
-    host_changes.warn_of_hand_edits(part, hosts.facts)
-    with open_backups(part, hosts.recorded_id) as backups:
+    _show_survivors(run, hosts)
+    host_changes.warn_of_drift(reachable_run, hosts.facts)
+    with open_backups(reachable_run, hosts.recorded_id) as backups:
         executor = Executor.of_store(backups)
         recover_from_wal.show_stored(executor, hosts)
-        recovery = Recovery(run, part, hosts, backups)
+        recovery = Recovery(run, reachable_run, hosts, backups)
         if not hosts.survivors:
             recovery.read_wals()
-        later = post_restore.steps(
-            backups.repository, hosts.facts, executor.stored, recovery.hand_over
+        post_steps = post_restore.steps(
+            backups.repository, hosts.facts, executor.stored, recovery.finish_cutover
         )
-        steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
+        steps = [firewall.add, *recovery.steps(), *post_steps, firewall.remove]
         # the handover asks the applications
-        carry_out(run, steps, recovery.ask, effects=())
+        execute_plan(run, steps, recovery.confirm, effects=())
 
 
-def _reasons_against(
-    run: Run, part: Run, hosts: OldCluster, not_lost: Sequence[Refused]
+def _refusals(
+    run: Run, reachable_run: Run, hosts: OldCluster, not_lost: Sequence[Refused]
 ) -> Iterator[Refused]:
     """What forbids a recovery. The data matters only if the quorum is lost."""
     if not_lost:
@@ -117,17 +119,17 @@ def _reasons_against(
         sizes = [status.db_size if status else 0 for status in statuses]
         yield from no_data_to_recover(hosts)
         yield from exceeds_quota(run.config, min(sizes, default=0))
-    yield from data_cannot_be_replaced(part, hosts)
+    yield from data_cannot_be_replaced(reachable_run, hosts)
     yield from preflight.tls.restore_changes_scheme(run.config, hosts.facts)
-    yield from preflight.member_list.members_at_other_addresses(run.config, hosts.facts)
+    yield from preflight.member_list.member_address_mismatches(run.config, hosts.facts)
     yield from running_members_not_in_config(run, hosts.facts, "health")
 
 
-def _show(run: Run, hosts: OldCluster) -> None:
+def _show_survivors(run: Run, hosts: OldCluster) -> None:
     """Show what is lost and what is left, for the user who has to confirm it."""
     for error in hosts.facts.errors.values():
         run.ui.line(f"lost: {error}")
-    if unknown := hosts.given_up(run.config)[len(hosts.facts.errors) :]:
+    if unknown := hosts.abandoned_members(run.config)[len(hosts.facts.errors) :]:
         run.ui.line(
             f"not in {run.config.path.name}, and taken for lost: {', '.join(unknown)}"
         )
@@ -147,12 +149,12 @@ class Recovery:
     """The plan by which the data of the survivors becomes a new cluster."""
 
     run: Run
-    part: Run  # on the hosts that can be reached
+    reachable_run: Run  # on the hosts that can be reached
     hosts: OldCluster
     backups: Backups
     from_wals: Snapshot | None = None  # if there is no survivor
-    began: float = 0.0  # when the user had agreed
-    _handover: Handover = field(init=False)  # when the data is known
+    started_at: float = 0.0  # when the user had agreed
+    _cutover: ApplicationCutover = field(init=False)  # when the data is known
 
     @property
     def sources(self) -> Sequence[str]:
@@ -164,7 +166,7 @@ class Recovery:
     def read_wals(self) -> None:
         """Without a survivor no WAL changes any more, so the user can see the result
         before the question."""
-        snapshot = recover_from_wal.without_survivor(self.backups)
+        snapshot = recover_from_wal.recover_without_survivor(self.backups)
         if not snapshot:
             raise Refused(
                 "no host that can be reached has data, or a WAL that leads on from a"
@@ -179,26 +181,28 @@ class Recovery:
         self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
         self.from_wals = snapshot
 
-    def ask(self) -> None:
+    def confirm(self) -> None:
         run = self.run
         hosts = self.hosts
         damaged = [f"the data of {name}" for name in hosts.damaged]
-        lost = [*hosts.given_up(run.config), *damaged]
-        make = f"Give up {', '.join(lost)} and make" if lost else "Make"
+        lost = [*hosts.abandoned_members(run.config), *damaged]
+        action = f"Give up {', '.join(lost)} and make" if lost else "Make"
         source = f"the data of {', '.join(self.sources)}"
-        warn_of_v2_keys(run)
+        warn_about_v2_keys(run)
         run.confirm(
-            f"{make} a new cluster {run.config.cluster.name} from"
+            f"{action} a new cluster {run.config.cluster.name} from"
             f" {self.from_wals.name if self.from_wals else source}",
             hosts.facts,
             answer=run.config.cluster.name,
         )
         # pki.dir may be another one by now
-        preflight.refuse(data_cannot_be_replaced(self.part, hosts))
-        self.began = time.monotonic()
+        preflight.refuse(data_cannot_be_replaced(self.reachable_run, hosts))
+        self.started_at = time.monotonic()
 
     def steps(self) -> list[Step]:
-        new_keys = certificates.for_new_cluster(self.part, self.hosts.facts.values())
+        new_keys = certificates.for_new_cluster(
+            self.reachable_run, self.hosts.facts.values()
+        )
         stopped = [
             f"{name}  systemctl stop etcd; save its data"
             for name in self.hosts.survivors
@@ -208,11 +212,16 @@ class Recovery:
             data = f"the data of {', '.join(self.sources)}"
         started = [
             f"{name}  put {data} in place, set up etcd, and start it"
-            for name in self.part.names
+            for name in self.reachable_run.names
         ]
         return [
             Step(
-                [*stopped, *lines_of(new_keys), f"here  {FOR_PATRONI}", *started],
+                [
+                    *stopped,
+                    *plan_lines(new_keys),
+                    f"here  {PATRONI_PLAN_LINE}",
+                    *started,
+                ],
                 lambda: self._replace_or_restart(new_keys),
             )
         ]
@@ -226,15 +235,15 @@ class Recovery:
             with self.run.interrupts.defer(
                 "etcd was being started again on the survivors"
             ):
-                restart_survivors(self.part, self.hosts)
+                restart_survivors(self.reachable_run, self.hosts)
             raise
         swap.commit(self.backups.repository, "recover")
-        seconds = time.monotonic() - self.began
+        seconds = time.monotonic() - self.started_at
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
-        old_cluster.warn_of_given_up(self.run, self.hosts)
+        old_cluster.warn_abandoned_members(self.run, self.hosts)
 
-    def hand_over(self) -> list[Reason]:
-        return self._handover.finish()
+    def finish_cutover(self) -> list[Reason]:
+        return self._cutover.finish()
 
     def _newest_data(self) -> Snapshot:
         """Save what the survivors hold, and what the store and damaged members add."""
@@ -244,15 +253,19 @@ class Recovery:
             others = [name for name in hosts.survivors if name not in self.sources]
             for name in others:
                 try:
-                    save_stopped(self.part, [name], backups)
+                    save_stopped(self.reachable_run, [name], backups)
                 except DiskFull as error:
-                    _go_on_without(self.part, name, error, backups.work)
-            _, kept, _ = save_stopped(self.part, self.sources, backups)
+                    _skip_survivor(self.reachable_run, name, error, backups.work)
+            _, kept, _ = save_stopped(self.reachable_run, self.sources, backups)
             return kept
         snapshot = self.from_wals
         if not snapshot:
-            saved, position = save_survivors(self.part, hosts.survivors, backups)
-            snapshot = recover_from_wal.beyond(backups, saved, position, hosts.damaged)
+            saved, position = save_survivors(
+                self.reachable_run, hosts.survivors, backups
+            )
+            snapshot = recover_from_wal.recover_later_writes(
+                backups, saved, position, hosts.damaged
+            )
             if not snapshot:
                 return saved
         assert snapshot.manifest
@@ -261,43 +274,45 @@ class Recovery:
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
         run = self.run
-        part = self.part
+        reachable_run = self.reachable_run
         hosts = self.hosts
         snapshot = self._newest_data()
         preflight.refuse(exceeds_quota(run.config, snapshot.info.size))
-        do_all(new_keys)
-        old = replace(hosts, facts=part.fleet.all(read_facts))
-        seen = swap_data.newest_revision(run, self.backups.repository.manifests(), {})
-        self._handover = Handover.plan(part, hosts, snapshot)
-        data = self._handover.data(self.backups.work)
-        swap = DataSwap.plan(part, old, snapshot, seen, data)
+        run_steps(new_keys)
+        old = replace(hosts, facts=reachable_run.fleet.all(read_facts))
+        known_revision = swap_data.newest_revision(
+            run, self.backups.repository.manifests(), {}
+        )
+        self._cutover = ApplicationCutover.plan(reachable_run, hosts, snapshot)
+        data = self._cutover.data(self.backups.work)
+        swap = DataSwap.plan(reachable_run, old, snapshot, known_revision, data)
         swap.prepare()
         with swap.discard_on_error():
             # saving and sending may have taken long
-            _refuse_if_any_answers(run, list(hosts.facts.errors))
+            _refuse_if_any_reachable(run, list(hosts.facts.errors))
             preflight.refuse(running_members_not_in_config(run, hosts.facts, "health"))
         swap.start_new_cluster()
         return swap
 
 
-def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
+def _refuse_if_any_reachable(run: Run, lost: Sequence[str]) -> None:
     """Try the lost hosts again: saving and sending may have taken long, and with them
     the old cluster may serve."""
-    answers = run.fleet.try_all(lambda host: host.open_again(), lost)
-    back = [
+    results = run.fleet.try_all(lambda host: host.retry_open(), lost)
+    reachable = [
         name
-        for name in answers.names
-        if not isinstance(answers.errors.get(name), Unreachable)
+        for name in results.names
+        if not isinstance(results.errors.get(name), Unreachable)
     ]
-    if back:
+    if reachable:
         raise Refused(
-            f"{', '.join(back)} can be reached again, and may have the old data",
+            f"{', '.join(reachable)} can be reached again, and may have the old data",
             hint="`inv status`",
             kind="lost-host-is-back",
         )
 
 
-def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
+def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -> bool:
     """End a swap of data that was interrupted. Returns whether there is still something
     to recover.
 
@@ -323,16 +338,16 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
             kind="restore-cut-short",
         )
 
-    def end() -> None:
+    def resolve() -> None:
         if is_blocked:
-            part.fleet.all(lambda host: host_steps.step(host, "undo", id_))
+            reachable_run.fleet.all(lambda host: host_steps.step(host, "undo", id_))
         else:
-            _keep_restored_data(run, part, hosts)
+            _keep_restored_data(run, reachable_run, hosts)
 
     change = f"restore {id_} was interrupted: {what}; then look again"
-    seconds = carry_out(
+    seconds = execute_plan(
         run,
-        [Step.on(hosts.facts, change, end)],
+        [Step.on(hosts.facts, change, resolve)],
         lambda: run.confirm(
             f"Restore {id_} was interrupted: {what}",
             hosts.facts,
@@ -343,25 +358,25 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
     return seconds is not None and not hosts.with_quorum
 
 
-def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
+def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None:
     """Do the last step of the swap that was interrupted."""
     id_ = hosts.unfinished_swap
     if hosts.with_quorum:
-        views = swap_data.wait_for_quorum(part, part.names)
+        views = swap_data.wait_for_quorum(reachable_run, reachable_run.names)
         token = next(iter(hosts.facts.values())).token
-        swap_data.record_joined(part, hosts.facts, views, token)
-    swap_data.set_old_data_aside(part, id_, part.names)
+        swap_data.record_joined(reachable_run, hosts.facts, views, token)
+    swap_data.set_old_data_aside(reachable_run, id_, reachable_run.names)
     if hosts.with_quorum:
-        with closing(Repository(part, is_optional=True)) as repository:
-            begin_timeline(repository, "recover")
-            post_restore.catch_up(repository, hosts.facts)
+        with closing(Repository(reachable_run, is_optional=True)) as repository:
+            start_timeline(repository, "recover")
+            post_restore.finish_interrupted(repository, hosts.facts)
         run.ui.result(
             f"recovery {id_} was interrupted in its last step, and is complete now"
         )
-        run.announce(OnClients.START)
+        run.announce(ClientImpact.START)
 
 
-def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
+def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) -> None:
     """Cancel a recovery that was interrupted and is not needed any more: start the
     members that it stopped."""
     run.ui.line(reason.message)
@@ -369,7 +384,7 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
     names = ", ".join(stopped)
 
     def cancel() -> None:
-        if failed := restart_survivors(part, hosts):
+        if failed := restart_survivors(reachable_run, hosts):
             raise HostsFailed(failed, hint="continue with: `inv recover`")
         run.ui.result(
             "the recovery that was interrupted is cancelled, and etcd starts on"
@@ -381,7 +396,7 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
         f"Cancel the recovery that was interrupted, and start etcd on {names} with its"
         " present data"
     )
-    carry_out(
+    execute_plan(
         run,
         [Step.on(stopped, change, cancel)],
         lambda: run.confirm(question, hosts.facts),
@@ -389,7 +404,7 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
     )
 
 
-def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
+def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
     """Start etcd where it ran before the recovery, after an error or Ctrl-C.
 
     Returns what failed.
@@ -397,7 +412,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
     def restart(host: Host) -> bool:
         # its old data is not back, as the user has been told
-        if ask_member(host, queries="").restore.swapped:
+        if query_member(host, queries="").restore.swapped:
             return False
         fact = hosts.facts[host.name]
         has_run = (
@@ -408,16 +423,16 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
         host_steps.step(host, "resume" if has_run else "undo", paths.RECOVERY)
         return True
 
-    part.reconnect()  # Ctrl-C has closed every connection
-    done = part.fleet.try_all(restart)
-    failed = [*done.errors.values()]
+    reachable_run.reconnect()  # Ctrl-C has closed every connection
+    results = reachable_run.fleet.try_all(restart)
+    failed = [*results.errors.values()]
     for error in failed:
-        part.ui.warn(
+        reachable_run.ui.warn(
             f"{error}; etcd does not start there as long as /var/lib/etcd/restoring"
             " exists"
         )
-    if not failed and all(done.values()) and hosts.survivors:
-        part.ui.line(
+    if not failed and all(results.values()) and hosts.survivors:
+        reachable_run.ui.line(
             f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd runs again"
             " where it ran before"
         )
@@ -426,7 +441,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
 # Sends the files of the write-ahead log in the order of their names, which are numbers,
 # and reports the size of the last one
-READ_WAL = r"""
+READ_WAL_SCRIPT = r"""
 find_member
 set -- "$member_wal"/*.wal
 [ -e "$1" ] || { report last 0 >&2 && exit; } # only its database is left
@@ -442,27 +457,27 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     if hosts.split:
         return
     if hosts.with_quorum:
-        has = Refused(
+        has_quorum_refusal = Refused(
             f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
             hint="`inv status`",
             kind="has-quorum",
         )
         split = list(preflight.data.members_in_different_clusters(hosts.facts))
-        yield from split or [has]
+        yield from split or [has_quorum_refusal]
         return
-    total = preflight.member_list.members_at_start(run.config, hosts.facts)
+    total = preflight.member_list.expected_member_count(run.config, hosts.facts)
     have_moved = preflight.member_list.too_many_have_moved(run.config, hosts.facts)
     # one without its WAL cannot start, but its database can be saved
-    whole = [
+    intact = [
         name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
     ]
-    if len(whole) < quorum(total) or have_moved:
+    if len(intact) < quorum(total) or have_moved:
         return
-    names = ", ".join(whole)
+    names = ", ".join(intact)
     failures = [
-        f"{name} ({why})" for name in whole if (why := hosts.facts[name].view.failure)
+        f"{name} ({why})" for name in intact if (why := hosts.facts[name].view.failure)
     ]
-    if len(whole) - len(failures) < quorum(total):
+    if len(intact) - len(failures) < quorum(total):
         yield Refused(
             f"etcd does not start on {', '.join(failures)}, and the data there may be"
             " good",
@@ -476,7 +491,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     yield Refused(
         f"{names} have their data, and {quorum(total)} of {total} are a quorum: nothing"
         " is lost",
-        hint=preflight.member_list.way_to_new_addresses(run.config, hosts.facts)
+        hint=preflight.member_list.new_addresses_hint(run.config, hosts.facts)
         or (
             "`inv start`; or on those hosts: `systemctl start etcd`; if they run and"
             " still do not serve, the cluster has members that config.yaml lacks, such"
@@ -516,7 +531,7 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
 
 
 def save_survivors(
-    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = MANAGED_UNIT
 ) -> tuple[Snapshot, wal.Position]:
     """Stop the survivors ``names`` and save a snapshot of each in the store.
 
@@ -533,7 +548,7 @@ def save_stopped(
     run: Run,
     names: Sequence[str],
     backups: Backups,
-    runtime: Runtime = OWN,
+    runtime: Runtime = MANAGED_UNIT,
     *,
     stores_rescues: bool = True,
 ) -> tuple[str, Snapshot, wal.Position]:
@@ -546,28 +561,28 @@ def save_stopped(
         wals = run.fleet.try_all(
             lambda host: _read_wal(host, work / f"{host.name}.wal", progress), names
         )
-    raise_local(wals.errors.values())
+    raise_local_error(wals.errors.values())
     wals.raise_errors()
     snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
-    with_short_wal = set()
+    with_truncated_wal = set()
 
     def save_host(host: Host) -> tuple[Manifest, bool]:
         path = work / f"{host.name}.db"
         cluster = run.config.cluster
-        folder = runtime.programs(cluster.version)
+        binary_dir = runtime.bin_dir(cluster.version)
         log, log_end = wals[host.name]
         with run.ui.transfer("fetch from") as progress:
             return save_stopped_member(
-                host, cluster.name, folder, path, log, log_end, progress
+                host, cluster.name, binary_dir, path, log, log_end, progress
             )
 
     for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
         saved = run.fleet.try_all(save_host, [name])
         error = saved.errors.get(name)
         if snapshots and isinstance(error, DiskFull):
-            _go_on_without(run, name, error, work)
+            _skip_survivor(run, name, error, work)
             continue
-        raise_local(saved.errors.values())
+        raise_local_error(saved.errors.values())
         if error:
             # only this survivor is known to have everything that any survivor has
             if not snapshots:
@@ -583,9 +598,9 @@ def save_stopped(
                 )
             run.ui.warn(str(error))
             continue
-        manifest, wal_is_short = saved[name]
-        if wal_is_short:
-            with_short_wal.add(name)
+        manifest, is_wal_truncated = saved[name]
+        if is_wal_truncated:
+            with_truncated_wal.add(name)
             run.ui.line(
                 f"{name}: its WAL lacks its last entries, but its database has them"
             )
@@ -601,30 +616,30 @@ def save_stopped(
         )
     furthest = newest_survivor(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
-        with_short_wal,
+        with_truncated_wal,
     )
     return furthest, snapshots[furthest], wals[furthest][0].position
 
 
-def _go_on_without(run: Run, name: str, error: DiskFull, work: Path) -> None:
+def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
     """This machine has no room for the data of a survivor that is not the source."""
     for suffix in ("wal", "db"):
         (work / f"{name}.{suffix}").unlink(missing_ok=True)
     warning = f"the data of {name} is not saved: {error.message}"
-    run.go_on_despite(warning, only_on_hosts(name))
+    run.warn_and_continue(warning, unsaved_data_reason(name))
 
 
 def newest_survivor(
-    revisions: Mapping[str, int], with_short_wal: Collection[str]
+    revisions: Mapping[str, int], with_truncated_wal: Collection[str]
 ) -> str:
     """The survivor with the newest data. ``revisions`` has that with the newest WAL
     first.
 
-    ``with_short_wal``: their databases have entries that their WALs lack. All of a
+    ``with_truncated_wal``: their databases have entries that their WALs lack. All of a
     database is committed, so a member with a lower revision lacks committed entries.
     """
     by_wal = next(iter(revisions))
-    return max([by_wal, *with_short_wal], key=revisions.__getitem__)
+    return max([by_wal, *with_truncated_wal], key=revisions.__getitem__)
 
 
 def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]:
@@ -633,7 +648,7 @@ def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
-    script = partial(host.run, host_scripts.PACK.then(READ_WAL))
+    script = partial(host.run, host_scripts.PACK.then(READ_WAL_SCRIPT))
     report = fetch_file(host, script, path, progress)
     with path.open("rb") as stream:
         log = wal.read(stream)

@@ -14,9 +14,9 @@ from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.restored_snapshot import end_of_wal
-from etcdops.recovery.plan.omitted_writes import writes_left_out
-from etcdops.recovery.plan.planner import Refusal, describe
-from etcdops.recovery.plan.recovery_target import END, command_for
+from etcdops.recovery.plan.omitted_writes import omitted_write_reasons
+from etcdops.recovery.plan.planner import PlanRefused, describe_timeline
+from etcdops.recovery.plan.recovery_target import END, restore_command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -32,7 +32,7 @@ def show_stored(executor: Executor, hosts: OldCluster) -> None:
     catalog = executor.stored
     id_ = hosts.recorded_id
     if catalog.timeline(id_).bases:
-        stored = describe(catalog.timeline(id_))
+        stored = describe_timeline(catalog.timeline(id_))
         try:
             _require_key(executor, catalog.timeline(id_).bases[-1])
         except UsageError as error:
@@ -42,7 +42,7 @@ def show_stored(executor: Executor, hosts: OldCluster) -> None:
             )
         else:
             ui.line(f"the store counts as one more survivor: timeline {stored}")
-    for reason in writes_left_out(catalog, id_, END, executor.damage):
+    for reason in omitted_write_reasons(catalog, id_, END, executor.damage):
         ui.warn(reason.text)
 
 
@@ -52,19 +52,19 @@ def _require_key(executor: Executor, backup: Manifest) -> None:
         AgeKeys(config.backup.age, config.resolve).identities(backup.name)
 
 
-def without_survivor(backups: Backups) -> Snapshot | None:
+def recover_without_survivor(backups: Backups) -> Snapshot | None:
     """The end of all WAL; None if the hosts have none, or no backup leads into it."""
     executor = Executor.with_hosts(backups)
     catalog = executor.catalog
     for timeline in (*catalog.followed, *catalog.timelines.values()):
         if not all(wal.aside for _, wal in timeline.wals):
-            with suppress(Refusal):
+            with suppress(PlanRefused):
                 return end_of_wal(executor, timeline.id, None)
             break
     return None
 
 
-def beyond(
+def recover_later_writes(
     backups: Backups, saved: Snapshot, position: Position, damaged: Collection[str]
 ) -> Snapshot | None:
     """The end of all WAL, if that is later than what a survivor has ``saved``. The WAL
@@ -92,7 +92,7 @@ def beyond(
     except OpsError as error:
         ui.warn(
             f"{' or '.join(sources) or 'the store'} may have later writes, but"
-            f" {error.message}; to try the store again: {command_for(Latest(id_))}"
+            f" {error.message}; to try the store again: {restore_command_for(Latest(id_))}"
         )
         return None
     has_all_stored = is_overtaken and snapshot.info.revision >= stored.stored_revision

@@ -24,10 +24,10 @@ from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd.restore_state import NO_RESTORE
 from etcdops.formats.etcd.runtime import KubeadmPods
-from etcdops.formats.etcd.split_brain import parts_of
+from etcdops.formats.etcd.split_brain import find_subclusters
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_state.snapshots import users_in
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output import count, format_size
 from etcdops.recovery.execution.restored_snapshot import (
     latest_in_store,
@@ -35,27 +35,27 @@ from etcdops.recovery.execution.restored_snapshot import (
     without_wal,
 )
 from etcdops.recovery.lost_writes import diverged_member, rollback
-from etcdops.recovery.plan.omitted_writes import command_to_undo
+from etcdops.recovery.plan.omitted_writes import undo_command
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.recovery.repository.source_cluster import backups_of
+from etcdops.recovery.repository.source_cluster import open_source_backups
 from etcdops.recovery.repository.take_over import check_take_over
-from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.recovery.store.manifest import by_age, describe_age
 from etcdops.remote.cluster import auth_state, certificates, host_changes
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import connected_clients, desired, preflight
 from etcdops.remote.hosts.facts import read_facts, views_of
 from etcdops.remote.runs import time_args
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, host_lines
+from etcdops.remote.runs.steps import Step, execute_plan, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
     old_cluster,
@@ -63,21 +63,21 @@ from etcdops.tasks.restore import (
     restore_preflight,
     swap_data,
 )
-from etcdops.tasks.restore.application_cutover import Handover
-from etcdops.tasks.restore.old_cluster import OldCluster, only_on_hosts
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
 from etcdops.tasks.restore.recover import restart_survivors, save_survivors
-from etcdops.tasks.restore.source import OfMember, Source, parse_source
+from etcdops.tasks.restore.source import MemberSource, Source, parse_source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
 
-PUTTING_BACK = (
+ROLLBACK_ACTIVITY = (
     "the old data was being put back and etcd started (if the data is back already,"
     " start the members)"
 )
 
-SAVE_LAST = "save a last snapshot of the cluster as it is"
+SAVE_LAST_SNAPSHOT = "save a last snapshot of the cluster as it is"
 # After these, a healthy cluster is not replaced without its last snapshot.
-WORTH_ANOTHER_TRY = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
+RETRYABLE_ERRORS = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
 
 
 def restore(
@@ -95,9 +95,9 @@ def restore(
     ``revision`` name."""
     source = parse_source(run, which, at, revision, raw, timeline)
     old = old_cluster.read(run)
-    if old.with_quorum and not isinstance(source, OfMember):
+    if old.with_quorum and not isinstance(source, MemberSource):
         diverged_member.warn(run, old.stopped)
-    _refuse_other_time(old, source)
+    _refuse_relative_time(old, source)
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
@@ -107,9 +107,9 @@ def restore(
             backups.repository.require_store()  # before anything goes on without it
         stale = StaleDirectory.find(backups.repository)
 
-        def plan() -> Handover:
-            snapshot = _snapshot_of(backups, old, source, of_cluster)
-            return Handover.plan(
+        def plan() -> ApplicationCutover:
+            snapshot = _resolve_snapshot(backups, old, source, of_cluster)
+            return ApplicationCutover.plan(
                 run,
                 old,
                 snapshot,
@@ -119,23 +119,25 @@ def restore(
             )
 
         def replace_data() -> None:
-            is_of_member = isinstance(source, OfMember)
-            _replace_data(backups, plan(), stale, of_cluster, is_of_member=is_of_member)
+            is_member_source = isinstance(source, MemberSource)
+            _replace_data(
+                backups, plan(), stale, of_cluster, is_member_source=is_member_source
+            )
 
         if finished:
-            _complete(backups, old, source, plan, stale)
-        elif isinstance(source, OfMember):
-            _after_saving_member(run, old, source.name, replace_data)
+            _complete_interrupted(backups, old, source, plan, stale)
+        elif isinstance(source, MemberSource):
+            _restore_from_member(run, old, source.name, replace_data)
         else:
             replace_data()
 
 
-def _snapshot_of(
+def _resolve_snapshot(
     own: Backups, old: OldCluster, source: Source, of_cluster: str
 ) -> Snapshot:
-    if isinstance(source, OfMember):
-        return without_wal(own, _data_of_member(own, old, source.name))
-    with backups_of(of_cluster, own) as backups:
+    if isinstance(source, MemberSource):
+        return without_wal(own, _snapshot_member(own, old, source.name))
+    with open_source_backups(of_cluster, own) as backups:
         match source:
             case LocalFile() | Backup():
                 return without_wal(backups, backups.find(source))
@@ -145,11 +147,11 @@ def _snapshot_of(
                 return snapshot_at(backups, source)
 
 
-def _complete(
+def _complete_interrupted(
     backups: Backups,
     old: OldCluster,
     source: Source,
-    plan: Callable[[], Handover],
+    plan: Callable[[], ApplicationCutover],
     stale: StaleDirectory,
 ) -> None:
     """After the interrupted restore was finished by this run. Clients may have written
@@ -158,22 +160,22 @@ def _complete(
     repository = backups.repository
     restored = None
     try:
-        handover = plan()
-        _require_restored(handover, source)
-        restored = handover.snapshot
-        _wait(
+        cutover = plan()
+        _require_restored(cutover, source)
+        restored = cutover.snapshot
+        _wait_for_quorum(
             backups.run,
             "`inv status`; do not run this again: it would restore the snapshot once"
             " more and lose newer writes",
         )
     finally:  # last, so that `latest` means what it meant to the first run
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
-        begin_timeline(repository, "restore", *fork)
-    post_restore.catch_up(repository, old.facts, handover.finish, stale.timers)
-    stale.require_access(handover)
+        start_timeline(repository, "restore", *fork)
+    post_restore.finish_interrupted(repository, old.facts, cutover.finish, stale.timers)
+    stale.require_access(cutover)
 
 
-def _after_saving_member(
+def _restore_from_member(
     run: Run, old: OldCluster, name: str, work: Callable[[], None]
 ) -> None:
     """``work`` saves what one member holds, and restores that. A dry run ends before
@@ -188,13 +190,13 @@ def _after_saving_member(
             kind="restore-cut-short",
         )
     replace_data = "then look again; stop etcd, replace its data, and start it"
-    lines = [f"{name}  {change}" for change in _before_saving(run, old, name)]
+    lines = [f"{name}  {change}" for change in _pod_preparation_lines(run, old, name)]
     lines += [f"{name}  save its data, and restore that everywhere"]
     lines += [f"{host}  {replace_data}" for host in run.names]
-    carry_out(run, [Step(lines, work)], effects=())
+    execute_plan(run, [Step(lines, work)], effects=())
 
 
-def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
+def _pod_preparation_lines(run: Run, old: OldCluster, name: str) -> list[str]:
     """What changes on the host of a pod that does not serve, to read its data."""
     if name in old.statuses or not old.is_kubeadm:
         return []
@@ -224,53 +226,53 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
 
 def _replace_data(
     backups: Backups,
-    handover: Handover,
+    cutover: ApplicationCutover,
     stale: StaleDirectory,
     of_cluster: str,
     *,
-    is_of_member: bool,
+    is_member_source: bool,
 ) -> None:
     """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
     run = backups.run
-    old = handover.old
-    snapshot = handover.snapshot
+    old = cutover.old
+    snapshot = cutover.snapshot
     stale = stale.with_backup(snapshot.manifest)
     stale.warn()
     restore_preflight.check(run, old, snapshot, of_cluster)
-    preflight.refuse(handover.reasons_against())
+    preflight.refuse(cutover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
     repository = backups.repository
-    _show(repository, old, snapshot)
-    if not is_of_member and (warning := old.warning_of_newer_data(snapshot.manifest)):
+    _show_summary(repository, old, snapshot)
+    if not is_member_source and (warning := old.newer_data_warning(snapshot.manifest)):
         run.ui.warn(warning)
     stored = repository.catalog()
     check_take_over(repository)
-    for line in handover.lines:
+    for line in cutover.lines:
         run.ui.line(f"it will {line}")
-    patroni.warn_of_lost_login(run, handover.postgres)
-    restoration = Restoration(backups, old, snapshot, handover)
-    later = post_restore.steps(
+    patroni.warn_of_lost_login(run, cutover.postgres)
+    restoration = Restoration(backups, old, snapshot, cutover)
+    post_steps = post_restore.steps(
         repository,
         old.facts,
         stored,
-        lambda: restoration.handover.finish(),
+        lambda: restoration.cutover.finish(),
         stale.timers,
     )
     steps = [
         firewall.add,
         stale.revocation(),
         *restoration.steps(),
-        *later,
+        *post_steps,
         firewall.remove,
     ]
     # the handover asks the applications
-    carry_out(run, steps, restoration.ask, effects=())
+    execute_plan(run, steps, restoration.confirm, effects=())
     if not run.dry_run:
-        stale.require_access(restoration.handover)
-        patroni.require_resumed(run.without_password(), restoration.handover.postgres)
+        stale.require_access(restoration.cutover)
+        patroni.require_resumed(run.without_password(), restoration.cutover.postgres)
 
 
-def _refuse_other_time(old: OldCluster, source: Source) -> None:
+def _refuse_relative_time(old: OldCluster, source: Source) -> None:
     """``UsageError`` if the same command means another time than it did when it was
     interrupted."""
     at = source.typed if isinstance(source, AtTime) else ""
@@ -289,14 +291,18 @@ class Restoration:
     backups: Backups
     old: OldCluster
     snapshot: Snapshot
-    handover: Handover
-    began: float = 0.0  # when the user had agreed
+    cutover: ApplicationCutover
+    started_at: float = 0.0  # when the user had agreed
 
-    def ask(self) -> None:
+    def confirm(self) -> None:
         run = self.backups.run
         old = self.old
-        given_up = old.given_up(run.config)
-        leave_out = f"Give up {', '.join(given_up)}, and replace" if given_up else ""
+        abandoned_members = old.abandoned_members(run.config)
+        leave_out = (
+            f"Give up {', '.join(abandoned_members)}, and replace"
+            if abandoned_members
+            else ""
+        )
         run.confirm(
             f"{leave_out or 'Replace'} all data of {run.config.cluster.name} by this"
             " snapshot",
@@ -305,21 +311,21 @@ class Restoration:
         )
         # pki.dir may be another one by now
         preflight.refuse(restore_preflight.data_cannot_be_replaced(run, old))
-        self.began = time.monotonic()
+        self.started_at = time.monotonic()
 
     def steps(self) -> list[Step]:
         run = self.backups.run
         old = self.old
         steps = []
         if old.unfinished:
-            undo = list(_undo_changes(old))
+            undo = list(_undo_plan_lines(old))
             if old.may_have_served:
-                undo.insert(0, f"here  {SAVE_LAST}")
+                undo.insert(0, f"here  {SAVE_LAST_SNAPSHOT}")
             steps.append(Step(undo, lambda: _undo_before_restore(self.backups, old)))
         if not old.is_kubeadm:  # which issues those of its members itself
             steps += certificates.for_new_cluster(run, old.facts.values())
-        lines = host_lines({"here": self.handover.lines})
-        lines += _changes(run, old, self.snapshot)
+        lines = host_lines({"here": self.cutover.lines})
+        lines += _swap_plan_lines(run, old, self.snapshot)
         return [*steps, Step(lines, self._swap_data)]
 
     def _swap_data(self) -> None:
@@ -328,54 +334,56 @@ class Restoration:
         if old.unfinished:  # it is undone now
             old = old_cluster.read(run)
         stopped = {name: old.facts[name] for name in old.stopped}
-        seen = swap_data.newest_revision(
+        known_revision = swap_data.newest_revision(
             run, self.backups.repository.manifests(), {} if old.statuses else stopped
         )
         # the question may have been open for long
-        self.handover = self.handover.after_look_at(old)
-        with patroni.paused(run, self.handover.postgres):
-            data = self.handover.data(self.backups.work)
-            swap = DataSwap.plan(run, old, self.snapshot, seen, data)
+        self.cutover = self.cutover.refreshed(old)
+        with patroni.paused(run, self.cutover.postgres):
+            data = self.cutover.data(self.backups.work)
+            swap = DataSwap.plan(run, old, self.snapshot, known_revision, data)
             swap.prepare()
             with swap.discard_on_error():
                 swap = replace(swap, old=self._save_old_cluster())
             swap.start_new_cluster()
-        with self.handover.when_restored():
+        with self.cutover.warn_on_failure():
             swap.commit(self.backups.repository, "restore")
-        seconds = time.monotonic() - self.began
+        seconds = time.monotonic() - self.started_at
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
-        old_cluster.warn_of_given_up(run, self.old)
+        old_cluster.warn_abandoned_members(run, self.old)
 
     def _save_old_cluster(self) -> OldCluster:
         """Sending may have taken long, and somebody may have started etcd since."""
         run = self.backups.run
-        now = old_cluster.read(run)
+        current = old_cluster.read(run)
         preflight.refuse(
-            restore_preflight.running_members_not_in_config(run, now.facts, "status")
+            restore_preflight.running_members_not_in_config(
+                run, current.facts, "status"
+            )
         )
-        save_last_snapshot(self.backups, now)
-        return now
+        save_last_snapshot(self.backups, current)
+        return current
 
 
-def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
+def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
     """A snapshot of what one member holds, which may be more than the others have.
 
     If it does not serve, etcd is stopped there for that.
     """
     run = backups.run
     if name not in old.statuses:
-        part = run.only([name])
-        only_it = old.facts.without({*run.names} - {name})
-        runtime = only_it[name].runtime
+        member_run = run.only([name])
+        member_facts = old.facts.without({*run.names} - {name})
+        runtime = member_facts[name].runtime
         if runtime.in_container:  # whose programs end with it
-            wanted = host_changes.desired_states(part, only_it, "")
+            wanted = host_changes.desired_states(member_run, member_facts, "")
             changes = host_changes.changes_for(wanted, desired.release)
-            host_changes.push(part, changes, only_it)
+            host_changes.push(member_run, changes, member_facts)
         try:
-            snapshot, _ = save_survivors(part, [name], backups, runtime)
+            snapshot, _ = save_survivors(member_run, [name], backups, runtime)
             return snapshot
         finally:
-            restart_survivors(part, OldCluster(only_it))
+            restart_survivors(member_run, OldCluster(member_facts))
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"
     views = views_of(old.facts)
@@ -391,16 +399,16 @@ def undo(run: Run) -> None:
         _finish_interrupted(run, old)
         if not run.dry_run:
             with closing(Repository(run, is_optional=True)) as repository:
-                begin_timeline(repository, "restore")
-                post_restore.catch_up(repository, old.facts)
-            way = (
-                _way_back(run, old)
+                start_timeline(repository, "restore")
+                post_restore.finish_interrupted(repository, old.facts)
+            hint = (
+                _undo_hint(run, old)
                 or "to list the -rescue backups: `inv snapshot.list`"
             )
-            run.ui.result(f"it cannot be undone any more; {way}")
+            run.ui.result(f"it cannot be undone any more; {hint}")
         return
     if not old.unfinished:
-        hint = _way_back(run, old) or "`inv status`"
+        hint = _undo_hint(run, old) or "`inv status`"
         if old.stopped:
             hint = f"etcd does not run on {', '.join(old.stopped)}: `inv start`"
         raise Refused(
@@ -413,28 +421,28 @@ def undo(run: Run) -> None:
         if old.may_have_served
         else ""
     )
-    what = _what_undo_does(old.unfinished)
-    carry_out(
+    what = _describe_undo(old.unfinished)
+    execute_plan(
         run,
-        [Step(list(_undo_changes(old)), lambda: _undo_and_report(run, old))],
+        [Step(list(_undo_plan_lines(old)), lambda: _undo_and_report(run, old))],
         lambda: run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts),
-        effects=[OnClients.START],
+        effects=[ClientImpact.START],
     )
 
 
-def _way_back(run: Run, old: OldCluster) -> str:
+def _undo_hint(run: Run, old: OldCluster) -> str:
     """How to undo the restore that has made this cluster; '' if that is unknown."""
     with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
-        here = repository.rescues_here()
-        if command := command_to_undo(repository.catalog(), old.recorded_id, here):
+        here = repository.local_rescues()
+        if command := undo_command(repository.catalog(), old.recorded_id, here):
             return f"to go back to the data from before the last restore: {command}"
     return ""
 
 
 def _undo_and_report(run: Run, old: OldCluster) -> None:
-    names, trouble = _undo(run, old.unfinished)
-    if trouble:
-        raise trouble
+    names, start_error = _undo(run, old.unfinished)
+    if start_error:
+        raise start_error
     done = "the old data is back" if old.unfinished_swap else "etcd runs again"
     healthy = f"{count(len(names), 'member')} healthy"
     run.ui.result(
@@ -447,10 +455,10 @@ def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
     # clients may have written to it, even if a host is still kept from starting
     if old.may_have_served:
         save_last_snapshot(backups, old)
-    _, trouble = _undo(backups.run, old.unfinished)
-    if trouble:
+    _, start_error = _undo(backups.run, old.unfinished)
+    if start_error:
         backups.run.ui.warn(
-            f"{trouble}; the restore goes on, and the old data stays on each host"
+            f"{start_error}; the restore goes on, and the old data stays on each host"
         )
 
 
@@ -458,24 +466,26 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
     """Save a snapshot of each cluster that runs; without a quorum, what its furthest
     member gives."""
     run = backups.run
-    parts = parts_of(views_of(old.facts))
+    parts = find_subclusters(views_of(old.facts))
     for part in parts:
-        views = Answers({name: old.facts[name].view for name in part.names})
+        views = HostResults({name: old.facts[name].view for name in part.names})
         path = backups.work / "last-snapshot.db"
         what = part if len(parts) > 1 else "the cluster as it is"
         run.ui.step(f"Take a last snapshot of {what}")
         try:
-            manifest = create.snapshot_as_it_is(run, views, path)
+            manifest = create.snapshot_best_effort(run, views, path)
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
             # A full disk or damaged data may be the very reason for the restore.
-            may_pass = all(isinstance(one, WORTH_ANOTHER_TRY) for one in error.failures)
-            if may_pass and create.is_backed_up_whole(views):
+            is_transient = all(
+                isinstance(failure, RETRYABLE_ERRORS) for failure in error.failures
+            )
+            if is_transient and create.can_take_complete_snapshot(views):
                 raise
-            run.go_on_despite(
+            run.warn_and_continue(
                 f"no last snapshot: {error.summary}; the restore goes on, and the old"
                 " data stays on each host",
-                only_on_hosts(", ".join(sorted(part.names))),
+                unsaved_data_reason(", ".join(sorted(part.names))),
             )
         finally:
             # this run may save another snapshot of the same cluster
@@ -490,18 +500,18 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     may be a quorum.
     """
     names: list[str] = []
-    trouble = None
+    start_error = None
     # Once the data is back, nothing on the hosts says that etcd has to be started.
-    with run.interrupts.defer(PUTTING_BACK):
-        undone = swap_data.put_old_data_back(run, id_)
+    with run.interrupts.defer(ROLLBACK_ACTIVITY):
+        undone = swap_data.roll_back_data(run, id_)
         try:
             facts = run.fleet.all(read_facts, list(undone))
             names = [name for name, fact in facts.items() if fact.has_data]
             swap_data.start(run, names, OldCluster(facts).database_size)
         except OpsError as error:
-            trouble = error
-    if undone.errors and trouble:
-        for failure in trouble.failures:
+            start_error = error
+    if undone.errors and start_error:
+        for failure in start_error.failures:
             run.ui.warn(str(failure))
     done = "no host has its old data"
     if undone:
@@ -509,7 +519,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     undone.raise_errors(
         f"{done}; correct the error, then finish with `inv restore-undo`"
     )
-    return names, trouble
+    return names, start_error
 
 
 def _finish_interrupted(run: Run, old: OldCluster) -> str:
@@ -524,7 +534,7 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
         f"set aside the old data that restore {id_} replaced",
         lambda: swap_data.set_old_data_aside(run, id_, names),
     )
-    if carry_out(run, [step], effects=[OnClients.START]) is not None:
+    if execute_plan(run, [step], effects=[ClientImpact.START]) is not None:
         run.ui.result(
             f"restore {id_} was interrupted in its last step, and is complete now"
         )
@@ -556,7 +566,7 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
     )
     if not id_ or not swapped or not all(fact.identity for fact in old.facts.values()):
         return False
-    _wait(
+    _wait_for_quorum(
         run,
         "`inv status`; when every member serves, run this again to complete restore"
         f" {id_}; or `inv restore-undo`",
@@ -564,15 +574,15 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
     return True
 
 
-def _require_restored(handover: Handover, source: Source) -> None:
+def _require_restored(cutover: ApplicationCutover, source: Source) -> None:
     """``Refused`` unless the interrupted restore was of this snapshot.
 
     If an archiver has followed the restored cluster since, `latest` means its present
     data, and nothing is left to restore.
     """
-    old = handover.old
-    snapshot = handover.snapshot
-    is_followed = handover.run.config.backup.continuous and isinstance(source, Latest)
+    old = cutover.old
+    snapshot = cutover.snapshot
+    is_followed = cutover.run.config.backup.continuous and isinstance(source, Latest)
     is_itself = snapshot.manifest and snapshot.manifest.cluster_id == old.recorded_id
     is_same = old.unfinished_swap.endswith(snapshot.fingerprint)
     if not (is_same or (is_followed and is_itself)):
@@ -586,39 +596,47 @@ def _require_restored(handover: Handover, source: Source) -> None:
         )
 
 
-def _wait(run: Run, hint: str) -> None:
+def _wait_for_quorum(run: Run, hint: str) -> None:
     try:
         swap_data.wait_for_quorum(run.without_password(), run.names)
     except Unhealthy as error:
         raise Unhealthy(error.message, hint=hint) from None
 
 
-def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
+def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
     """Show what is restored and what is lost, for the user who has to confirm it."""
     run = repository.run
     info = snapshot.info
     manifest = snapshot.manifest
-    head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
+    summary_line = (
+        f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
+    )
     if manifest:
         keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
         age = describe_age(run.now() - manifest.taken)
-        head += f"{keys}, {age}, from {manifest.member}, etcd {manifest.etcd_version}"
+        summary_line += (
+            f"{keys}, {age}, from {manifest.member}, etcd {manifest.etcd_version}"
+        )
     elif info.raw:
-        head += "; it has no manifest, so its cluster is unknown"
+        summary_line += "; it has no manifest, so its cluster is unknown"
     else:
-        head += "; it has no manifest: its SHA-256 is right, but its cluster is unknown"
+        summary_line += (
+            "; it has no manifest: its SHA-256 is right, but its cluster is unknown"
+        )
     if info.raw:
-        head += "; a raw database without a SHA-256, so some damage cannot be found"
-    run.ui.line(head)
-    create.warn_of_v2_keys(run)
-    host_changes.warn_of_hand_edits(run, old.facts)
+        summary_line += (
+            "; a raw database without a SHA-256, so some damage cannot be found"
+        )
+    run.ui.line(summary_line)
+    create.warn_about_v2_keys(run)
+    host_changes.warn_of_drift(run, old.facts)
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(
             "authentication is on in this snapshot: its users come back, with the"
             f" passwords that it has: {users}"
         )
-    elif old.statuses and auth_state.seems_on(run):
+    elif old.statuses and auth_state.is_known_to_be_on(run):
         run.ui.warn(
             "authentication is on now, but off in this snapshot: after the restore"
             " every client may do everything, until you run `inv auth-enable`"
@@ -641,34 +659,34 @@ def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
     lost = ""
     if newer > 0:
         lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
-    is_of_other = (
+    is_other_cluster = (
         manifest
         and manifest.cluster_id
         and int(manifest.cluster_id, 16) not in old.cluster_ids
     )
     # a restore has raised them, so they do not count writes
-    if is_of_other or newer >= BUMP or _has_gone_back(repository):
+    if is_other_cluster or newer >= BUMP or _has_rolled_back(repository):
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
 
 
-def _has_gone_back(repository: Repository) -> bool:
+def _has_rolled_back(repository: Repository) -> bool:
     """Whether old data has come back. The cluster has then used the same revisions
     again, for other writes than a backup has."""
-    views = ask_members(repository.run, also=rollback.PROBES)
+    views = query_members(repository.run, also=rollback.PROBES)
     return rollback.find(repository, views) is not None
 
 
-def _undo_changes(old: OldCluster) -> Iterator[str]:
+def _undo_plan_lines(old: OldCluster) -> Iterator[str]:
     for name, restore in old.restores.items():
         if restore.unfinished:
-            yield f"{name}  {_what_undo_does(restore.unfinished)}"
+            yield f"{name}  {_describe_undo(restore.unfinished)}"
     if old.unfinished_swap:
         for name in old.facts:
             yield f"{name}  systemctl start etcd, if it has data then"
 
 
-def _what_undo_does(id_: str) -> str:
+def _describe_undo(id_: str) -> str:
     if id_ == paths.RECOVERY:  # it was interrupted before it replaced anything
         return (
             "cancel the recovery that was interrupted, and start etcd with its present"
@@ -677,19 +695,19 @@ def _what_undo_does(id_: str) -> str:
     return f"put back the data that restore {id_} replaced"
 
 
-def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
+def _swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
     """How the data is swapped, host by host."""
     swap = DataSwap.plan(run, old, snapshot)
     lines = [
         f"{member}  not in the new cluster: its old etcd must never start again"
-        for member in old.given_up(run.config)
+        for member in old.abandoned_members(run.config)
     ]
     if old.split:
         for part in old.split.parts:
             names = " and ".join(sorted(part.names))
             lines.append(f"here  save a last snapshot of {names}")
     elif old.statuses:
-        lines.append(f"here  {SAVE_LAST}")
+        lines.append(f"here  {SAVE_LAST_SNAPSHOT}")
     for name, changes in swap.changes.items():
         fact = old.facts[name]
         aside = "set the old data aside and " if fact.data else ""

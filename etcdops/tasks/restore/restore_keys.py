@@ -10,34 +10,34 @@ from pathlib import Path
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import (
     KeyValue,
-    on_one_line,
     parse_key,
+    prefix_clause,
     range_end,
-    that_begins_with,
+    to_single_line,
 )
 from etcdops.output import count
-from etcdops.recovery.plan.recovery_target import AtRevision, parse_wanted
-from etcdops.recovery.snapshots.snapshot_ref import parse_stored
+from etcdops.recovery.plan.recovery_target import AtRevision, parse_point_target
+from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history.before_deletion import last_revision_with
 from etcdops.tasks.keys.history.historical_keys import (
-    ELSEWHERE,
+    OTHER_SOURCE_HINT,
     read_backup,
     read_document,
     read_history,
 )
 from etcdops.tasks.restore import write_objects
-from etcdops.tasks.restore.hints import Commands, key_argument
+from etcdops.tasks.restore.hints import RestoreHints, key_argument
 from etcdops.tasks.restore.plan_objects import (
     WritePlan,
     objects_among,
-    with_present_owners,
+    with_current_owners,
 )
 from etcdops.tasks.restore.write_keys import KeyDifferences, compare
-from etcdops.tasks.restore.write_objects import Undo
+from etcdops.tasks.restore.write_objects import KeyRestorer
 
-SHOWN = 100  # keys in the plan
+MAX_SHOWN_KEYS = 100  # keys in the plan
 
 
 @dataclass(frozen=True)
@@ -60,8 +60,8 @@ class Selection:
     def __str__(self) -> str:
         """The words behind 'no key' in a message."""
         if self.exact:
-            return f" {on_one_line(self.start, self.in_hex)}"
-        return that_begins_with(self.start, self.in_hex)
+            return f" {to_single_line(self.start, self.in_hex)}"
+        return prefix_clause(self.start, self.in_hex)
 
 
 def restore_keys(
@@ -85,17 +85,17 @@ def restore_keys(
     ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
     """
     start = parse_key(prefix, in_hex)
-    stored = None if which is None else parse_stored(which, raw=raw)
+    stored = None if which is None else parse_snapshot_ref(which, raw=raw)
     if to == "":
         raise UsageError(
             "--to is empty",
             hint="to write the keys under their own names, leave it out",
         )
     target = parse_key(to, in_hex) if to else start
-    wanted = parse_wanted(run, stored, at, revision)
+    wanted = parse_point_target(run, stored, at, revision)
     client = KeyClient(run)
     old = None
-    elsewhere = ELSEWHERE
+    source_hint = OTHER_SOURCE_HINT
     if isinstance(wanted, AtRevision) and not stored:
         source = f"revision {wanted.revision}"
         run.ui.step(f"Read the keys at {source}")
@@ -110,19 +110,23 @@ def restore_keys(
         old = read_document(Path(which), in_hex)
         old = {key: entry for key, entry in old.items() if key.startswith(start)}
     if old is None:
-        source, old, elsewhere = read_backup(
+        source, old, source_hint = read_backup(
             run, client.cluster_id(), wanted or stored, start
         )
     selection = Selection(start, target, exact, in_hex)
     run.ui.step("Compare the old keys with the cluster")
-    differences = _look(run, client, selection, source, old, elsewhere)
+    differences = _compare_with_cluster(
+        run, client, selection, source, old, source_hint
+    )
     if differences.missing and {which, wanted, to} == {None}:
-        last, newer = _before_deletion(client, start, differences.missing)
+        last, newer = _read_before_deletion(client, start, differences.missing)
         if newer:
             source = f"revision {last} (right before they were deleted)"
             old = newer
             wanted = AtRevision(last)
-            differences = _look(run, client, selection, source, old, elsewhere)
+            differences = _compare_with_cluster(
+                run, client, selection, source, old, source_hint
+            )
         else:
             run.ui.warn(
                 f"{source} has nothing that was written later, and the cluster no"
@@ -130,33 +134,35 @@ def restore_keys(
                 " earlier time"
             )
     if not differences.missing and not differences.changed:
-        run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")
+        run.ui.line(
+            f"if keys are missing, they were deleted before that; {source_hint}"
+        )
     # under other names, the objects are none that Kubernetes knows
     objects = objects_among(client, old.values()) if target == start else {}
-    relations = with_present_owners(client, objects)
+    relations = with_current_owners(client, objects)
     backup = which or (None if wanted else source)
-    commands = Commands(selection.arguments, backup, wanted, raw, in_hex)
-    undo = Undo(run, client, relations, source, commands, start, "key")
-    plan = undo.plan(differences.wanted(overwrite=overwrite))
+    commands = RestoreHints(selection.arguments, backup, wanted, raw, in_hex)
+    restorer = KeyRestorer(run, client, relations, source, commands, start, "key")
+    plan = restorer.plan(differences.wanted(overwrite=overwrite))
     write_objects.refuse_without_namespace(relations, plan)
     if differences.changed and not overwrite:
-        undo.warn_of_kept(
+        restorer.warn_kept(
             differences,
             plan,
             f"{count(len(differences.changed), 'key')} with another value: kept",
             f"--overwrite writes that of {source}; to list later ones:"
             " `inv snapshot.changes KEY`",
         )
-    _restore(undo, plan, in_hex)
+    _restore(restorer, plan, in_hex)
 
 
-def _look(
+def _compare_with_cluster(
     run: Run,
     client: KeyClient,
     selection: Selection,
     source: str,
     old: Mapping[bytes, KeyValue],
-    elsewhere: str,
+    source_hint: str,
 ) -> KeyDifferences:
     """Compare the ``old`` keys with the present ones, and say how they differ."""
     start = selection.start
@@ -164,7 +170,7 @@ def _look(
     if selection.exact:
         old = {key: entry for key, entry in old.items() if key == start}
     if not old:
-        raise OpsError(f"{source} has no key{selection}", hint=elsewhere)
+        raise OpsError(f"{source} has no key{selection}", hint=source_hint)
     renamed = [
         entry._replace(key=target + key.removeprefix(start))
         for key, entry in old.items()
@@ -174,7 +180,7 @@ def _look(
     return differences
 
 
-def _before_deletion(
+def _read_before_deletion(
     client: KeyClient, prefix: bytes, missing: Sequence[KeyValue]
 ) -> tuple[int, dict[bytes, KeyValue] | None]:
     """The revision right before the ``missing`` keys were deleted, and the keys at that
@@ -187,22 +193,22 @@ def _before_deletion(
     return revision, keys if keys and keys.keys() >= {*names} else None
 
 
-def _restore(undo: Undo, plan: WritePlan, in_hex: bool) -> None:
-    run = undo.run
-    coming = plan.entries
+def _restore(restorer: KeyRestorer, plan: WritePlan, in_hex: bool) -> None:
+    run = restorer.run
+    entries = plan.entries
     lines = [
-        f"{on_one_line(key.key, in_hex)} "
+        f"{to_single_line(key.key, in_hex)} "
         f" {'another value' if key.changed else 'missing'}"
-        for key in coming[:SHOWN]
+        for key in entries[:MAX_SHOWN_KEYS]
     ]
-    if len(coming) > SHOWN:
-        lines.append(f"... and {len(coming) - SHOWN} more")
-    for line in write_objects.by_kind(undo.old.in_keys(coming)):
+    if len(entries) > MAX_SHOWN_KEYS:
+        lines.append(f"... and {len(entries) - MAX_SHOWN_KEYS} more")
+    for line in write_objects.by_kind(restorer.old.in_keys(entries)):
         run.ui.line(line)
-    if written := undo.carry_out(plan, lines):
+    if written := restorer.carry_out(plan, lines):
         run.ui.result(f"{count(written, 'key')} restored")
-    write_objects.require_none_was_dying(plan.left_out, undo.source)
-    if not coming:
-        if root := undo.old.objects.get(undo.asked_for):
-            write_objects.refuse_without(root, plan)
+    write_objects.require_none_terminating(plan.left_out, restorer.source)
+    if not entries:
+        if root := restorer.old.objects.get(restorer.root_key):
+            write_objects.refuse_if_root_omitted(root, plan)
         run.ui.result("nothing to do")

@@ -9,7 +9,7 @@ from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
-from etcdops.formats.etcd.releases import parse_version, too_new
+from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.pki.layout import MEMBERS
 from etcdops.pki.read_certificate import PemError, inspect
@@ -30,9 +30,9 @@ def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> Non
         [
             *data_cannot_be_replaced(run, old),
             *preflight.tls.restore_changes_scheme(run.config, old.facts),
-            *preflight.member_list.members_at_other_addresses(run.config, old.facts),
+            *preflight.member_list.member_address_mismatches(run.config, old.facts),
             *running_members_not_in_config(run, old.facts, "status"),
-            *snapshot_does_not_fit(
+            *incompatible_snapshot(
                 run.config, snapshot.info, snapshot.manifest, of_cluster
             ),
             *keys_of_other_cluster(run, snapshot.manifest),
@@ -54,7 +54,7 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
         HostPort.of(url).host for member in manifest.members for url in member.peer_urls
     }
     theirs -= {name for member in config.members for name in member.own_addresses}
-    for path in sorted(run.keystore.folder.glob(f"{MEMBERS}/*/peer.pem")):
+    for path in sorted(run.keystore.directory.glob(f"{MEMBERS}/*/peer.pem")):
         with suppress(PemError):
             if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
                 yield Refused(
@@ -70,7 +70,7 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
                 return
 
 
-def snapshot_does_not_fit(
+def incompatible_snapshot(
     config: Config, info: SnapshotInfo, manifest: Manifest | None, of_cluster: str
 ) -> Iterator[Refused]:
     """The snapshot is not of the cluster ``of_cluster`` (this one if ''), or its etcd,
@@ -99,7 +99,7 @@ def snapshot_does_not_fit(
         return
     theirs = parse_version(snapshot_version)[1]
     ours = parse_version(wanted)[1]
-    if reason := too_new(snapshot_version):
+    if reason := unsupported_release_reason(snapshot_version):
         yield Refused(reason.message, hint=reason.hint, kind="snapshot-too-new")
     elif theirs > ours:
         yield Refused(
@@ -125,7 +125,9 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
     renamed."""
     reasons = [*preflight.for_restore(run.config, old.facts)]
     for want in host_changes.desired_states(run, old.facts, "").values():
-        reasons += preflight.trusted_cas.unfit(want.facts, want.pki) if want.pki else ()
+        reasons += (
+            preflight.trusted_cas.pki_mismatch(want.facts, want.pki) if want.pki else ()
+        )
     for fact in old.facts.values():
         if fact.mounted:
             message = f"{paths.DATA_DIR} is a mount point, and cannot be renamed"
@@ -149,10 +151,11 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     if not members:
         return []
     # this one has etcdctl and certificates
-    asked = [name for name, fact in facts.items() if fact.has_data][:1]
+    query_hosts = [name for name, fact in facts.items() if fact.has_data][:1]
     urls = {name: ",".join(member.client_urls) for name, member in members.items()}
     running = run.fleet.all(
-        lambda host: [name for name in urls if _answers(host, urls[name], query)], asked
+        lambda host: [name for name in urls if _responds(host, urls[name], query)],
+        query_hosts,
     )
     return [
         Refused(
@@ -169,7 +172,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     ]
 
 
-def _answers(host: Host, urls: str, query: str) -> bool:
+def _responds(host: Host, urls: str, query: str) -> bool:
     script = (
         'etcdctl --endpoints="$1" $SECURE --dial-timeout=4s --command-timeout=3s'
         ' endpoint "$2" >/dev/null 2>&1'

@@ -6,14 +6,14 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from etcdops.errors import UsageError
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output import format_duration, format_size
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.restore import host_steps
 
 # The size, time and name of each folder. Another run may delete it at this moment.
-SCRIPT = """
+LIST_SCRIPT = """
 for each in /var/lib/etcd/aside-*; do
     state="$(du -s -k "$each" 2>/dev/null | cut -f1) $(stat -c %Y "$each" 2>/dev/null)"
     case $state in [0-9]*' '[0-9]*) echo "$state ${each##*/aside-}" ;; esac
@@ -22,12 +22,12 @@ done
 
 
 def list_(run: Run) -> None:
-    answers = _read(run)
+    results = _read(run)
     now = run.now()
     rows = [
         (name, host, now - time, size)
-        for host, folders in answers.items()
-        for name, (size, time) in sorted(folders.items())
+        for host, directories in results.items()
+        for name, (size, time) in sorted(directories.items())
     ]
 
     def show() -> None:
@@ -45,15 +45,15 @@ def list_(run: Run) -> None:
         for name, host, age, size in rows
     ]
     run.emit(document, show)
-    answers.raise_errors()
+    results.raise_errors()
 
 
 def drop(run: Run, name: str) -> None:
     """Delete the old data ``name`` on every host that has it and answers."""
-    answers = _read(run)
-    hosts = [host for host, folders in answers.items() if name in folders]
+    results = _read(run)
+    hosts = [host for host, directories in results.items() if name in directories]
     if not hosts:
-        answers.raise_errors()
+        results.raise_errors()
         raise UsageError(
             f"no host has old data with the name {name}",
             hint="`inv snapshot.list --set-aside`",
@@ -63,9 +63,9 @@ def drop(run: Run, name: str) -> None:
     def delete() -> None:
         run.fleet.all(lambda host: host_steps.step(host, "drop", name), hosts)
         run.ui.result(f"{name} is deleted on {where}")
-        answers.raise_errors()
+        results.raise_errors()
 
-    carry_out(
+    execute_plan(
         run,
         [Step.on(hosts, f"delete /var/lib/etcd/aside-{name}", delete)],
         lambda: run.confirm(f"Delete the old data {name} on {where} for good"),
@@ -77,20 +77,23 @@ def newest(run: Run) -> dict[str, datetime]:
     """The old data on all hosts that answer: its names, and when a host has set it
     aside last."""
     times = []
-    for folders in _read(run).values():
-        for name, (_, time) in folders.items():
+    for directories in _read(run).values():
+        for name, (_, time) in directories.items():
             times.append((time, name))
     return {name: time for time, name in sorted(times)}
 
 
-def _read(run: Run) -> Answers[dict[str, tuple[int, datetime]]]:
+def _read(run: Run) -> HostResults[dict[str, tuple[int, datetime]]]:
     """The size and time of the old data on each host, by its name."""
-    return run.fleet.try_all(lambda host: parse(host.run(SCRIPT).stdout))
+    return run.fleet.try_all(lambda host: parse(host.run(LIST_SCRIPT).stdout))
 
 
 def parse(text: str) -> dict[str, tuple[int, datetime]]:
-    folders = {}
+    directories = {}
     for line in text.splitlines():
         kibibytes, seconds, name = line.split(" ", 2)
-        folders[name] = int(kibibytes) << 10, datetime.fromtimestamp(int(seconds), UTC)
-    return folders
+        directories[name] = (
+            int(kibibytes) << 10,
+            datetime.fromtimestamp(int(seconds), UTC),
+        )
+    return directories

@@ -6,21 +6,25 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from etcdops.errors import UsageError
-from etcdops.recovery.plan.recovery_target import Wanted, parse_wanted
-from etcdops.recovery.snapshots.snapshot_ref import Latest, Stored, parse_stored
+from etcdops.recovery.plan.recovery_target import PointTarget, parse_point_target
+from etcdops.recovery.snapshots.snapshot_ref import (
+    Latest,
+    SnapshotRef,
+    parse_snapshot_ref,
+)
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 
 
 @dataclass(frozen=True)
-class OfMember:
+class MemberSource:
     """The data that one member holds now."""
 
     name: str
 
 
 # LocalFile | Backup | Latest | OfMember | AtTime | AtRevision
-Source = Stored | OfMember | Wanted
+Source = SnapshotRef | MemberSource | PointTarget
 
 
 def parse_source(
@@ -35,11 +39,11 @@ def parse_source(
 
     With ``at`` or ``revision``, it names the backup whose history is used, or is None.
     """
-    if word and at is None and time_args.is_time(word) and not _names_file(word):
+    if word and at is None and time_args.is_time(word) and not _is_file_name(word):
         at = word
         word = None
-    stored = None if word is None else parse_stored(word, raw=raw)
-    wanted = parse_wanted(run, stored, at, revision)
+    stored = None if word is None else parse_snapshot_ref(word, raw=raw)
+    wanted = parse_point_target(run, stored, at, revision)
     if timeline is not None:
         if not timeline or stored not in (None, Latest()):
             raise UsageError(
@@ -51,10 +55,10 @@ def parse_source(
         return wanted
     assert stored  # the task has refused a command line with none of the three
     if stored.word in run.names and not Path(stored.word).is_file():
-        return OfMember(stored.word)
+        return MemberSource(stored.word)
     return stored
 
 
-def _names_file(word: str) -> bool:
+def _is_file_name(word: str) -> bool:
     """Names of files may begin with a time: RKE writes 2026-12-26T04:00:00Z_etcd."""
     return word.endswith(("_etcd", ".db", ".gz", ".zip")) or Path(word).exists()

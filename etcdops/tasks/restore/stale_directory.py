@@ -20,19 +20,19 @@ from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.enforced import Enforced
 from etcdops.recovery.project_dir.history import History
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients.application import PROGRAMS
-from etcdops.tasks.restore.application_cutover import Handover
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
 
-OLD_COPY = "docs/restore.md#an-old-copy-of-the-folder"
-OTHER_CAS = Reason(
+STALE_DIR_DOC = "docs/restore.md#an-old-copy-of-the-folder"
+CA_MISMATCH = Reason(
     "applications are locked out, because the cluster does not have the CAs of their"
     " certificates",
-    OLD_COPY,
+    STALE_DIR_DOC,
 )
 
 
@@ -54,7 +54,7 @@ class StaleDirectory:
                 stale = cls(run, StoreComparison.read(run.config, repository.store))
         except (OpsError, OSError) as error:
             run.ui.warn(f"it is not known whether this directory is current: {error}")
-        if not repository.manifests() or not stale._own.cas:
+        if not repository.manifests() or not stale._local_pki.cas:
             return stale
         checked = enforced.check(stale.comparison, repository.catalog())
         return replace(stale, enforced=checked)
@@ -67,28 +67,28 @@ class StaleDirectory:
         return replace(self, enforced=replace(self.enforced, revoked=revoked))
 
     @property
-    def _own(self) -> PublicFacts:
+    def _local_pki(self) -> PkiMetadata:
         return self.comparison.directory.facts
 
     @property
-    def _stored(self) -> PublicFacts:
+    def _stored_pki(self) -> PkiMetadata:
         return self.comparison.stored_facts
 
     def warn(self) -> None:
         """Warn before the question, so that the operator can update the directory."""
         ui = self.run.ui
         pki = self.run.config.pki.dir
-        if self._lacks_cas:
+        if self._is_missing_cas:
             ui.warn(
                 f"with this {pki}, no application can connect with the certificate that"
-                f" it has now; {self.comparison.way_to_newest}"
+                f" it has now; {self.comparison.update_hint}"
             )
         elif self._is_unrelated:
             ui.warn(
                 "the store has last seen this cluster with other CAs than those in"
                 f" {pki}: their certificates will be refused"
             )
-        for reason in self._wrong_trust():
+        for reason in self._trust_mismatches():
             ui.warn(reason.text)
 
     @property
@@ -99,43 +99,45 @@ class StaleDirectory:
     @property
     def old_passwords(self) -> list[str]:
         """The applications whose current password is not in this directory."""
-        return self._own.lacks_passwords_of(self._stored)
+        return self._local_pki.outdated_passwords(self._stored_pki)
 
     def revocation(self) -> Step:
         """Add the revocations that the store knows to the list that the hosts get."""
         run = self.run
-        known = PublicFacts(revoked=(*self._stored.revoked, *self.enforced.revoked))
-        serials = self._own.lacks_revocations_of(known) if self._own.cas else set()
+        known = PkiMetadata(revoked=(*self._stored_pki.revoked, *self.enforced.revoked))
+        serials = (
+            self._local_pki.missing_revocations(known) if self._local_pki.cas else set()
+        )
         return Step.on(
             ["here"] if serials else [],
             f"add {count(len(serials), 'revoked certificate')} from the store to"
             f" {run.config.pki.dir}/{REVOKED}",
             lambda: revocation.add(
-                run.keystore.folder, serials, run.now(), for_members=True
+                run.keystore.directory, serials, run.now(), for_members=True
             ),
         )
 
-    def require_access(self, handover: Handover) -> None:
+    def require_access(self, cutover: ApplicationCutover) -> None:
         """Raise ``Unhealthy`` if the restored cluster admits the wrong clients."""
-        for name in filter(handover.lets_in, self._added_elsewhere):
-            if self._stored.passwords.get(name, 0) > 1:
+        for name in filter(cutover.allows_user, self._added_elsewhere):
+            if self._stored_pki.passwords.get(name, 0) > 1:
                 self.run.ui.warn(
                     f"{name} may be locked out: it has had several passwords, and this"
                     " directory cannot tell whether the snapshot has the last one; if"
                     f" it cannot log in: `inv etcdctl user passwd {name}`"
                 )
-        if reasons := [*self._lock_outs(handover), *self._wrong_trust()]:
+        if reasons := [*self._lockouts(cutover), *self._trust_mismatches()]:
             raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
 
-    def _wrong_trust(self) -> Iterator[Reason]:
+    def _trust_mismatches(self) -> Iterator[Reason]:
         pki = self.run.config.pki.dir
-        if not self.run.config.cluster.tls or self._lacks_cas:
+        if not self.run.config.cluster.tls or self._is_missing_cas:
             return
         if missing := sorted(self.enforced.missing_cas):
             yield Reason(
                 f"{pki} is missing {count(len(missing), 'CA')} that the hosts trusted,"
                 f" which locks out the clients of {', '.join(missing)}",
-                OLD_COPY,
+                STALE_DIR_DOC,
             )
         if dropped := sorted(self.enforced.dropped_cas):
             yield Reason(
@@ -145,18 +147,18 @@ class StaleDirectory:
                 " `inv deploy`",
             )
 
-    def _lock_outs(self, handover: Handover) -> Iterator[Reason]:
-        if self._lacks_cas:
-            yield OTHER_CAS
-        yield from handover.failed_users
-        for name in sorted({*self.old_passwords} & {*handover.known_passwords}):
+    def _lockouts(self, cutover: ApplicationCutover) -> Iterator[Reason]:
+        if self._is_missing_cas:
+            yield CA_MISMATCH
+        yield from cutover.failed_users
+        for name in sorted({*self.old_passwords} & {*cutover.known_passwords}):
             yield Reason(
                 f"{name} is locked out, because neither the snapshot nor this directory"
                 " has its current password",
                 f"to create a new one: `inv client.renew {name} --password`",
             )
         for name in self._added_elsewhere:
-            if not handover.lets_in(name):
+            if not cutover.allows_user(name):
                 prefix = "" if name in PROGRAMS else " --prefix=PREFIX"
                 yield Reason(
                     f"{name} is locked out, because it was added after both the"
@@ -167,21 +169,27 @@ class StaleDirectory:
     @property
     def _added_elsewhere(self) -> list[str]:
         # Without any CA, all applications need new files.
-        return self._own.lacks_applications_of(self._stored) if self._own.cas else []
+        return (
+            self._local_pki.missing_applications(self._stored_pki)
+            if self._local_pki.cas
+            else []
+        )
 
     @cached_property
-    def _lacks_cas(self) -> bool:
+    def _is_missing_cas(self) -> bool:
         """Without any pki.dir, new CAs are expected, unless the store has the old."""
         comparison = self.comparison
         copy = comparison.copy
-        is_avoidable = bool(self._own.cas or copy)
-        lacks = self._own.lacks_cas_of(self._stored)
+        is_avoidable = bool(self._local_pki.cas or copy)
+        is_missing = self._local_pki.is_missing_cas_of(self._stored_pki)
         if copy and copy.path != comparison.directory.origin.path:
-            lacks |= self._own.lacks_cas_of(copy.record.facts)
-        return self.run.config.cluster.tls and lacks and is_avoidable
+            is_missing |= self._local_pki.is_missing_cas_of(copy.record.facts)
+        return self.run.config.cluster.tls and is_missing and is_avoidable
 
     @property
     def _is_unrelated(self) -> bool:
         newest = self.comparison.history.newest
-        last = newest.facts if newest else self._own
-        return bool(self._own.cas and last.cas) and not self._own.is_related_to(last)
+        last = newest.facts if newest else self._local_pki
+        return bool(
+            self._local_pki.cas and last.cas
+        ) and not self._local_pki.is_related_to(last)

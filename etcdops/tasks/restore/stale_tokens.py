@@ -16,22 +16,28 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import host_steps
 
-BLOCK = 128 << 10  # bytes that are fetched at once, as in restore.sh
+BLOCK_SIZE = 128 << 10  # bytes that are fetched at once, as in restore.sh
 
 
 def raise_raft_index(host: Host, id_: str, index: int) -> None:
     """Let the member begin at ``index`` with the data of the restore ``id_``."""
     staged = Report(host_steps.step(host, "show_staged", id_))
     database = _StagedDatabase(host, id_, int(staged["size"]))
-    in_database = database.place_of(b"meta", b"consistent_index")
-    in_log, records = raft_index.end_of_log(b64decode(staged["log"]), index)
+    database_offset = database.value_offset(b"meta", b"consistent_index")
+    log_offset, records = raft_index.wal_records_for_index(
+        b64decode(staged["log"]), index
+    )
     snap = b64decode(staged["snap"])  # etcd plans to do without this file
-    contents = (index.to_bytes(8), records, snap and raft_index.snap_file(snap, index))
+    contents = (
+        index.to_bytes(8),
+        records,
+        snap and raft_index.snap_file_for_index(snap, index),
+    )
     host_steps.step(
         host,
         "raise_index",
         id_,
-        *map(str, (index, in_database, in_log)),
+        *map(str, (index, database_offset, log_offset)),
         *(b64encode(content).decode() for content in contents),
     )
 
@@ -50,6 +56,6 @@ class _StagedDatabase(Database):
         self._block = block
 
     def _read(self, offset: int, length: int) -> bytes:
-        first, start = divmod(offset, BLOCK)
-        numbers = range(first, (offset + length - 1) // BLOCK + 1)
+        first, start = divmod(offset, BLOCK_SIZE)
+        numbers = range(first, (offset + length - 1) // BLOCK_SIZE + 1)
         return b"".join(map(self._block, numbers))[start : start + length]

@@ -20,28 +20,32 @@ from etcdops import paths
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of, without_quorum
+from etcdops.formats.etcd.quorum_and_leader import (
+    Views,
+    members_without_quorum,
+    statuses_of,
+)
 from etcdops.formats.etcd.releases import restore_tool
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.formats.etcd_state.snapshots import users_in
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output import count
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.hosts import desired, tls_stage
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.resources import (
     Change,
-    DataFolder,
+    DataDirMount,
     Directory,
     Release,
     User,
-    WalFolder,
+    WalDir,
     diff,
 )
 from etcdops.remote.runs.run import Run
@@ -72,13 +76,13 @@ class DataSwap:
         run: Run,
         old: OldCluster,
         snapshot: Snapshot,
-        seen: int = 0,
+        known_revision: int = 0,
         data: Snapshot | None = None,
     ) -> Self:
         """Decide what to do, with the certificates that are in pki.dir now. Changes
         nothing.
 
-        ``seen``: the newest revision that clients may have seen although no running
+        ``known_revision``: the newest revision that clients may have seen although no running
         member has it. ``data``: what is restored, if that was made of the ``snapshot``.
         """
         config = run.config
@@ -86,9 +90,9 @@ class DataSwap:
         info = data.info
         token = host_changes.new_token(config, old.facts)
         id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.fingerprint}"
-        seen = max(old.revision, seen, info.revision)
+        known_revision = max(old.revision, known_revision, info.revision)
         first = host_steps.first_revision(
-            config.cluster.version, seen, run.now().timestamp()
+            config.cluster.version, known_revision, run.now().timestamp()
         )
         bump = first and first - info.stored_revision
         new_hosts = {  # as if the members had never started
@@ -109,7 +113,7 @@ class DataSwap:
             resources = [
                 resource
                 for resource in desired.resources(replace(want, stage=stage), *steps)
-                if not isinstance(resource, WalFolder)
+                if not isinstance(resource, WalDir)
             ]
             changes[name] = diff(resources, old.facts[name])
         return cls(
@@ -148,8 +152,8 @@ class DataSwap:
         """
         run = self.run
         early = {
-            name: [change for change in of_host if precedes_stop(change)]
-            for name, of_host in self.changes.items()
+            name: [change for change in changes_on_host if precedes_stop(change)]
+            for name, changes_on_host in self.changes.items()
         }
         host_changes.push(run, early, self.old.facts)
         # before the cluster is stopped for it
@@ -164,34 +168,34 @@ class DataSwap:
                     host,
                     self.id,
                     self.snapshot,
-                    desired.log_folder(host.member, self.old.facts[host.name]),
+                    desired.wal_path(host.member, self.old.facts[host.name]),
                     self._restore_command(host.name),
                     progress,
                 )
             )
-            if self._may_have_old_logins():
+            if self._may_have_stale_tokens():
                 # as with revisions, no cluster counts faster than the microseconds
                 index = int(run.now().timestamp() * 1_000_000)
                 run.fleet.all(lambda host: raise_raft_index(host, self.id, index))
 
-    def _may_have_old_logins(self) -> bool:
+    def _may_have_stale_tokens(self) -> bool:
         if users_in(self.snapshot.path).users:
             return True
-        return bool(self.old.with_quorum) and auth_state.seems_on(self.run)
+        return bool(self.old.with_quorum) and auth_state.is_known_to_be_on(self.run)
 
     def _restore_command(self, name: str) -> list[str]:
         """The program of etcd that restores the snapshot for this member, and its
         flags."""
         cluster = self.run.config.cluster
-        program = restore_tool(cluster.version)
+        binary = restore_tool(cluster.version)
         scheme = "https" if cluster.tls else "http"
         urls = {
-            member.name: member.for_peers.url(scheme)
+            member.name: member.peer_endpoint.url(scheme)
             for member in self.run.config.members
         }
         members = ",".join(f"{member}={url}" for member, url in urls.items())
         return [
-            f"{paths.RELEASES}/{cluster.version}/{program}",
+            f"{paths.RELEASES}/{cluster.version}/{binary}",
             f"--name={name}",
             f"--initial-cluster={members}",
             f"--initial-cluster-token={self.token}",
@@ -217,7 +221,7 @@ class DataSwap:
 
     def _discard(self) -> None:
         self.run.reconnect()  # Ctrl-C has closed every connection
-        failed = put_old_data_back(self.run, self.id).errors
+        failed = roll_back_data(self.run, self.id).errors
         if failed:
             self.run.ui.warn(
                 f"/var/lib/etcd/restore-{self.id} may still be on {', '.join(failed)}:"
@@ -231,8 +235,8 @@ class DataSwap:
         run = self.run
         id_ = self.id
         late = {
-            name: [change for change in of_host if not precedes_stop(change)]
-            for name, of_host in self.changes.items()
+            name: [change for change in changes_on_host if not precedes_stop(change)]
+            for name, changes_on_host in self.changes.items()
         }
         try:
             self._stop_old_cluster()
@@ -274,7 +278,7 @@ class DataSwap:
         cannot be undone."""
         try:
             record = partial(
-                begin_timeline, repository, task, self.source, self.last_entry
+                start_timeline, repository, task, self.source, self.last_entry
             )
             set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:
@@ -310,7 +314,7 @@ class DataSwap:
                 f"the members still run in the old cluster ({next(iter(ids)):x})"
             )
         # an election may still be going on
-        health_gate.wait_healthy(run, look=health_gate.ask_ignoring_alarms)
+        health_gate.wait_healthy(run, poll=health_gate.query_ignoring_alarms)
         alarms = {alarm.kind for status in statuses for alarm in status.alarms}
         if alarms:
             run.ui.warn(
@@ -319,7 +323,7 @@ class DataSwap:
             )
         size = self.snapshot.info.size
         by_member = run.fleet.all(
-            lambda host: compare_data.ask(host, self.revision, size)
+            lambda host: compare_data.query_member_data(host, self.revision, size)
         )
         check_restored_data(
             by_member, self.snapshot.manifest, self.revision, bumped=bool(self.bump)
@@ -340,21 +344,21 @@ class DataSwap:
         old = self.old
         run.reconnect()  # Ctrl-C has closed every connection
         run.ui.step("Put the old data back")
-        undone = put_old_data_back(run, self.id)
-        slow: Sequence[OpsError] = ()
+        undone = roll_back_data(run, self.id)
+        start_errors: Sequence[OpsError] = ()
         try:
             names = [name for name in old.running if name in undone]
             start(run, names, old.database_size)
         except OpsError as error:
-            slow = error.failures
-        for failure in (*undone.errors.values(), *slow):
+            start_errors = error.failures
+        for failure in (*undone.errors.values(), *start_errors):
             run.ui.warn(str(failure))
         if undone.errors:
             outcome = (
                 "the old data is not back everywhere; once the hosts answer:"
                 " `inv restore-undo`; if this was a recovery, repeat: `inv recover`"
             )
-        elif slow:
+        elif start_errors:
             outcome = (
                 "the old data is back, but not every member serves again: `inv status`"
             )
@@ -370,7 +374,7 @@ class DataSwap:
 def precedes_stop(change: Change) -> bool:
     """Whether the change is made while the old cluster runs: it does not affect that,
     and the restore needs it."""
-    return isinstance(change.resource, Release | User | DataFolder | Directory)
+    return isinstance(change.resource, Release | User | DataDirMount | Directory)
 
 
 def newest_revision(run: Run, stored: Iterable[Manifest], stopped: Facts) -> int:
@@ -394,7 +398,7 @@ def record_joined(run: Run, facts: Facts, views: Views, token: str) -> None:
     host_changes.record_joined(run, unrecorded, views, token, run.names)
 
 
-def put_old_data_back(run: Run, id_: str) -> Answers[str]:
+def roll_back_data(run: Run, id_: str) -> HostResults[str]:
     """Undo restore ``id_`` on every host that answers: the hosts where that is done,
     and what failed on the others.
 
@@ -407,16 +411,16 @@ def set_old_data_aside(
     run: Run,
     id_: str,
     names: Sequence[str],
-    when_sealed: Callable[[], None] = lambda: None,
+    on_sealed: Callable[[], None] = lambda: None,
 ) -> None:
     """Finish restore ``id_``: the data that it has replaced is set aside.
 
     Every host is sealed first: one that had no data keeps no trace of a commit. If it
     was the only one to commit, the next run must still know that the others are not to
-    be undone. If the run is killed in ``when_sealed``, the next one still finds it.
+    be undone. If the run is killed in ``on_sealed``, the next one still finds it.
     """
     run.fleet.all(lambda host: host_steps.step(host, "seal", id_), names)
-    when_sealed()
+    on_sealed()
     run.fleet.all(lambda host: host_steps.step(host, "commit", id_), names)
 
 
@@ -433,10 +437,10 @@ def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
     """Wait until each of these members can commit, whatever alarms are raised;
     ``Unhealthy`` if that takes too long."""
 
-    def missing(views: Views) -> Sequence[Reason]:
+    def blockers(views: Views) -> Sequence[Reason]:
         return [
             why_unhealthy(name, views) or Reason("no quorum", host=name)
-            for name in without_quorum(views)
+            for name in members_without_quorum(views)
         ]
 
-    return health_gate.wait_until(run, lambda: ask_members(run, names), missing)
+    return health_gate.wait_until(run, lambda: query_members(run, names), blockers)

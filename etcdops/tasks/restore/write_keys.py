@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from etcdops.errors import HostsFailed, OpsError, extended
+from etcdops.errors import HostsFailed, OpsError, extend_error
 from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.output import count
 from etcdops.remote.cluster.key_client import BATCH, KeyClient
@@ -15,7 +15,9 @@ from etcdops.remote.runs.client_impact import OldValues
 from etcdops.remote.runs.run import Run
 
 BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB
-PAUSE = 1.0  # seconds between two stages, in which those who watch see the first
+STAGE_INTERVAL = (
+    1.0  # seconds between two stages, in which those who watch see the first
+)
 
 Stage = Sequence[Sequence[KeyValue]]  # groups of keys that belong into one transaction
 
@@ -50,22 +52,22 @@ class KeyDifferences:
         return [*self.missing, *(self.changed if overwrite else ())]
 
 
-def compare(old: Collection[KeyValue], present: Iterable[KeyValue]) -> KeyDifferences:
+def compare(old: Collection[KeyValue], current: Iterable[KeyValue]) -> KeyDifferences:
     """What has happened to the ``old`` keys."""
     missing = {entry.key: entry for entry in old if not entry.lease}
     leased = len(old) - len(missing)
     changed = []
     same = 0
-    for now in present:
-        before = missing.pop(now.key, None)
+    for current_entry in current:
+        before = missing.pop(current_entry.key, None)
         if before is None:
             continue
-        if before.value == now.value:
+        if before.value == current_entry.value:
             same += 1
-        elif now.lease:
+        elif current_entry.lease:
             leased += 1
         else:
-            changed.append(before._replace(changed=now.changed))
+            changed.append(before._replace(changed=current_entry.changed))
     return KeyDifferences(
         [missing[key]._replace(changed=0) for key in sorted(missing)],
         changed,
@@ -103,14 +105,16 @@ def write(
     tried = 0
     run.interrupts.progress = f"0 of {total} restored"
     for number, stage in enumerate(stages):
-        time.sleep(PAUSE if number else 0)
+        time.sleep(STAGE_INTERVAL if number else 0)
         for batch in batches(stage):
             try:
                 _write(client, batch, needs, missed)
             except OpsError as error:
-                way = "" if isinstance(error, HostsFailed) else error.hint
-                hint = f"{way or '`inv status`'}; then run the same command again"
-                raise extended(error, run.interrupts.progress, hint=hint) from None
+                error_hint = "" if isinstance(error, HostsFailed) else error.hint
+                hint = (
+                    f"{error_hint or '`inv status`'}; then run the same command again"
+                )
+                raise extend_error(error, run.interrupts.progress, hint=hint) from None
             tried += len(batch)
             run.interrupts.progress = f"{tried - len(missed)} of {total} restored"
     return missed
@@ -123,9 +127,11 @@ def batches(stage: Stage) -> Iterator[list[KeyValue]]:
     size = 0
     for group in stage:
         for number, key in enumerate(group):
-            coming = [key] if number else group
-            is_too_large = size + sum(one.size for one in coming) > BATCH_SIZE
-            if batch and (is_too_large or len(batch) + len(coming) > BATCH):
+            pending = [key] if number else group
+            is_too_large = (
+                size + sum(pending_key.size for pending_key in pending) > BATCH_SIZE
+            )
+            if batch and (is_too_large or len(batch) + len(pending) > BATCH):
                 yield batch
                 batch = []
                 size = 0

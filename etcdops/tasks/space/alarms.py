@@ -7,15 +7,15 @@ from dataclasses import asdict
 from etcdops.errors import Unhealthy
 from etcdops.formats.etcd.etcdctl_output import Alarm
 from etcdops.formats.etcd.quorum_and_leader import Views, raised_alarms, statuses_of
-from etcdops.formats.etcd.why_unhealthy import no_member
+from etcdops.formats.etcd.why_unhealthy import no_member_error
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
 
 def alarms(run: Run) -> None:
     """Show every alarm of the cluster; ``Unhealthy`` if there is any."""
-    views = ask_members(run)
+    views = query_members(run)
     raised = find_alarms(views)
 
     kinds = sorted({alarm.kind for alarm in raised})
@@ -43,5 +43,5 @@ def find_alarms(views: Views) -> list[Alarm]:
     if not statuses_of(views):
         if not views:
             views.raise_errors()
-        raise no_member("says which alarms are raised", views)
+        raise no_member_error("says which alarms are raised", views)
     return raised_alarms(views)

@@ -8,22 +8,22 @@ import time
 from etcdops.errors import UsageError
 from etcdops.formats.etcd import messages, quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.remote.ssh import Host, seconds_for
+from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.remote.ssh import Host, timeout_for_size
 
 COMPACT_TIMEOUT = 600  # seconds; a large database gets more
 # if no database gets smaller for so long, all have dropped the history
 QUIET_SECONDS = 1.0
 # bytes by which a database changes if clients write all the time; etcd drops megabytes
 # in a second
-NOISE = 256 << 10
+SIZE_TOLERANCE = 256 << 10
 
 # etcd refuses to read a revision that has been compacted.
-READ = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
+READ_OLD_REVISION = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
 # From then on, `inv snapshot.changes` needs a newer record of the revision.
 COMPACT = """
 client --command-timeout="$2"s compact --physical "$1" || exit
@@ -35,17 +35,17 @@ def compact(run: Run, keep: int) -> None:
     """Drop the history before the newest ``keep`` revisions. The current keys stay."""
     if keep < 0:
         raise UsageError("--keep is a number of revisions, 0 or more")
-    views = ask_members(run).map(View.without_nospace)
+    views = query_members(run).map(View.without_nospace)
     voters = quorum_and_leader.voters(views)
     if not voters:
         if not views:
             views.raise_errors()
-        raise why_unhealthy.no_member("can commit", views)
+        raise why_unhealthy.no_member_error("can commit", views)
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep
-    seconds = COMPACT_TIMEOUT + seconds_for(voters[name].db_size)
-    if target <= 1 or not _run_unless_compacted(run, name, READ, target):
+    seconds = COMPACT_TIMEOUT + timeout_for_size(voters[name].db_size)
+    if target <= 1 or not _run_unless_compacted(run, name, READ_OLD_REVISION, target):
         run.ui.result(
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
@@ -56,12 +56,12 @@ def compact(run: Run, keep: int) -> None:
     def drop_history() -> None:
         # etcd may have done it by itself meanwhile
         if _run_unless_compacted(run, name, COMPACT, target, seconds):
-            _wait_until_dropped(run, list(voters), seconds)
+            _wait_until_compacted(run, list(voters), seconds)
         run.ui.result(f"compacted to revision {target}, of {revision}")
 
     change = f"etcdctl compact {target}, of {revision}"
     step = Step.on([name], change, drop_history)
-    carry_out(run, [step], effects=[OnClients.COMPACTION])
+    execute_plan(run, [step], effects=[ClientImpact.COMPACTION])
 
 
 def _run_unless_compacted(
@@ -90,7 +90,7 @@ def _run_unless_compacted(
     return run.fleet.on(name, work)
 
 
-def _wait_until_dropped(run: Run, names: list[str], seconds: int) -> None:
+def _wait_until_compacted(run: Run, names: list[str], seconds: int) -> None:
     """Wait until all members have dropped the history.
 
     etcdctl waits only for the member that it has asked. The others do not tell, but
@@ -99,13 +99,13 @@ def _wait_until_dropped(run: Run, names: list[str], seconds: int) -> None:
     last: dict[str, int] | None = None
     with run.ui.line_after(2, "waiting: the members still delete old revisions"):
         for _ in range(seconds):
-            views = ask_members(run, names)
+            views = query_members(run, names)
             used = {
                 name: status.db_in_use
                 for name, status in quorum_and_leader.statuses_of(views).items()
             }
             if last is not None and all(
-                used[name] >= last.get(name, 0) - NOISE for name in used
+                used[name] >= last.get(name, 0) - SIZE_TOLERANCE for name in used
             ):
                 return
             last = used

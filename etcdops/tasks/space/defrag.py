@@ -15,21 +15,25 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, without_quorum
+from etcdops.formats.etcd.quorum_and_leader import (
+    leader_last,
+    members_without_quorum,
+    quorum,
+)
 from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate, leader
-from etcdops.remote.cluster.query_members import ask_member
+from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.remote.ssh import Host, seconds_for
+from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.remote.ssh import Host, timeout_for_size
 
-MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
+RESPONSE_TIMEOUT = 3600.0  # until a member answers again after its defragmentation
 # etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
-SYNC_FOLDER = host_scripts.MEMBER.then(
+SYNC_SNAP_DIR = host_scripts.MEMBER.then(
     'find_member; to_disk "$member_data/member/snap"'
 )
 
@@ -49,7 +53,7 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
         else:
             run.ui.line(f"{name}: {database}: too little to defragment")
     if names:
-        shrink(run, sizes, names)
+        defragment_members(run, sizes, names)
     else:
         run.ui.result("nothing to do; --force defragments anyway")
 
@@ -61,16 +65,16 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     views = facts.map(lambda fact: fact.view.without_nospace())
     health = check_health(run.config.names, views)
     if not health:
-        lost = without_quorum(views)
+        lost = members_without_quorum(views)
         hint = "`inv status`"
         if 0 < len(lost) < quorum(len(views.names)):
-            ways = [
+            options = [
                 f"if {name} is lost, first `inv replace-member {name}`; or, to"
                 " continue with one copy of the data fewer:"
                 f" `inv remove-member {name}`"
                 for name in lost
             ]
-            hint = health.hint("`inv start`", *ways)
+            hint = health.hint("`inv start`", *options)
         raise Refused(
             f"the cluster is not healthy: {health}", hint=hint, kind="unhealthy"
         )
@@ -92,7 +96,9 @@ def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
     return by_member
 
 
-def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) -> None:
+def defragment_members(
+    run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]
+) -> None:
     """Defragment ``names``, each only while the whole cluster is healthy."""
     reasons = [
         Refused(
@@ -111,20 +117,22 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
             hint="free some space there; to see how much is left: `df /var/lib/etcd`",
             kind="summary",
         )
-    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]
-    carry_out(
+    lines = [
+        f"{name}  etcdctl defrag: {sizes[name]}" for name in defrag_order(run, names)
+    ]
+    execute_plan(
         run,
-        [Step(lines, lambda: _shrink_in_turn(run, names))],
-        effects=[OnClients.INTERRUPTION],
+        [Step(lines, lambda: _defragment_in_turn(run, names))],
+        effects=[ClientImpact.INTERRUPTION],
     )
 
 
-def in_order(run: Run, names: Sequence[str]) -> list[str]:
+def defrag_order(run: Run, names: Sequence[str]) -> list[str]:
     """As they would be defragmented now."""
-    return leader_last(names, run.fleet.all(ask_member, names))
+    return leader_last(names, run.fleet.all(query_member, names))
 
 
-def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:
+def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
     if quorum(len(run.names)) == len(run.names):
         run.ui.warn(
             "nobody can write while a member is defragmented: there is no quorum"
@@ -133,16 +141,16 @@ def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:
     views = _wait_healthy(run)
     for name in run.interrupts.one_by_one(leader_last(names, views), "defragmented"):
         run.ui.step(f"Defragment {name}")
-        run.ui.result(f"{name}: {_shrink_one(run, name)}")
+        run.ui.result(f"{name}: {_defragment_member(run, name)}")
 
 
 def _wait_healthy(run: Run, seconds: float | None = None) -> Mapping[str, View]:
     return health_gate.wait_healthy(
-        run, look=health_gate.ask_ignoring_nospace, seconds=seconds
+        run, poll=health_gate.query_ignoring_nospace, seconds=seconds
     )
 
 
-def _shrink_one(run: Run, name: str) -> str:
+def _defragment_member(run: Run, name: str) -> str:
     """Defragment one member, and return the sizes before and after."""
     views = _wait_healthy(run)
     if views[name].is_leader and len(run.names) > 1:
@@ -150,17 +158,19 @@ def _shrink_one(run: Run, name: str) -> str:
         views = _wait_healthy(run)
     before = views[name].status
     assert before
-    began = time.monotonic()
+    started = time.monotonic()
     finished = run.fleet.on(name, lambda host: _defragment(host, before.db_in_use))
     if not finished:
         run.ui.warn(
             f"{name}: etcdctl stopped waiting, but etcd still defragments; this run"
             " waits until it answers"
         )
-    after = _wait_healthy(run, MAX_SECONDS + seconds_for(before.db_size))[name].status
+    after = _wait_healthy(run, RESPONSE_TIMEOUT + timeout_for_size(before.db_size))[
+        name
+    ].status
     assert after
-    run.fleet.on(name, lambda host: host.run(SYNC_FOLDER))
-    seconds = time.monotonic() - began
+    run.fleet.on(name, lambda host: host.run(SYNC_SNAP_DIR))
+    seconds = time.monotonic() - started
     return (
         f"{format_size(before.db_size)} before, {format_size(after.db_size)} now; it"
         f" took {seconds:.1f} s"

@@ -12,21 +12,21 @@ from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm
 from etcdops.formats.etcd.quota_and_defrag import (
     NEARLY_FULL,
     DatabaseSize,
-    filled_by_keys,
-    too_full,
+    full_keyspace_hint,
+    members_near_quota,
 )
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host
 from etcdops.tasks.backup.backup import NotStored, backup
 from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.compact import compact
-from etcdops.tasks.space.defrag import in_order, read_databases, shrink
+from etcdops.tasks.space.defrag import defrag_order, defragment_members, read_databases
 
 # etcdctl cannot end a single kind of alarm, so do nothing if another kind is raised.
 DISARM = r"""
@@ -48,7 +48,7 @@ def space(run: Run, *, ask: bool = False) -> None:
     ``Unhealthy`` if there is still not enough space; the alarm stays then.
     ``NotStored`` after the repair, if its backup is only on the control machine.
     """
-    databases, raised = _look(run)
+    databases, raised = _inspect_databases(run)
     share = max((database.share for database in databases.values()), default=0)
     if share <= NEARLY_FULL and not raised:
         run.ui.result(f"{100 * share:.0f} % of the quota is used; nothing to do")
@@ -77,15 +77,15 @@ def space(run: Run, *, ask: bool = False) -> None:
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
         ),
         Step(
-            [f"{name}  etcdctl defrag" for name in in_order(run, names)],
-            lambda: shrink(run, read_databases(run), names),
+            [f"{name}  etcdctl defrag" for name in defrag_order(run, names)],
+            lambda: defragment_members(run, read_databases(run), names),
         ),
         Step(
             [f"{first}  etcdctl alarm disarm, if there is enough space then"],
-            lambda: _end_alarm(run),
+            lambda: _clear_alarm(run),
         ),
     ]
-    carry_out(run, steps, effects=[OnClients.INTERRUPTION])
+    execute_plan(run, steps, effects=[ClientImpact.INTERRUPTION])
     for error in not_stored:
         raise NotStored(f"the repair is complete, but {error}", hint=error.hint)
 
@@ -95,10 +95,10 @@ def _compact(run: Run) -> None:
     compact(run, 0)
 
 
-def _end_alarm(run: Run) -> None:
+def _clear_alarm(run: Run) -> None:
     """End the alarm if there is one, and test that every member accepts writes."""
-    databases, raised = _look(run)
-    if full := too_full(databases):
+    databases, raised = _inspect_databases(run)
+    if full := members_near_quota(databases):
         stays = ", so the alarm NOSPACE stays" if raised else ""
         sizes = "; ".join(f"{name} {text}" for name, text in full.items())
         raise Unhealthy(
@@ -114,16 +114,16 @@ def _end_alarm(run: Run) -> None:
     # Without space, a lease is refused like a write. It leaves no key behind.
     run.fleet.all(lambda host: etcdctl(host, "lease", "grant", "10"))
     health_gate.wait_healthy(run)
-    databases, _ = _look(run)
-    if warning := filled_by_keys(databases):
+    databases, _ = _inspect_databases(run)
+    if warning := full_keyspace_hint(databases):
         run.ui.warn(warning)
     run.ui.result("there is enough space again, and every member accepts writes")
 
 
-def _look(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
+def _inspect_databases(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
     """Show the databases and the alarms; ``Refused`` if anything but the quota is
     wrong."""
-    raised = find_alarms(ask_members(run))
+    raised = find_alarms(query_members(run))
     if any(alarm.kind == CORRUPT for alarm in raised):
         raise Refused(
             "the alarm CORRUPT is raised: the members have different data",

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from etcdops.errors import Unhealthy
-from etcdops.formats.etcd.split_brain import find_split
+from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData, compare
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
 
@@ -14,18 +14,18 @@ def check_data(run: Run) -> None:
     """Show whether all members hold the same data; ``Unhealthy`` names those that do
     not."""
     # separate clusters have the same data up to the revision at which they have parted
-    if split := find_split(ask_members(run)):
+    if split := find_split_brain(query_members(run)):
         raise Unhealthy(str(split), hint=split.reason.hint)
-    revision, answers = compare_data.collect(run)
-    result = compare(answers, revision)
+    revision, results = compare_data.collect(run)
+    result = compare(results, revision)
     rows = []
     cells = []
-    for name in answers.names:
-        data = answers.get(name, MemberData())
+    for name in results.names:
+        data = results.get(name, MemberData())
         agrees = None if name in result.silent else name in result.good
         error = "no answer" if agrees is None else ""
-        if name in answers.errors:
-            error = answers.errors[name].message
+        if name in results.errors:
+            error = results.errors[name].message
         rows.append(
             {
                 "member": name,
@@ -50,7 +50,7 @@ def check_data(run: Run) -> None:
     run.emit(document, lambda: run.ui.table(columns, cells))
     if result.bad:
         raise Unhealthy(result.reason, hint=compare_data.DIFFERS_HINT)
-    answers.raise_errors()
+    results.raise_errors()
     if result.reason:
         raise Unhealthy(result.reason, hint="`inv status`")
     run.ui.line("all members have the same data")

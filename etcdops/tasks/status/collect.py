@@ -24,20 +24,20 @@ from etcdops.formats.etcd.quorum_and_leader import (
     cluster_ids_of,
 )
 from etcdops.formats.etcd.running_restore import running_restore
-from etcdops.formats.etcd.split_brain import find_split
-from etcdops.formats.etcd.why_unhealthy import OLDER, is_no_member
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.split_brain import find_split_brain
+from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, is_non_member
+from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.catalog import Listing, catalog_of
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
@@ -46,16 +46,16 @@ from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.hosts.tls_stage import STAGE
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh.background import in_background
 
 if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
 
 
-PATIENCE = 15.0  # seconds that a store may take longer than the hosts
+STORE_TIMEOUT = 15.0  # seconds that a store may take longer than the hosts
 
 
 def _parse_certificate(report: Report) -> bytes:
@@ -77,34 +77,34 @@ class Situation:
     split: Sequence[Reason]
     closed_ports: Sequence[ClosedPort]
     lost_writes: Sequence[Reason]
-    known_loss: Reached | None
+    known_loss: HighWaterMark | None
     store: StoreHealth
     store_error: OpsError | None
     expired_ca: str  # the name of its file
     ca_rotation: CaRotation | None
-    upkeep: LastRun | None
-    way_back: str = ""  # a line with the command that writes the folder again
+    upkeep: UpkeepRecord | None
+    recovery_hint: str = ""  # a line with the command that writes the folder again
     # about this machine: its copy of the folder, and its timer
     warnings: Sequence[Reason] = ()
 
 
-def look(run: Run) -> Situation:
+def collect_situation(run: Run) -> Situation:
     config = run.config
     with open_repository(run) as repository:
         listing = in_background(lambda: _read_store(repository))
-        views = ask_members(run, also=PROBES)
-        facts = run.fleet.try_all(read_facts) if find_split(views) else {}
+        views = query_members(run, also=PROBES)
+        facts = run.fleet.try_all(read_facts) if find_split_brain(views) else {}
         views = _with_moved_hosts(run, _with_older_clusters(views, facts))
         is_restoring = running_restore(views) is not None
-        split = [] if is_restoring else _why_not_one_cluster(run, facts)
+        split = [] if is_restoring else _split_reasons(run, facts)
         if not split:
-            _mark_given_up(views)
+            _mark_abandoned(views)
         deployed = [name for name, view in views.items() if not view.is_new]
         closed_ports = ports.find_closed(run, deployed)
         error = _wait_for(listing)
-        way_back, of_folder = ("", None) if error else listing.result()
+        recovery_hint, project_dir_warning = ("", None) if error else listing.result()
         store = _store_health(repository, views, is_listed=not error)
-        upkeep = LastRun.read(config)
+        upkeep = UpkeepRecord.read(config)
         restored_at = datetime.now(UTC) if is_restoring else store.switched_at
         return Situation(
             config=config,
@@ -121,24 +121,28 @@ def look(run: Run) -> Situation:
             expired_ca=_expired_ca(run),
             ca_rotation=_ca_rotation(run),
             upkeep=upkeep and upkeep.after_restore(restored_at),
-            way_back=way_back,
-            warnings=[*filter(None, [of_folder, Units.of(config).lingering_is_off()])],
+            recovery_hint=recovery_hint,
+            warnings=[
+                *filter(
+                    None, [project_dir_warning, LocalUnits.of(config).linger_warning()]
+                )
+            ],
         )
 
 
 def _read_store(repository: Repository) -> tuple[str, Reason | None]:
     config = repository.run.config
     clusters = {backup.cluster for backup in repository.listing().backups}
-    way_back, warning = check_project_dir(config, repository.store)
-    return way_back if config.cluster.name in clusters else "", warning
+    recovery_hint, warning = check_project_dir(config, repository.store)
+    return recovery_hint if config.cluster.name in clusters else "", warning
 
 
 def _wait_for(listing: Future[Any]) -> OpsError | None:
     try:
-        listing.result(PATIENCE)
+        listing.result(STORE_TIMEOUT)
     except TimeoutError:
         return OpsError(
-            f"no answer within {PATIENCE:.0f} s", hint="`inv snapshot.list`"
+            f"no answer within {STORE_TIMEOUT:.0f} s", hint="`inv snapshot.list`"
         )
     except OpsError as error:
         return error
@@ -164,15 +168,15 @@ def _store_health(
 def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
     if missing := rollback.find(repository, views):
         return [missing.reason]
-    return [*diverged_member.of_former_members(repository.run, views)]
+    return [*diverged_member.find_in_former_members(repository.run, views)]
 
 
-def _mark_given_up(views: Views) -> None:
+def _mark_abandoned(views: Views) -> None:
     """Do not advise to bring back a host that the cluster has gone on without, as after
     `inv recover`: its old etcd must not start."""
     serving = {name: view for name, view in views.items() if view.has_quorum}
     for name, error in views.errors.items():
-        if is_no_member(name, serving):
+        if is_non_member(name, serving):
             error.message += ", and it is no member any more"
             error.hint = (
                 "keep its etcd off; to revoke its keys and set its old data aside:"
@@ -180,27 +184,27 @@ def _mark_given_up(views: Views) -> None:
             )
 
 
-def _why_not_one_cluster(run: Run, facts: Facts) -> list[Reason]:
+def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
     """Hosts that have only missed a restore are marked in their rows instead."""
-    if preflight.member_list.hosts_of_older_cluster(facts):
+    if preflight.member_list.hosts_in_old_cluster(facts):
         return []
     causes = [
         cause
         for fact in facts.values()
-        for cause in preflight.host.is_other_member(run.config, fact)
+        for cause in preflight.host.member_mismatch(run.config, fact)
     ] or preflight.data.members_in_different_clusters(facts)
     return [Reason(cause.message, cause.hint, cause.host) for cause in causes]
 
 
 def _with_older_clusters(views: Views, facts: Facts) -> Views:
     """Mark the members that still run in the cluster from before a restore."""
-    older = preflight.member_list.hosts_of_older_cluster(facts)
+    older = preflight.member_list.hosts_in_old_cluster(facts)
     marked = {
-        name: replace(views[name], healthy=False, error=OLDER, members=None)
+        name: replace(views[name], healthy=False, error=IN_OLD_CLUSTER, members=None)
         for name in older
         if name in views  # it may answer only now
     }
-    return Answers({**views, **views.errors, **marked}) if marked else views
+    return HostResults({**views, **views.errors, **marked}) if marked else views
 
 
 def _with_moved_hosts(run: Run, views: Views) -> Views:
@@ -218,12 +222,12 @@ def _with_moved_hosts(run: Run, views: Views) -> Views:
     for name in suspects:
         if name not in facts or not facts[name].has_moved:
             continue
-        way = f"`inv move-member {name} --address=ADDRESS`"
+        hint = f"`inv move-member {name} --address=ADDRESS`"
         if facts[name].has_address(run.config.member(name).address):
-            way = preflight.member_list.way_to_new_addresses(run.config, facts)
-        error = f"its host has a new address; {way}"
+            hint = preflight.member_list.new_addresses_hint(run.config, facts)
+        error = f"its host has a new address; {hint}"
         marked[name] = replace(views[name], error=error, service=None)
-    return Answers(
+    return HostResults(
         {
             name: views.errors.get(name) or marked.get(name, views[name])
             for name in views.names
@@ -232,8 +236,8 @@ def _with_moved_hosts(run: Run, views: Views) -> Views:
 
 
 def _expired_ca(run: Run) -> str:
-    folder = run.config.resolve(run.config.pki.dir)
-    for path in (folder / "ca.pem", folder / "peer-ca.pem"):
+    directory = run.config.resolve(run.config.pki.dir)
+    for path in (directory / "ca.pem", directory / "peer-ca.pem"):
         # who may not read pki.dir, or has none, may still look at the cluster
         with suppress(OSError, UsageError):
             authority = read_certificate.inspect(path.read_bytes())
@@ -252,11 +256,11 @@ def _ca_rotation(run: Run) -> CaRotation | None:
     if not (stage and run.config.cluster.tls):
         return None
     from etcdops.remote.cluster import host_changes  # it loads all that a deploy needs
-    from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
+    from etcdops.tasks.certificates.rotate_ca import CaRotation, find_pending
 
     facts = run.fleet.try_all(read_facts)
     try:
-        missing = find_missing(host_changes.desired_states(run, facts))
+        missing = find_pending(host_changes.desired_states(run, facts))
     except UsageError as error:  # status must work even if pki.dir is damaged
         return CaRotation(stage, dict.fromkeys(run.names, error.message))
     missing |= dict.fromkeys(facts.errors, "does not answer")

@@ -11,11 +11,11 @@ from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.running_restore import running_restore
-from etcdops.formats.etcd.split_brain import find_split
+from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.output.markup import plain_document
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
 
@@ -24,20 +24,20 @@ YES_NO = {True: "yes", False: "no"}
 
 def health(run: Run) -> None:
     """Show whether each member has a quorum, in one cluster."""
-    views = ask_members(run, queries="health members")
+    views = query_members(run, queries="health members")
     if any(member_list_differences(views)):
-        views = ask_members(run)
-    split = find_split(views)
+        views = query_members(run)
+    split = find_split_brain(views)
     rows = []
     cells = []
-    reasons = [with_fitting_advice(split.reason, views)] if split else []
+    reasons = [with_applicable_hint(split.reason, views)] if split else []
     for member in run.config.members:
         view = views.get(member.name, View())
         error = view.error
         if split and view.status:
             error = f"in one of {len(split.parts)} separate clusters"
         elif not view.healthy and (reason := why_unhealthy(member.name, views)):
-            reason = with_fitting_advice(reason, views)
+            reason = with_applicable_hint(reason, views)
             reasons.append(reason)
             error = reason.text
         healthy = bool(view.healthy) and not split
@@ -57,13 +57,13 @@ def health(run: Run) -> None:
     raise_errors(views, reasons)
 
 
-def with_fitting_advice(reason: Reason, views: Views) -> Reason:
+def with_applicable_hint(reason: Reason, views: Views) -> Reason:
     """Drop advice that does not apply during a restore, or under another tool."""
     if restore := running_restore(views):
         return replace(restore, host=reason.host)
     manager = max((view.manager for view in views.values()), default="")
     kind = runtime.parse({"MANAGER": manager})
-    return replace(reason, hint=runtime_support.fitting_advice(reason.hint, kind))
+    return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
 
 
 def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:

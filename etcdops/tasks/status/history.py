@@ -13,10 +13,10 @@ from itertools import groupby
 from pathlib import Path
 
 from etcdops.errors import UsageError
-from etcdops.remote.runs.record import Event, folder_of
+from etcdops.remote.runs.record import Event, records_dir
 from etcdops.remote.runs.run import Run
 
-TIME = "%Y-%m-%dT%H:%M:%SZ"
+TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 
 @dataclass(frozen=True)
@@ -37,10 +37,10 @@ class PastRun:
     state: str  # ended, running, or cut short
 
 
-def past_runs(folder: Path) -> list[PastRun]:
+def past_runs(directory: Path) -> list[PastRun]:
     """Every run that has a record, the newest first."""
-    paths = sorted(folder.glob("*.jsonl"), reverse=True)
-    return [past for path in paths if (past := past_run(path))]
+    paths = sorted(directory.glob("*.jsonl"), reverse=True)
+    return [recorded_run for path in paths if (recorded_run := past_run(path))]
 
 
 def past_run(path: Path) -> PastRun | None:
@@ -58,7 +58,7 @@ def past_run(path: Path) -> PastRun | None:
         return PastRun(
             run=path.stem,
             **{key: str(first.get(key) or "?") for key in texts},
-            began=datetime.fromtimestamp(first["at"], UTC).strftime(TIME),
+            began=datetime.fromtimestamp(first["at"], UTC).strftime(TIME_FORMAT),
             seconds=float(last.get("s", 0)),
             exit=code,
             state=state if code is None else "ended",
@@ -95,15 +95,22 @@ def history(
 ) -> None:
     """Show a table of the newest runs, or of all ``since`` a time; or one run:
     ``latest``, or any part of an id that no other run has."""
-    folder = folder_of(run.path)
-    runs = past_runs(folder)
+    directory = records_dir(run.path)
+    runs = past_runs(directory)
     if which:
-        _show_run(run, folder, _find(runs, which), calls=calls)
+        _show_run(run, directory, _find(runs, which), calls=calls)
         return
     if since:
-        runs = [past for past in runs if past.began >= since.strftime(TIME)]
+        runs = [
+            recorded_run
+            for recorded_run in runs
+            if recorded_run.began >= since.strftime(TIME_FORMAT)
+        ]
     shown = runs if since or limit <= 0 else runs[:limit]
-    run.emit([vars(past) for past in shown], lambda: _show_table(run, folder, shown))
+    run.emit(
+        [vars(recorded_run) for recorded_run in shown],
+        lambda: _show_table(run, directory, shown),
+    )
     older = len(runs) - len(shown)
     if older and not run.json:
         run.ui.warn(f"older runs that are not shown: {older}; --limit=0 shows all")
@@ -112,7 +119,7 @@ def history(
 def _find(runs: list[PastRun], which: str) -> PastRun:
     if which == "latest" and runs:
         return runs[0]
-    matches = [past for past in runs if which in past.run]
+    matches = [recorded_run for recorded_run in runs if which in recorded_run.run]
     if not matches:
         hint = "to list them: `inv history`"
         if which.startswith("/"):
@@ -122,51 +129,62 @@ def _find(runs: list[PastRun], which: str) -> PastRun:
             )
         raise UsageError(f"there is no record of a run {which}", hint=hint)
     if len(matches) > 1:
-        ids = ", ".join(past.run for past in matches[:5])
+        ids = ", ".join(recorded_run.run for recorded_run in matches[:5])
         raise UsageError(f"{which} matches {ids}", hint="give more of the id")
     return matches[0]
 
 
-def _show_table(run: Run, folder: Path, runs: list[PastRun]) -> None:
+def _show_table(run: Run, directory: Path, runs: list[PastRun]) -> None:
     if not runs:
-        run.ui.result(f"there is no record of any run in {folder}")
+        run.ui.result(f"there is no record of any run in {directory}")
         return
     columns = ("run", "began (UTC)", "who", "took", "end", "command")
     rows = []
-    for past in runs:
-        if past.seconds < 120:
-            took = f"{past.seconds:.1f} s"
+    for recorded_run in runs:
+        if recorded_run.seconds < 120:
+            took = f"{recorded_run.seconds:.1f} s"
         else:
-            took = f"{past.seconds / 60:.0f} min"
-        end = {"ended": str(past.exit), "running": "runs"}.get(past.state, past.state)
-        rows.append((past.run, _time(past), past.who, took, end, past.command))
+            took = f"{recorded_run.seconds / 60:.0f} min"
+        end = {"ended": str(recorded_run.exit), "running": "runs"}.get(
+            recorded_run.state, recorded_run.state
+        )
+        rows.append(
+            (
+                recorded_run.run,
+                _time(recorded_run),
+                recorded_run.who,
+                took,
+                end,
+                recorded_run.command,
+            )
+        )
     run.ui.table(columns, rows)
     run.ui.line("to see who has written or deleted keys: `inv snapshot.changes`")
 
 
-def _time(past: PastRun) -> str:
-    return past.began.replace("T", " ").rstrip("Z")
+def _time(recorded_run: PastRun) -> str:
+    return recorded_run.began.replace("T", " ").rstrip("Z")
 
 
-def _show_run(run: Run, folder: Path, past: PastRun, *, calls: bool) -> None:
-    recorded = events(folder / f"{past.run}.jsonl")
+def _show_run(run: Run, directory: Path, recorded_run: PastRun, *, calls: bool) -> None:
+    recorded = events(directory / f"{recorded_run.run}.jsonl")
     for event in recorded:
         event.pop("refused", None)  # for tests: what --json prints is a promise
 
     def show() -> None:
         run.ui.result(
-            f"{past.command}, by {past.who} on {past.cluster}, {_time(past)} UTC"
+            f"{recorded_run.command}, by {recorded_run.who} on {recorded_run.cluster}, {_time(recorded_run)} UTC"
         )
         for line in describe(recorded, calls=calls):
             run.ui.result(line)
-        if past.state == "running":
+        if recorded_run.state == "running":
             run.ui.result("it still runs")
-        elif past.state == "cut short":
+        elif recorded_run.state == "cut short":
             run.ui.result(
                 "cut short here: its process was killed; run the same command again"
             )
 
-    run.emit({**vars(past), "events": recorded}, show)
+    run.emit({**vars(recorded_run), "events": recorded}, show)
 
 
 def describe(events: Iterable[Event], *, calls: bool) -> Iterator[str]:
@@ -181,36 +199,36 @@ def describe(events: Iterable[Event], *, calls: bool) -> Iterator[str]:
             return None
         return str(event.get("what"))
 
-    for what, group in groupby(_joined_calls(events), script):
-        same = list(group)
+    for what, group in groupby(_merge_call_events(events), script):
+        batch = list(group)
         if what is not None:
-            yield _timed(same[0], _describe_calls(what, same))
+            yield _with_timestamp(batch[0], _describe_calls(what, batch))
             continue
-        for event in same:
+        for event in batch:
             for line in _describe(event):
-                yield _timed(event, line)
+                yield _with_timestamp(event, line)
 
 
-def _timed(event: Event, line: str) -> str:
+def _with_timestamp(event: Event, line: str) -> str:
     return f"{event.get('s', 0):>8.1f} s  {line}"
 
 
-def _joined_calls(events: Iterable[Event]) -> Iterator[Event]:
+def _merge_call_events(events: Iterable[Event]) -> Iterator[Event]:
     """The events, where beginning and end of a remote call are one event.
 
     It stands where the call ended. Those without an end come last.
     """
-    begun: dict[int, Event] = {}
+    pending: dict[int, Event] = {}
     for event in events:
         kind = event.get("event")
         number = event.get("n", 0)
         if kind == "call":
-            begun[number] = event
+            pending[number] = event
         elif kind == "done":
-            yield event | begun.pop(number, {})
+            yield event | pending.pop(number, {})
         else:
             yield event
-    yield from begun.values()
+    yield from pending.values()
 
 
 def _describe_calls(what: str, calls: Sequence[Event]) -> str:
@@ -223,8 +241,8 @@ def _describe_calls(what: str, calls: Sequence[Event]) -> str:
 def _describe_call(event: Event) -> str:
     host = event.get("host")
     script = event.get("what")
-    words = event.get("args", "")
-    call = f"{host}  {script} {words}".rstrip()
+    arguments = event.get("args", "")
+    call = f"{host}  {script} {arguments}".rstrip()
     if "took" not in event:
         return f"{call}, and it is not known whether this finished"
     rc = event.get("rc")

@@ -18,7 +18,7 @@ from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.facts import read_runtime
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host, by_line, endless_input
+from etcdops.remote.ssh import Host, keepalive_input, line_splitter
 
 # In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
 # ends journalctl itself, and not only a shell around it.
@@ -36,7 +36,7 @@ FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
 POD = host_scripts.JOURNAL.then(
     "has_pod_log || give_up 'the kubelet has no log of etcd in /var/log/pods'"
 )
-NEWEST_OF_POD = POD.then(
+NEWEST_POD = POD.then(
     'pod_log | pod_lines_since "$2" | grep -av -e "$3" | tail -n "$4" | tac'
 )
 FOLLOW_POD = POD.then("""
@@ -54,9 +54,9 @@ HARMLESS = (
     '"msg":"rejected connection.*"error":"[a-z]* tcp ',  # read or write: it hung up
     '"msg":"rejected connection.*"error":"tls: unsupported SSLv2 ',
 )
-NOTHING = "^$"
-ALL = 1_000_000  # lines
-SECONDS = len("2026-12-22T05:17:38")
+MATCH_EMPTY = "^$"
+MAX_LINES = 1_000_000  # lines
+TIMESTAMP_LENGTH = len("2026-12-22T05:17:38")
 DAY = 86400.0  # seconds
 
 
@@ -77,55 +77,57 @@ def logs(
     if lines < 1:
         raise UsageError("--lines must be at least 1")
     names = members or run.names
-    begin = "@0"
+    start = "@0"
     if since:
-        time = time_args.parse_by_hosts(run, since, "--since", names)
-        begin = f"@{time.timestamp():.0f}"
+        time = time_args.parse_with_host_clocks(run, since, "--since", names)
+        start = f"@{time.timestamp():.0f}"
     if follow:
-        which = f"--since={begin}" if since else f"--lines={lines}"
+        range_flag = f"--since={start}" if since else f"--lines={lines}"
         with suppress(KeyboardInterrupt), spinner.paused():
-            run.fleet.all(partial(_follow, run, which, errors), names)
+            run.fleet.all(partial(_follow, run, range_flag, errors), names)
         return
-    left_out = "\n".join(HARMLESS) if errors else NOTHING
-    most = ALL if since else lines
+    exclude_pattern = "\n".join(HARMLESS) if errors else MATCH_EMPTY
+    max_lines = MAX_LINES if since else lines
 
     def newest(host: Host) -> str:
         unit = _unit(host)
-        program = NEWEST if unit else NEWEST_OF_POD
-        return host.run(program, unit, begin, left_out, str(most)).stdout
+        script = NEWEST if unit else NEWEST_POD
+        return host.run(script, unit, start, exclude_pattern, str(max_lines)).stdout
 
-    answers = run.fleet.try_all(newest, names)
+    results = run.fleet.try_all(newest, names)
     entries = []
-    for name, text in answers.items():
+    for name, text in results.items():
         # not splitlines: it also splits at characters that a field may have
-        for line in map(as_in_journal, reversed(re.findall(".+", text))):
-            entries.append((line[:SECONDS], readable(line, name)))
+        for line in map(to_journal_format, reversed(re.findall(".+", text))):
+            entries.append((line[:TIMESTAMP_LENGTH], format_line(line, name)))
     for _, text in sorted(entries, key=itemgetter(0)):
         run.ui.data(text)
-    answers.raise_errors()
+    results.raise_errors()
 
 
 def _unit(host: Host) -> str:
     """The unit whose journal has the log; '' for a pod. If there is no way to the log,
     only this host fails."""
     runtime = read_runtime(host)
-    if not runtime_support.works("logs", runtime):
+    if not runtime_support.is_supported("logs", runtime):
         raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
     return runtime.unit
 
 
-def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
+def _follow(run: Run, range_flag: str, errors: bool, host: Host) -> None:
     def show(line: str) -> None:
         if not (errors and re.search("|".join(HARMLESS), line)):
-            run.ui.data(readable(as_in_journal(line), host.name))
+            run.ui.data(format_line(to_journal_format(line), host.name))
 
-    relay = by_line(show), None  # for standard output, and for standard error
+    relay = line_splitter(show), None  # for standard output, and for standard error
     unit = _unit(host)
-    program = FOLLOW if unit else FOLLOW_POD
-    host.run(program, unit, which, stdin=endless_input(), relay=relay, timeout=DAY)
+    script = FOLLOW if unit else FOLLOW_POD
+    host.run(
+        script, unit, range_flag, stdin=keepalive_input(), relay=relay, timeout=DAY
+    )
 
 
-def as_in_journal(line: str) -> str:
+def to_journal_format(line: str) -> str:
     """A line of a pod's log as the journal would have it: in UTC. Others stay."""
     if parts := re.fullmatch(r"(\S+) std(?:out|err) [FP] (.*)", line):
         with suppress(ValueError):
@@ -134,13 +136,13 @@ def as_in_journal(line: str) -> str:
     return line
 
 
-def readable(line: str, name: str) -> str:
+def format_line(line: str, name: str) -> str:
     """A line of the journal of the member ``name``, with etcd's JSON as words:
     '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'."""
     _, _, text = line.partition(" ")  # without the time
     with suppress(ValueError, KeyError, TypeError, AttributeError):
-        _, _, said = text.partition(": ")  # without the name of the program
-        fields = json.loads(said)
+        _, _, payload = text.partition(": ")  # without the name of the program
+        fields = json.loads(payload)
         level = fields.pop("level")
         message = fields.pop("msg")
         details = [
@@ -149,4 +151,4 @@ def readable(line: str, name: str) -> str:
             if field not in ("ts", "caller", "stacktrace")
         ]
         text = "  ".join([level, message, " ".join(details)]).rstrip()
-    return f"{line[:SECONDS]}Z  {name}  {text}"
+    return f"{line[:TIMESTAMP_LENGTH]}Z  {name}  {text}"

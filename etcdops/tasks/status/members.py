@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import member_list
-from etcdops.formats.etcd.why_unhealthy import no_member
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.formats.etcd.why_unhealthy import no_member_error
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.health import raise_errors
 
 
 def members(run: Run) -> None:
-    views = ask_members(run)
+    views = query_members(run)
     listed = member_list(views)
     if not listed:
         views.raise_errors()
-        raise no_member("answers with a member list", views)
+        raise no_member_error("answers with a member list", views)
     rows = []
     cells = []
     for member in listed:

@@ -18,11 +18,13 @@ FREE_UP_SPACE = "to free space, unless the keys themselves fill it: `inv space`"
 
 
 def too_full(views: Views) -> Iterator[Reason]:
-    for name, now, later in _shares(views):
-        if now > FULL:
-            when = "the next write is" if now >= 1 else "writes are soon"
-            yield Reason(f"{_takes(now)}, so {when} refused", FREE_UP_SPACE, name)
-        elif later >= 1:
+    for name, current, after_restart in _usage_ratios(views):
+        if current > FULL:
+            when = "the next write is" if current >= 1 else "writes are soon"
+            yield Reason(
+                f"{_describe_usage(current)}, so {when} refused", FREE_UP_SPACE, name
+            )
+        elif after_restart >= 1:
             size = format_size(statuses_of(views)[name].db_size)
             yield Reason(
                 "after a restart it would refuse all writes: the quota on its host is"
@@ -33,16 +35,16 @@ def too_full(views: Views) -> Iterator[Reason]:
 
 
 def nearly_full(views: Views) -> Iterator[Reason]:
-    for name, now, _ in _shares(views):
-        if NEARLY_FULL < now <= FULL:
-            yield Reason(_takes(now), FREE_UP_SPACE, name)
+    for name, current, _ in _usage_ratios(views):
+        if NEARLY_FULL < current <= FULL:
+            yield Reason(_describe_usage(current), FREE_UP_SPACE, name)
 
 
-def _takes(share: float) -> str:
-    return f"its database takes {100 * share:.0f} % of the quota"
+def _describe_usage(ratio: float) -> str:
+    return f"its database takes {100 * ratio:.0f} % of the quota"
 
 
-def _shares(views: Views) -> Iterator[tuple[str, float, float]]:
+def _usage_ratios(views: Views) -> Iterator[tuple[str, float, float]]:
     """Each member with the share of its quota that it takes now, and after a restart.
 
     None if the alarm is raised, which says it already.
@@ -51,10 +53,14 @@ def _shares(views: Views) -> Iterator[tuple[str, float, float]]:
         if NOSPACE not in views[name].alarm_kinds:
             start = NEXT_START.of(views[name])
             size = status.db_size
-            yield name, _share(size, start.running), _share(size, start.settings)
+            yield (
+                name,
+                _usage_ratio(size, start.running),
+                _usage_ratio(size, start.settings),
+            )
 
 
-def _share(size: int, settings: EffectiveSettings) -> float:
+def _usage_ratio(size: int, settings: EffectiveSettings) -> float:
     """0 if there is no quota, or it is not known."""
     with suppress(ValueError, ZeroDivisionError):
         if settings.values:

@@ -15,8 +15,8 @@ SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and
 def parse(report: Report) -> SlowRequests | str:
     """The requests, or why the log does not tell them."""
     requests: SlowRequests = Counter()
-    for address, number, folder in report.of_kind("slow"):
-        requests[address, folder] += int(number)
+    for address, number, prefix in report.of_kind("slow"):
+        requests[address, prefix] += int(number)
     return report.get("log_unseen") or requests
 
 

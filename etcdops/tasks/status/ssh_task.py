@@ -12,7 +12,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.output import spinner
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh.echo import Hidden
+from etcdops.remote.ssh.echo import HiddenArgument
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 
 # what ~/.ssh/config says of a host
@@ -30,13 +30,13 @@ def log_in(run: Run) -> int:
     name, *command = run.words
     if command[:1] == ["--"]:
         del command[0]
-    means_all = name in ("all", "--all") and name not in run.names
-    if not means_all:
-        _become_ssh(run, name, command)
-    return _run_everywhere(run, " ".join(command))
+    is_all_hosts = name in ("all", "--all") and name not in run.names
+    if not is_all_hosts:
+        _exec_ssh(run, name, command)
+    return _run_on_all_hosts(run, " ".join(command))
 
 
-def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
+def _exec_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     member = run.config.member(run.config.name_of(name))
     if not shutil.which("ssh"):
         raise UsageError("there is no program ssh here", hint="install openssh-client")
@@ -48,24 +48,26 @@ def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
         os.execvp("ssh", [*argv, *command])  # noqa: S606 - as a user would
 
 
-def _run_everywhere(run: Run, command: str) -> int:
+def _run_on_all_hosts(run: Run, command: str) -> int:
     """Run a command on all hosts as root, and print what each says.
 
     Returns the first exit code that is not 0.
     """
     if not command:
         raise UsageError("no command for all hosts", hint="`inv ssh all COMMAND`")
-    answers = run.fleet.try_all(
-        lambda host: host.run('exec sh -c "$1" etcdops', Hidden(command), check=False)
+    results = run.fleet.try_all(
+        lambda host: host.run(
+            'exec sh -c "$1" etcdops', HiddenArgument(command), check=False
+        )
     )
     exit_code = 0
-    for name, done in answers.items():
-        for line in done.stdout.splitlines() + done.stderr.splitlines():
+    for name, result in results.items():
+        for line in result.stdout.splitlines() + result.stderr.splitlines():
             run.ui.data(f"{name}  {line}")
-        if done.rc:
-            run.ui.warn(f"{name}: the command ended with {done.rc}")
-            exit_code = exit_code or done.rc
-    answers.raise_errors()
+        if result.rc:
+            run.ui.warn(f"{name}: the command ended with {result.rc}")
+            exit_code = exit_code or result.rc
+    results.raise_errors()
     return exit_code
 
 

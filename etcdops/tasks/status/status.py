@@ -18,14 +18,14 @@ from etcdops.formats.etcd.cluster_health import (
 from etcdops.formats.etcd.etcdctl_output import NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
+    has_lost_quorum,
     has_quorum,
-    is_without_quorum,
 )
-from etcdops.formats.etcd.split_brain import find_split
+from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.output import Style, format_duration, format_size
 from etcdops.output.markup import plain_document
 from etcdops.recovery.plan.recovery_window import (
-    describe_begin,
+    describe_earliest_time,
     describe_window,
     window_document,
 )
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     pass
 
 
-from etcdops.tasks.status.collect import Situation, look
-from etcdops.tasks.status.verdict import Verdict, judge
+from etcdops.tasks.status.collect import Situation, collect_situation
+from etcdops.tasks.status.verdict import Verdict, evaluate
 
 NO_BACKUP = "no backup yet"
 # of the table that `inv status` prints
@@ -60,8 +60,8 @@ COLUMNS = (
 
 def status(run: Run) -> None:
     """Show the state of every member, of backups, and of unfinished changes."""
-    situation = look(run)
-    verdict = judge(situation)
+    situation = collect_situation(run)
+    verdict = evaluate(situation)
     _report(run, situation, verdict)
 
 
@@ -114,15 +114,17 @@ def _show(
     rotation = situation.ca_rotation
     limit = quota_and_defrag.quota_in_config(situation.config.cluster.all_settings)
     last = "store not read" if situation.store_error else _last_backup(store, scheduled)
-    answer = headline(document, situation.views, last)
-    run.ui.result(answer, Style.BAD if verdict.reasons else Style.GOOD)
+    summary_line = headline(document, situation.views, last)
+    run.ui.result(summary_line, Style.BAD if verdict.reasons else Style.GOOD)
     run.ui.table(COLUMNS, [_status_cells(row, limit) for row in verdict.rows])
     for note in (
         scheduled and backup_line(scheduled),
-        not store.window and verdict.back_to and describe_begin(verdict.back_to),
+        not store.window
+        and verdict.back_to
+        and describe_earliest_time(verdict.back_to),
         store.window and describe_window(store.window),
         verdict.cost,
-        situation.way_back,
+        situation.recovery_hint,
         situation.upkeep,
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",
@@ -138,13 +140,13 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     2 h ago'."""
     if document["healthy"]:
         state = "is healthy"
-    elif split := find_split(views):
+    elif split := find_split_brain(views):
         state = f"is split into {len(split.parts)} clusters"
     elif any(NOSPACE in view.alarms for view in views.values()):
         state = "refuses all writes, because its quota is full"
     elif has_quorum(views):
         state = "serves, but is not healthy"
-    elif views.errors and not is_without_quorum(views):
+    elif views.errors and not has_lost_quorum(views):
         state = "does not answer"
     elif all(view.is_new for view in views.values()):
         state = "is not deployed on these hosts"
@@ -173,9 +175,9 @@ def backup_line(backup: ScheduleStatus) -> str:
     """Such as 'backup: 2 h ago on etcd02, revision 81240'."""
     newest = backup.newest
     if newest is None:
-        where = " on the hosts that answer" if backup.some_silent else " yet"
-        every = format_duration(backup.every)
-        return f"backup: no scheduled one{where}, one is due every {every}"
+        where = " on the hosts that answer" if backup.has_unresponsive_hosts else " yet"
+        interval = format_duration(backup.every)
+        return f"backup: no scheduled one{where}, one is due every {interval}"
     age = format_duration(backup.age)
     line = f"backup: {age} ago on {newest.member}, revision {newest.revision}"
     if newest.since:

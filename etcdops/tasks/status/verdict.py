@@ -20,18 +20,18 @@ from etcdops.formats.etcd.cluster_health import (
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
-    is_without_quorum,
+    has_lost_quorum,
     statuses_of,
 )
-from etcdops.formats.etcd.releases import too_new
+from etcdops.formats.etcd.releases import unsupported_release_reason
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.pki import read_certificate
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import (
-    how_far_back,
+    earliest_restore_time,
 )
-from etcdops.recovery.repository.store_health import StoreHealth, lost_cluster
+from etcdops.recovery.repository.store_health import StoreHealth, lost_cluster_reason
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
@@ -40,7 +40,7 @@ from etcdops.remote.hosts import preflight, tls_stage
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.tasks.status import quota
-from etcdops.tasks.status.health import with_fitting_advice
+from etcdops.tasks.status.health import with_applicable_hint
 
 if TYPE_CHECKING:
     pass
@@ -68,17 +68,17 @@ class Verdict:
     cost: str
 
 
-def judge(situation: Situation) -> Verdict:
+def evaluate(situation: Situation) -> Verdict:
     views = situation.views
     store = situation.store
     rows = _rows(situation)
     reasons = [
-        with_fitting_advice(reason, views)
+        with_applicable_hint(reason, views)
         for reason in situation.split or _reasons(situation, rows)
     ]
     scheduled = schedule_status.summarize(views)
     catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
-    back_to = how_far_back(catalog, views, store.damage)
+    back_to = earliest_restore_time(catalog, views, store.damage)
     if restore := running_restore(views):
         return Verdict(
             rows=rows,
@@ -90,7 +90,7 @@ def judge(situation: Situation) -> Verdict:
             cost="",
         )
     is_empty = bool(views) and all(view.is_new for view in views.values())
-    lost = lost_cluster(store.catalog) if is_empty else None
+    lost = lost_cluster_reason(store.catalog) if is_empty else None
     if lost:
         reasons = _advise_restore(views, lost, rows)
     warnings = [*_warnings(views), *(reason.text for reason in situation.warnings)]
@@ -113,14 +113,14 @@ def judge(situation: Situation) -> Verdict:
         warnings=warnings,
         scheduled=scheduled,
         back_to=back_to,
-        cost="" if error else _cost(store, is_empty=is_empty),
+        cost="" if error else _describe_data_loss(store, is_empty=is_empty),
     )
 
 
-def _cost(store: StoreHealth, *, is_empty: bool) -> str:
+def _describe_data_loss(store: StoreHealth, *, is_empty: bool) -> str:
     if not is_empty:
         return store.cost
-    return store.what_is_left if store.catalog.history.has_data else ""
+    return store.recovery_summary if store.catalog.history.has_data else ""
 
 
 def _too_new(situation: Situation) -> list[Reason]:
@@ -128,7 +128,7 @@ def _too_new(situation: Situation) -> list[Reason]:
     versions = [status.version for status in statuses_of(situation.views).values()]
     if timeline := situation.store.timeline:
         versions += [base.etcd_version for base in timeline.bases[-1:]]
-    return [*filter(None, map(too_new, versions))][:1]
+    return [*filter(None, map(unsupported_release_reason, versions))][:1]
 
 
 def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
@@ -149,7 +149,7 @@ def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
 
 def _warnings(views: Views) -> Iterator[str]:
     yield from reason_lines(quota.nearly_full(views))
-    if is_without_quorum(views):
+    if has_lost_quorum(views):
         yield "there is no quorum, so nobody can write; docs/night.md says what to do"
 
 
@@ -165,7 +165,9 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
             )
         else:
             yield Reason(
-                f"restore {id_} was interrupted", restore_state.WAY_TO_END, name
+                f"restore {id_} was interrupted",
+                restore_state.UNFINISHED_RESTORE_HINT,
+                name,
             )
 
 
@@ -192,7 +194,9 @@ def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reas
 
 def _rows(situation: Situation) -> list[Row]:
     views = situation.views
-    newest_index = max((one.index for one in statuses_of(views).values()), default=0)
+    newest_index = max(
+        (status.index for status in statuses_of(views).values()), default=0
+    )
     rows = [
         _status_row(member, views, newest_index, situation.now)
         for member in situation.config.members
@@ -206,7 +210,7 @@ def _rows(situation: Situation) -> list[Row]:
 def _status_row(member: Member, views: Views, newest_index: int, now: datetime) -> Row:
     view = views.get(member.name, View())
     reason = why_unhealthy(member.name, views)
-    errors = [with_fitting_advice(reason, views).text] if reason else []
+    errors = [with_applicable_hint(reason, views).text] if reason else []
     row: Row = {
         "member": member.name,
         "address": member.address,
@@ -244,7 +248,7 @@ def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> Non
     for port in closed:
         row = row_of[port.reason.host]
         row["errors"].append(port.reason.message)
-        if port.does_harm and not port.is_for_peers:
+        if port.is_harmful and not port.is_for_peers:
             row["healthy"] = False
 
 

@@ -20,30 +20,30 @@ from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import (
-    on_one_line,
     parse_key,
-    that_begins_with,
+    prefix_clause,
+    to_single_line,
     to_text,
 )
-from etcdops.formats.etcd.why_unhealthy import no_member
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.why_unhealthy import no_member_error
+from etcdops.host_results import HostResults
 from etcdops.output import format_size
 from etcdops.recovery.store import revision_times
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host, by_line, endless_input
+from etcdops.remote.ssh import Host, keepalive_input, line_splitter
 from etcdops.tasks.keys.history.writers import (
     Writer,
+    client_kind,
     followers_first,
-    kind_of,
     member_names,
 )
 from etcdops.tasks.status import slow_requests
 
 TIMEOUT = 1800  # seconds to sum up a WAL, where others need the processor
-FOLDERS = 3  # that are shown for each client
+MAX_PREFIXES = 3  # that are shown for each client
 # Standard input ends with the connection. `timeout` has given the script a process
 # group of its own, so `kill 0` stops its entire pipeline and nothing else.
 EXIT_ON_DISCONNECT = """
@@ -68,26 +68,26 @@ class Client:
     size: int = 0  # bytes in the WAL
     slow: int = 0  # requests that took more than 300 ms
     members: Counter[str] = field(default_factory=Counter)  # that took its requests
-    folders: Counter[bytes] = field(default_factory=Counter)
+    prefixes: Counter[bytes] = field(default_factory=Counter)
 
-    def count(self, number: int, member: str, folder: bytes) -> None:
+    def count(self, number: int, member: str, key_prefix: bytes) -> None:
         if member:  # else it is unknown
             self.members[member] += number
-        self.folders[folder] += number
+        self.prefixes[key_prefix] += number
 
 
 def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     """Show who has written the keys that begin with ``prefix`` since a time, and who
     had to wait."""
     start = parse_key(prefix, in_hex)
-    views = ask_members(run)
+    views = query_members(run)
     wanted = time_args.parse_time(since, run.now(), "--since")
-    reader, report = _sum_wal(run, views, wanted, start)
-    time_args.say_taken(run, wanted, "--since")
+    reader, report = _summarize_wal(run, views, wanted, start)
+    time_args.report_parsed_time(run, wanted, "--since")
     reached = report["since"]
     members = member_names(views)
     slow = _slow_requests(run, wanted, start)
-    clients = [*writing(report, run.config, members), *waiting(slow)]
+    clients = [*writing_clients(report, run.config, members), *waiting_clients(slow)]
     clients.sort(key=attrgetter("writes", "slow"), reverse=True)
     document = {
         "member": reader,
@@ -96,12 +96,14 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     }
 
     def show() -> None:
-        run.ui.line(_how_far(reader, reached, wanted))
+        run.ui.line(_describe_coverage(reader, reached, wanted))
         if not clients:
             # not what was asked for, if the WAL begins later
-            begin = time_args.show(datetime.fromisoformat(reached)) if reached else ""
-            where = f"since {begin}" if begin else f"in the WAL of {reader}"
-            key = f"a key{that_begins_with(start, in_hex)}"
+            start_time = (
+                time_args.show(datetime.fromisoformat(reached)) if reached else ""
+            )
+            where = f"since {start_time}" if start_time else f"in the WAL of {reader}"
+            key = f"a key{prefix_clause(start, in_hex)}"
             run.ui.data(f"nobody has written {key} {where}")
             return
         columns = ("client", "writes", "size", "slow", "through", "mostly below")
@@ -113,37 +115,41 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.line("if etcd is slow, check its disks and its network: `inv doctor`")
 
 
-def wal_program() -> host_scripts.ShellProgram:
+def wal_script() -> host_scripts.HostScript:
     """Return who-writes.sh, together with the awk program that it runs."""
     source = paths.script("who-writes.awk").read_text(encoding="utf-8")
     return host_scripts.WHO_WRITES.after(f"program={shlex.quote(source)}")
 
 
-def _sum_wal(
-    run: Run, views: Answers[View], since: datetime, prefix: bytes
+def _summarize_wal(
+    run: Run, views: HostResults[View], since: datetime, prefix: bytes
 ) -> tuple[str, Report]:
     """The first member whose WAL can be read, and what who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
-    program = wal_program().after(EXIT_ON_DISCONNECT)
+    script = wal_script().after(EXIT_ON_DISCONNECT)
 
-    def sum_log(host: Host) -> Report:
+    def summarize(host: Host) -> Report:
         status = views[host.name].status
         assert status, "only members that have told their status are asked"
-        words = str(status.cluster_id), time, prefix.hex()
+        script_args = str(status.cluster_id), time, prefix.hex()
         lines = []
         with run.ui.transfer("read the WAL of") as advance:
 
-            def take(line: str) -> None:
+            def handle_line(line: str) -> None:
                 match line.split("\t"):
                     case ["progress", done, total]:
                         advance(host.name, int(done), int(total))
                     case _:
                         lines.append(line)
 
-            relay = by_line(take), None
+            relay = line_splitter(handle_line), None
             host.run(
-                program, *words, stdin=endless_input(), relay=relay, timeout=TIMEOUT
+                script,
+                *script_args,
+                stdin=keepalive_input(),
+                relay=relay,
+                timeout=TIMEOUT,
             )
         report = Report("\n".join(lines))
         if missing := report.get("missing"):
@@ -153,13 +159,13 @@ def _sum_wal(
     errors: list[OpsError] = []
     for name in followers_first(views):
         run.ui.step(f"Read the WAL of {name}")
-        answers = run.fleet.try_all(sum_log, [name])
-        if answers:
-            return name, answers[name]
-        errors += answers.errors.values()
+        results = run.fleet.try_all(summarize, [name])
+        if results:
+            return name, results[name]
+        errors += results.errors.values()
     if errors:
         raise HostsFailed(errors)
-    raise no_member("has a leader", views)
+    raise no_member_error("has a leader", views)
 
 
 def _slow_requests(
@@ -168,15 +174,15 @@ def _slow_requests(
     """By the member that took them."""
     # A script cannot have a NUL, and no key in the journal has one.
     text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
-    script = host_scripts.SLOW_REQUESTS.given(
+    script = host_scripts.SLOW_REQUESTS.with_variables(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
     ).after(EXIT_ON_DISCONNECT)
-    answers = run.fleet.try_all(
-        lambda host: host.run(script, stdin=endless_input(), timeout=TIMEOUT)
+    results = run.fleet.try_all(
+        lambda host: host.run(script, stdin=keepalive_input(), timeout=TIMEOUT)
     )
     known = {}
-    for name, done in answers.items():
-        requests = slow_requests.parse(Report(done.stdout))
+    for name, result in results.items():
+        requests = slow_requests.parse(Report(result.stdout))
         if isinstance(requests, str):
             run.ui.line(f"the slow requests of {name} are not known: {requests}")
         else:
@@ -184,7 +190,7 @@ def _slow_requests(
     return known
 
 
-def writing(
+def writing_clients(
     report: Report, config: Config, members: Mapping[int, str]
 ) -> Iterable[Client]:
     """The clients that have written, in a report of who-writes.sh.
@@ -192,52 +198,52 @@ def writing(
     ``members``: the names, as ``member_names`` gives them.
     """
     clients: dict[str, Client] = {}
-    for name_in_hex, member_id, folder_in_hex, writes, size in report.of_kind(
-        "written"
-    ):
+    for name_in_hex, member_id, prefix_hex, writes, size in report.of_kind("written"):
         name = bytes.fromhex(name_in_hex).decode(errors="replace")
         member = members.get(int(member_id), "")
-        folder = bytes.fromhex(folder_in_hex)
-        client = clients.setdefault(name, Client(kind_of(name, config), name))
+        key_prefix = bytes.fromhex(prefix_hex)
+        client = clients.setdefault(name, Client(client_kind(name, config), name))
         client.writes += int(writes)
         client.size += int(size)
-        client.count(int(writes), member, folder)
+        client.count(int(writes), member, key_prefix)
     return clients.values()
 
 
-def waiting(requests: Mapping[str, slow_requests.SlowRequests]) -> Iterable[Client]:
+def waiting_clients(
+    requests: Mapping[str, slow_requests.SlowRequests],
+) -> Iterable[Client]:
     """The addresses whose requests were slow.
 
     ``requests`` are by the member that took them.
     """
     clients: dict[str, Client] = {}
-    for member, of_member in requests.items():
-        for (address, folder), number in of_member.items():
+    for member, member_requests in requests.items():
+        for (address, key_prefix), number in member_requests.items():
             client = clients.setdefault(address, Client("address", address))
             client.slow += number
-            client.count(number, member, folder.encode())
+            client.count(number, member, key_prefix.encode())
     return clients.values()
 
 
-def _how_far(reader: str, reached: str, wanted: datetime) -> str:
+def _describe_coverage(reader: str, reached: str, wanted: datetime) -> str:
     if not reached:
         return (
             f"all that the WAL of {reader} has; its host has not recorded yet when"
             " that was; to let it do so: `inv deploy`; for a container:"
             " `inv snapshot.schedule`"
         )
-    begin = datetime.fromisoformat(reached)
-    shown = f"since {time_args.show(begin)}"
-    if begin - wanted > revision_times.MAX_GAP:
+    start_time = datetime.fromisoformat(reached)
+    shown = f"since {time_args.show(start_time)}"
+    if start_time - wanted > revision_times.MAX_GAP:
         return f"{shown}: the WAL of {reader} or its newest gigabyte begins there"
     return shown
 
 
 def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
-    folders = []
-    for folder, number in client.folders.most_common(FOLDERS):
-        name = on_one_line(folder, in_hex) or "keys without a folder"
-        folders.append(f"{name} ({number:,})")
+    prefixes = []
+    for key_prefix, number in client.prefixes.most_common(MAX_PREFIXES):
+        name = to_single_line(key_prefix, in_hex) or "keys without a folder"
+        prefixes.append(f"{name} ({number:,})")
     members = [name for name, _ in client.members.most_common()]
     return (
         _name(client, config),
@@ -245,7 +251,7 @@ def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
         format_size(client.size) if client.size else "",
         f"{client.slow:,}" if client.slow else "",
         ", ".join(members),
-        ", ".join(folders),
+        ", ".join(prefixes),
     )
 
 
@@ -267,7 +273,7 @@ def _fields(client: Client, in_hex: bool) -> dict[str, Any]:
         "slow": client.slow,
         "members": client.members,
         "prefixes": [
-            {"prefix": to_text(folder, in_hex), "count": number}
-            for folder, number in client.folders.most_common()
+            {"prefix": to_text(key_prefix, in_hex), "count": number}
+            for key_prefix, number in client.prefixes.most_common()
         ],
     }

@@ -11,7 +11,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views, voters
 from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
@@ -24,7 +24,7 @@ def enable(run: Run, step: VersionStep) -> Step:
     older = minor(step.end)
 
     def do() -> None:
-        statuses = voters(ask_members(run)).values()
+        statuses = voters(query_members(run)).values()
         if not any(status.downgrade for status in statuses):
             _wait_for_storage_version(run, f"{minor(step.start)}.0")
             run.ui.step(f"Enable the downgrade to {older}")
@@ -35,7 +35,7 @@ def enable(run: Run, step: VersionStep) -> Step:
     return Step.on([name], f"etcdctl downgrade enable {older}", do)
 
 
-def in_the_way(views: Views, target: str) -> str:
+def conflicting_downgrade(views: Views, target: str) -> str:
     """The release of an enabled downgrade to another minor than ``target``, or ''."""
     statuses = voters(views).values()
     enabled = {status.downgrade for status in statuses if status.downgrade}
@@ -77,25 +77,25 @@ def _wait_for_storage_version(run: Run, wanted: str) -> None:
 def _wait(
     run: Run,
     is_behind: Callable[[EndpointStatus], bool],
-    why: Callable[[EndpointStatus], str],
+    describe: Callable[[EndpointStatus], str],
 ) -> None:
     """Wait until no voter ``is_behind``."""
 
-    def missing(views: Views) -> list[Reason]:
+    def blockers(views: Views) -> list[Reason]:
         statuses = voters(views).items()
         return [
-            Reason(why(status), host=name)
+            Reason(describe(status), host=name)
             for name, status in statuses
             if is_behind(status)
         ]
 
     health_gate.wait_until(
         run,
-        lambda: ask_members(run),
-        missing,
+        lambda: query_members(run),
+        blockers,
         seconds=VERSION_TIMEOUT,
     )
 
 
-def _run_downgrade(run: Run, name: str, *words: str) -> None:
-    run.fleet.on(name, lambda host: etcdctl(host, "downgrade", *words))
+def _run_downgrade(run: Run, name: str, *args: str) -> None:
+    run.fleet.on(name, lambda host: etcdctl(host, "downgrade", *args))

@@ -22,7 +22,7 @@ def documents(config: Config, path: Sequence[VersionStep]) -> list[dict[str, Any
             {
                 "from": step.start,
                 "to": step.end,
-                "way_back": step.how_to_return,
+                "way_back": step.rollback_hint,
                 "notes": [*_notes(config, step)],
             }
         )
@@ -61,4 +61,4 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
     yield from translate_settings(config, step.end).lines
     for bug in known_bugs(step.end, config.cluster.settings):
         yield f"{step.end} {bug.what}; {bug.fixed_in} does not"
-    yield f"way to return once all members run it: {step.how_to_return}"
+    yield f"way to return once all members run it: {step.rollback_hint}"

@@ -17,7 +17,7 @@ from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.messages import DELETE_V2_KEYS
 from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.rolling_restart import one_by_one, restart_member
 from etcdops.remote.hosts import preflight
@@ -27,13 +27,17 @@ from etcdops.remote.runs.steps import Step, within
 from etcdops.remote.ssh import Host
 
 # seconds; the hosts tell ages, and a slow one may have been asked that much later
-ASKED_WITHIN = 60
+QUERY_SKEW = 60
 VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
 CHECK_V2 = (
     "readlink /opt/etcd/current &&"
     " etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
 )
-CHECKS_WAL = (3, 5, 32)  # older releases of etcdutl read only the last Raft snapshot
+WAL_CHECK_VERSION = (
+    3,
+    5,
+    32,
+)  # older releases of etcdutl read only the last Raft snapshot
 
 
 @dataclass(frozen=True)
@@ -67,7 +71,7 @@ def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
 
     Their clocks may differ, so ages are compared and not times.
     """
-    last_start = min(log.started for log in logs.values()) - ASKED_WITHIN
+    last_start = min(log.started for log in logs.values()) - QUERY_SKEW
     return [
         name
         for name, log in logs.items()
@@ -97,7 +101,9 @@ def new_snapshots(
     """
     changed: list[str] = []
     try:
-        names = [name for name in _need_snapshot(run, step) if name in restarted]
+        names = [
+            name for name in _members_needing_snapshot(run, step) if name in restarted
+        ]
         for name, rest in one_by_one(run, names):
 
             def prepare(name: str = name) -> None:
@@ -128,14 +134,14 @@ def new_snapshots(
         raise
 
 
-def _need_snapshot(run: Run, step: VersionStep) -> list[str]:
+def _members_needing_snapshot(run: Run, step: VersionStep) -> list[str]:
     if not step.drops_api_v2:
         return without_new_snapshot(run.fleet.all(read))
     contents = run.fleet.all(_v2_content)
     return [name for name, content in contents.items() if content is not V2Content.NONE]
 
 
-def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
+def members_marked_removed(run: Run, ids: Collection[int]) -> list[Refused]:
     """Data that says that a current member was removed: etcd 3.6 believes it, and that
     member ends for good."""
     current = {f"{id_:016x}" for id_ in ids}
@@ -171,7 +177,7 @@ def parse_v2_check(output: str, version: str) -> V2Content:
     if "No custom content found in both" in output or minor(version) != "3.5":
         return V2Content.NONE
     if "detected custom content in v2store" in output:
-        has_read_wal = parse_version(version) >= CHECKS_WAL
+        has_read_wal = parse_version(version) >= WAL_CHECK_VERSION
         return V2Content.KEYS if has_read_wal else V2Content.KEYS_OR_DELETED
     if "detected custom v2 content in both" in output:
         return V2Content.KEYS_OR_DELETED
@@ -179,13 +185,13 @@ def parse_v2_check(output: str, version: str) -> V2Content:
 
 
 def _v2_content(host: Host) -> V2Content:
-    done = host.run(CHECK_V2, check=False)
-    version, _, output = done.stdout.partition("\n")
-    return parse_v2_check(output + done.stderr, version)
+    result = host.run(CHECK_V2, check=False)
+    version, _, output = result.stdout.partition("\n")
+    return parse_v2_check(output + result.stderr, version)
 
 
-def members_with_v2_keys(run: Run, *doubtful: V2Content) -> list[Refused]:
-    """Return a refusal for each member that has v2 keys or ``doubtful`` content."""
+def members_with_v2_keys(run: Run, *also_refused: V2Content) -> list[Refused]:
+    """Return a refusal for each member that has v2 keys or ``also_refused`` content."""
     return [
         Refused(
             "it has keys of the v2 API, with which etcd 3.6 does not start",
@@ -194,7 +200,7 @@ def members_with_v2_keys(run: Run, *doubtful: V2Content) -> list[Refused]:
             kind="v2-data",
         )
         for name, content in run.fleet.all(_v2_content).items()
-        if content in (V2Content.KEYS, *doubtful)
+        if content in (V2Content.KEYS, *also_refused)
     ]
 
 
@@ -204,14 +210,14 @@ def wait_for_cluster_version(run: Run, version: str) -> None:
     With log-level warn a member does not say it.
     """
 
-    def missing(logs: Answers[RaftLog]) -> Sequence[Reason]:
+    def blockers(logs: HostResults[RaftLog]) -> Sequence[Reason]:
         return [
             Reason(f"cluster version is still {log.cluster_version or '?'}", host=name)
             for name, log in logs.items()
             if log.cluster_version != version
         ]
 
-    def none_differs(logs: Answers[RaftLog]) -> bool:
+    def none_differs(logs: HostResults[RaftLog]) -> bool:
         return not logs.errors and all(
             log.cluster_version in {"", version} for log in logs.values()
         )
@@ -219,7 +225,7 @@ def wait_for_cluster_version(run: Run, version: str) -> None:
     health_gate.wait_until(
         run,
         lambda: run.fleet.try_all(read),
-        missing,
+        blockers,
         seconds=VERSION_TIMEOUT,
-        enough=none_differs,
+        accept_on_timeout=none_differs,
     )

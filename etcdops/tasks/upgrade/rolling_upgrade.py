@@ -24,12 +24,12 @@ from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.host_changes import Changes
-from etcdops.remote.cluster.query_members import ask_member, ask_members
+from etcdops.remote.cluster.query_members import query_member, query_members
 from etcdops.remote.cluster.rolling_restart import (
     Rollback,
-    in_turn,
     restart_and_wait,
     restart_member,
+    rolling_step,
 )
 from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
@@ -109,8 +109,8 @@ class RollingUpgrade:
         """The hosts once the ``failed`` member has its old release again."""
         if not self.failed:
             return self.facts
-        put_back = facts_with_release(self.old, self.facts)
-        return {**self.facts, **{name: put_back[name] for name in self.failed}}
+        reverted = facts_with_release(self.old, self.facts)
+        return {**self.facts, **{name: reverted[name] for name in self.failed}}
 
     @cached_property
     def changes(self) -> Changes:
@@ -120,12 +120,12 @@ class RollingUpgrade:
     def releases(self) -> Changes:
         """The changes that every host gets before the first restart."""
         return {
-            name: host_changes.of_release(changes)
+            name: host_changes.release_changes(changes)
             for name, changes in self.changes.items()
         }
 
     @cached_property
-    def due(self) -> list[str]:
+    def pending(self) -> list[str]:
         """The members to restart, the leader last."""
         names = [
             name
@@ -149,18 +149,18 @@ class RollingUpgrade:
         run = self.run
         step = self.step
         done = f"changed to {step.end}"
-        restarts = [in_turn(run, self.due, self._steps_of_member, done)]
-        has_begun = any(map(self._has_new_minor, self.before))
-        if step.is_downgrade and step.changes_minor and not has_begun:
+        restarts = [rolling_step(run, self.pending, self._member_steps, done)]
+        has_started = any(map(self._has_new_minor, self.before))
+        if step.is_downgrade and step.changes_minor and not has_started:
             restarts.insert(0, downgrade_state.enable(run, step))
         if self.pins_version:
             restarts.insert(0, version_pin.add(run))
         if step.needs_new_wal or step.drops_api_v2:
-            restarts = [raft_log.after_new_snapshots(run, step, self.due, restarts)]
+            restarts = [raft_log.after_new_snapshots(run, step, self.pending, restarts)]
         pinned = self.facts if self.pins_version else ()
         return [
             Step([], lambda: run.ui.step(f"etcd {step}")),
-            self.return_failed_member(),
+            self.revert_failed_member(),
             Step([], self._require_ready),
             Step(host_lines(self.releases), self._install),
             Step([], self._require_safe),
@@ -172,14 +172,14 @@ class RollingUpgrade:
             write_version(run, self.config.cluster.version, step.end),
         ]
 
-    def return_failed_member(self) -> Step:
+    def revert_failed_member(self) -> Step:
         """Return the step that gives the ``failed`` member its old release again."""
         lines = [
             f"{name}  is down with {self.facts[name].installed_version}, and first"
             f" returns to {self.step.start}"
             for name in self.failed
         ]
-        return Step(lines, self._restore_failed if lines else lambda: None)
+        return Step(lines, self._revert_failed if lines else lambda: None)
 
     def check_start(self) -> None:
         """For a dry run: refuse as the run would, unless it repairs a member first."""
@@ -198,24 +198,26 @@ class RollingUpgrade:
         }
         host_changes.test_config(self.new, testable)
 
-    def _steps_of_member(self, name: str, rest: Sequence[str]) -> list[Step]:
+    def _member_steps(self, name: str, remaining: Sequence[str]) -> list[Step]:
         sent = self.releases[name]
         late = [change for change in self.changes[name] if change not in sent]
         lines = [*late, f"systemctl restart etcd  (etcd {self.step})"]
         return [
-            Step(host_lines({name: lines}), lambda: self._restart(name, late, rest))
+            Step(
+                host_lines({name: lines}), lambda: self._restart(name, late, remaining)
+            )
         ]
 
     def _has_new_minor(self, name: str) -> bool:
         return minor(self.before[name].installed_version) != minor(self.step.start)
 
-    def _restore_failed(self) -> None:
+    def _revert_failed(self) -> None:
         (name,) = self.failed
         old = self.step.start
         new = self.facts[name].installed_version
         self.run.ui.step(f"{name} is down with {new}: return it to {old}")
         try:
-            self._put_back(name)
+            self._revert(name)
         except OpsError as error:
             if DATA_IS_NEWER not in cause(error).message:
                 raise
@@ -235,7 +237,7 @@ class RollingUpgrade:
         # `inv start` would refuse
         if mixed or self.config.cluster.version != self.step.start:
             require_running(run, facts, self.step.start)
-        health = check_health(run.config.names, ask_members(run))
+        health = check_health(run.config.names, query_members(run))
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
@@ -252,7 +254,7 @@ class RollingUpgrade:
 
     def _require_safe(self) -> None:
         preflight.refuse(self._other_changes(self.run.fleet.all(read_facts)))
-        self._require_possible(health_gate.wait_healthy(self.run), self.due)
+        self._require_supported(health_gate.wait_healthy(self.run), self.pending)
 
     def _back_up(self) -> None:
         run = self.run
@@ -280,21 +282,21 @@ class RollingUpgrade:
                     kind="other-changes",
                 )
 
-    def _require_possible(self, views: Views, due: Sequence[str]) -> None:
+    def _require_supported(self, views: Views, pending: Sequence[str]) -> None:
         """``Refused`` if a member, or the cluster, could not be used with the new
         release."""
         run = self.run
         step = self.step
-        if due and (
-            unsafe := quorum_and_leader.quorum_lost_without(
-                run.config.names, views, due[0]
+        if pending and (
+            unsafe := quorum_and_leader.quorum_loss_reason(
+                run.config.names, views, pending[0]
             )
         ):
             hint = (
                 "with two members, add a third one first:"
                 " `inv add-member NAME ADDRESS`; remove it afterwards"
             )
-            raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
+            raise Refused(unsafe, host=pending[0], hint=hint, kind="would-lose-quorum")
         if not step.raises_minor:
             return
         if minor(step.start) == "3.4" and auth_state.is_on(run):
@@ -314,10 +316,10 @@ class RollingUpgrade:
             ids = {
                 status.member_id for status in quorum_and_leader.voters(views).values()
             }
-            preflight.refuse(raft_log.members_noted_as_removed(run, ids))
+            preflight.refuse(raft_log.members_marked_removed(run, ids))
 
     def _restart(
-        self, name: str, changes: Sequence[Change], rest: Sequence[str]
+        self, name: str, changes: Sequence[Change], remaining: Sequence[str]
     ) -> None:
         """Restart one member with the new release, or with the old one if it does not
         come back."""
@@ -325,20 +327,20 @@ class RollingUpgrade:
         start = step.start
         end = step.end
         # while another member has the old minor, the cluster keeps its version
-        is_last = all(map(self._has_new_minor, rest))
+        is_last = all(map(self._has_new_minor, remaining))
         if step.changes_minor and is_last:
             self.run.ui.line(
                 f"{name} is the last member; way to return after it:"
-                f" {step.how_to_return}"
+                f" {step.rollback_hint}"
             )
         self.run.ui.step(f"Restart {name} ({step})")
         rollback = Rollback(
             new=f"etcd {end}",
             old=f"etcd {start}",
-            serves_new=lambda: self._can_commit(name, end),
-            undo=lambda: self._put_back(name),
+            is_serving_new=lambda: self._can_commit(name, end),
+            undo=lambda: self._revert(name),
             verify=lambda: self._verify(name),
-            keep_new=lambda: self._why_not_back(name) if is_last else "",
+            rollback_blocker=lambda: self._rollback_blocker(name) if is_last else "",
             cancel_hint=(
                 f"or cancel the downgrade: `inv upgrade --to={start}`"
                 if step.is_downgrade
@@ -348,19 +350,19 @@ class RollingUpgrade:
         restart_member(
             self.new,
             name,
-            rest,
+            remaining,
             lambda: host_changes.push(self.new, {name: changes}),
             rollback,
         )
 
     def _can_commit(self, name: str, version: str) -> bool:
         """Whether the member runs this release and has a quorum."""
-        view = ask_members(self.run, [name]).get(name, View())
+        view = query_members(self.run, [name]).get(name, View())
         return view.can_commit and bool(view.status and view.status.version == version)
 
     def _verify(self, name: str) -> None:
         host = self.run.fleet[name]
-        status = ask_member(host).status
+        status = query_member(host).status
         if status is None:
             raise HostError("it does not report its version")
         if status.version != self.step.end:
@@ -368,7 +370,7 @@ class RollingUpgrade:
         if unknown := raft_log.read(host).unknown_settings:
             raise HostError(f"it does not know the setting {unknown}")
 
-    def _why_not_back(self, name: str) -> str:
+    def _rollback_blocker(self, name: str) -> str:
         """Why the last member must not get the old release again, or ''.
 
         Once all members have the new release, the leader raises the version of the
@@ -397,7 +399,7 @@ class RollingUpgrade:
         )
         return f"the cluster version is {minor(step.end)}, or may be"
 
-    def _put_back(self, name: str) -> None:
+    def _revert(self, name: str) -> None:
         """Give one member its old release and configuration."""
         run = self.old
         self._install_on(name, run)
@@ -414,7 +416,7 @@ class RollingUpgrade:
 
     def _check_members(self) -> None:
         """Wait until all members are healthy and have the same data."""
-        compare_data.check_same(
+        compare_data.require_same_data(
             self.run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
         )
 

@@ -54,16 +54,16 @@ def edit_version(config: Config, version: str) -> Edit:
     )
 
 
-def write_version(run: Run, now: str, version: str) -> Step:
+def write_version(run: Run, current_version: str, version: str) -> Step:
     """The step that writes ``version`` to config.yaml, if that has another one
-    ``now``."""
+    ``current_version``."""
 
     def write() -> None:
         edit_version(run.config, version).write()
         run.reload_config()
         run.ui.line(f"{run.path.name} has cluster.version: {version} now")
 
-    places = ["here"] if now != version else []
+    places = ["here"] if current_version != version else []
     return Step.on(places, f"{run.path.name}: cluster.version {version}", write)
 
 
@@ -76,8 +76,8 @@ def changes_for_release(run: Run, facts: Facts) -> Changes:
 def facts_with_release(run: Run, facts: Facts) -> Facts:
     """What the hosts will report once their members run the release of ``run``."""
     changes = changes_for_release(run, facts)
-    program = f"{paths.RELEASES}/{run.config.cluster.version}/etcd"
+    executable = f"{paths.RELEASES}/{run.config.cluster.version}/etcd"
     return {
-        name: replace(facts_after(changes[name], fact), executable=program)
+        name: replace(facts_after(changes[name], fact), executable=executable)
         for name, fact in facts.items()
     }

@@ -14,7 +14,7 @@ from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.output import count
 from etcdops.remote.cluster import (
@@ -26,9 +26,9 @@ from etcdops.remote.cluster import (
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, lines_of, within
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, within
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, plan_notes, version_pin
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade, failed_step
@@ -37,7 +37,7 @@ from etcdops.tasks.upgrade.target_release import (
     write_version,
 )
 
-HOW_TO_WRITE = "write --to=MAJOR.MINOR.PATCH"
+VERSION_FORMAT_HINT = "write --to=MAJOR.MINOR.PATCH"
 
 
 def upgrade(run: Run, to: str, *, plan: bool) -> None:
@@ -46,10 +46,10 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     if to in ("latest", "newest"):
         raise UsageError(
             f"'{to}' is no version; for the newest patch release: `inv upgrade`",
-            hint=_newer(run) or HOW_TO_WRITE,
+            hint=_newer_release_hint(run) or VERSION_FORMAT_HINT,
         )
-    target = _version(to or _next_release(run), HOW_TO_WRITE)
-    facts = _look(run)
+    target = _parse_target(to or _next_release(run), VERSION_FORMAT_HINT)
+    facts = _preflight(run)
     running = _releases(run, facts)
     oldest = running[0]
     newest = running[-1]
@@ -60,18 +60,20 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
             hint=f"`inv upgrade --to={newest}`; or `inv downgrade`",
             kind="newer-release-runs",
         )
-    _change(run, facts, target, upgrade_path(oldest, target), plan=plan)
+    _change_release(run, facts, target, upgrade_path(oldest, target), plan=plan)
 
 
 def downgrade(run: Run, to: str, *, plan: bool) -> None:
     """Downgrade every member to release ``to``, as far as etcd supports it; with
     ``plan`` only show how."""
     if to in ("previous", "last"):
-        raise UsageError(f"'{to}' is no version", hint=_release_before(run))
-    target = _version(to, HOW_TO_WRITE if to else _release_before(run))
-    facts = _look(run)
+        raise UsageError(f"'{to}' is no version", hint=_previous_release_hint(run))
+    target = _parse_target(
+        to, VERSION_FORMAT_HINT if to else _previous_release_hint(run)
+    )
+    facts = _preflight(run)
     start = _releases(run, facts)[-1]
-    _change(run, facts, target, downgrade_path(start, target), plan=plan)
+    _change_release(run, facts, target, downgrade_path(start, target), plan=plan)
 
 
 def _releases(run: Run, facts: Facts) -> list[str]:
@@ -89,8 +91,8 @@ def _next_release(run: Run) -> str:
     try:
         wanted = run.config.cluster.version
     except OpsError:
-        raise UsageError("--to is missing", hint=HOW_TO_WRITE) from None
-    newest = NEWEST[minor(wanted)]
+        raise UsageError("--to is missing", hint=VERSION_FORMAT_HINT) from None
+    newest = LATEST_PATCHES[minor(wanted)]
     facts = run.fleet.try_all(read_facts).values()
     installed = [fact.installed_version or wanted for fact in facts]
     oldest = min(installed, key=parse_version, default=wanted)
@@ -101,18 +103,18 @@ def _next_release(run: Run) -> str:
     for release in (wanted, newest):
         if parse_version(release) > parse_version(oldest):
             run.ui.line(f"to {release}, {reasons[release]}")
-            if others := _newer(run, than=release):
+            if others := _newer_release_hint(run, than=release):
                 run.ui.line(others)
             return release
     raise UsageError(
         f"--to is missing, and this etcdops knows no release of {minor(oldest)} after"
         f" {oldest}",
-        hint=_newer(run, than=oldest)
+        hint=_newer_release_hint(run, than=oldest)
         or "if etcd has a newer one: `inv upgrade VERSION`",
     )
 
 
-def _newer(run: Run, than: str = "") -> str:
+def _newer_release_hint(run: Run, than: str = "") -> str:
     """The command for the newest release of each minor, as far as it is newer ``than``
     this one, or than that of config.yaml; '' if none is."""
     try:
@@ -120,15 +122,15 @@ def _newer(run: Run, than: str = "") -> str:
     except OpsError:
         return ""
     flag = " --dry-run" if run.dry_run else ""
-    ways = "; or ".join(
+    commands = "; or ".join(
         f"`inv upgrade {release}{flag}`"
-        for release in NEWEST.values()
+        for release in LATEST_PATCHES.values()
         if parse_version(release) > version
     )
-    return ways and f"for a newer release: {ways}; --plan shows what changes"
+    return commands and f"for a newer release: {commands}; --plan shows what changes"
 
 
-def _release_before(run: Run) -> str:
+def _previous_release_hint(run: Run) -> str:
     """Return a hint with the release that the hosts had before, if that is known."""
     with suppress(OpsError):
         facts = run.fleet.all(read_facts).values()
@@ -142,26 +144,26 @@ def _release_before(run: Run) -> str:
         if older:
             before = max(older, key=parse_version)
             return f"the hosts had {before} before: `inv downgrade {before}`"
-    return HOW_TO_WRITE
+    return VERSION_FORMAT_HINT
 
 
-def _version(text: str, way: str) -> str:
+def _parse_target(text: str, usage_hint: str) -> str:
     if not text:
-        raise UsageError("--to is missing", hint=way)
+        raise UsageError("--to is missing", hint=usage_hint)
     try:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
         reason = error.errors()[0]["msg"].removeprefix("Value error, ")
         # it names the newest release of a version such as 3.6
-        hint = "" if "such as" in reason else way
+        hint = "" if "such as" in reason else usage_hint
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
     return version
 
 
-def _look(run: Run) -> Facts:
+def _preflight(run: Run) -> Facts:
     """Look at every host; ``Refused`` with every reason against a change of the
     release."""
-    run.announce_look()
+    run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
     excluded_hosts.require_others(run, facts)
     preflight.refuse(preflight.for_upgrade(run.config, facts))
@@ -178,33 +180,33 @@ def _look(run: Run) -> Facts:
             hint="to create one: `inv deploy`",
             kind="no-cluster",
         )
-    host_changes.warn_of_hand_edits(run, facts)
+    host_changes.warn_of_drift(run, facts)
     return facts
 
 
-def _change(
+def _change_release(
     run: Run, facts: Facts, target: str, path: Sequence[VersionStep], *, plan: bool
 ) -> None:
     """Go the ``path`` to the release ``target``; with ``plan`` only describe it."""
     _require_usable_releases(run.config, facts, path)
     hops = plan_notes.documents(run.config, path)
     views = views_of(facts)
-    cancelled = downgrade_state.in_the_way(views, target)
-    steps = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
+    conflicting = downgrade_state.conflicting_downgrade(views, target)
+    steps = [downgrade_state.cancel(run, views, conflicting)] if conflicting else []
     failed = failed_step(run.config, facts)
     if not failed:
         steps += version_pin.remove_leftover(run, facts)
     elif not path:
-        steps += [RollingUpgrade(run, failed, run.config, facts).return_failed_member()]
+        steps += [RollingUpgrade(run, failed, run.config, facts).revert_failed_member()]
     if plan:
-        lines = lines_of(steps)
+        lines = plan_lines(steps)
         document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
         text = "\n".join([*lines, *plan_notes.lines(hops)])
         run.emit(document, text or "nothing to do")
         return
     checks = []
     if path:
-        steps += _steps_of_path(run, facts, path)
+        steps += _path_steps(run, facts, path)
     elif not failed:
         checks = _finish_interrupted(run, facts, target)
     if run.dry_run and not run.json:
@@ -212,8 +214,8 @@ def _change(
             run.ui.result(line)
     if not failed:  # the canary needs a member that runs
         steps = [*checks, within(running_canary(run), steps)]
-    seconds = carry_out(
-        run, steps, effects=[OnClients.RESTARTS], document={"hops": hops}
+    seconds = execute_plan(
+        run, steps, effects=[ClientImpact.RESTARTS], document={"hops": hops}
     )
     if seconds is None:
         return
@@ -223,15 +225,15 @@ def _change(
         what = f"etcd {' -> '.join(releases)}"
     elif failed:
         what = f"etcd {failed.end} -> {failed.start}"
-    elif cancelled:
-        what = f"the downgrade to {cancelled} is cancelled: {target} runs"
+    elif conflicting:
+        what = f"the downgrade to {conflicting} is cancelled: {target} runs"
     run.emit(
         {"hops": hops, "seconds": round(seconds, 1), "canary": run.canary_report},
         f"{what} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
     )
 
 
-def _steps_of_path(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
+def _path_steps(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
     """All that is done on the way. A dry run also checks what it can of that."""
     first = RollingUpgrade(run, path[0], run.config, facts)
     upgrades = [*accumulate(path[1:], RollingUpgrade.following, initial=first)]
@@ -266,7 +268,7 @@ def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
 
     def check() -> None:
         views = health_gate.wait_healthy(run, settle=health_gate.SETTLE)
-        compare_data.check_same(run, views)
+        compare_data.require_same_data(run, views)
 
     return [Step([], check), write_version(run, run.config.cluster.version, target)]
 
@@ -278,8 +280,8 @@ def _require_usable_releases(
     or does not suit a member."""
     release = config.release
     others = ", ".join(step.end for step in path if step.end != config.cluster.version)
-    is_one = release.archive and "{version}" not in release.archive
-    if others and (is_one or release.sha256):
+    is_single_archive = release.archive and "{version}" not in release.archive
+    if others and (is_single_archive or release.sha256):
         raise Refused(
             f"release in {config.path.name} names one archive, but {others} is needed",
             hint=(

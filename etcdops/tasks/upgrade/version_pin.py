@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from etcdops.formats.etcd.etcdctl_output import VERSION_PIN_URL
 from etcdops.formats.etcd.releases import minor
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
@@ -27,17 +27,17 @@ REMOVAL = f"etcdctl member remove {NAME}"
 def add(run: Run) -> Step:
     """Return the step that pins the cluster version."""
     (name,) = run.names
-    words = ("member", "add", NAME, "--learner", f"--peer-urls={VERSION_PIN_URL}")
+    args = ("member", "add", NAME, "--learner", f"--peer-urls={VERSION_PIN_URL}")
     return Step.on(
         [name],
         f"etcdctl member add {NAME} --learner  (pins the cluster version)",
-        lambda: run.fleet.on(name, lambda host: etcdctl(host, *words)),
+        lambda: run.fleet.on(name, lambda host: etcdctl(host, *args)),
     )
 
 
 def remove(run: Run) -> None:
     """Remove the pin, if there is one."""
-    for name, view in ask_members(run).items():
+    for name, view in query_members(run).items():
         if view.version_pin:
             etcdctl(run.fleet[name], "member", "remove", f"{view.version_pin:x}")
             return

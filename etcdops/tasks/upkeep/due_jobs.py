@@ -19,27 +19,30 @@ from etcdops.formats.etcd.quorum_and_leader import (
     cluster_ids_of,
     is_corrupt,
 )
-from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, too_full
+from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, members_near_quota
 from etcdops.output import count, format_duration
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.recovery.lost_writes.rollback import RECORD
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.expire import backups_with_lost_writes, retention_here
+from etcdops.recovery.repository.expire import (
+    backups_with_lost_writes,
+    effective_retention,
+)
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.repository.scrub import scrub
-from etcdops.recovery.repository.store_health import FOLLOW, patience
+from etcdops.recovery.repository.store_health import FOLLOW_HINT, max_archive_lag
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
+from etcdops.recovery.store.manifest import Manifest, by_age, is_future_dated
 from etcdops.remote.hosts import desired, runtime_support, unmanaged_files
 from etcdops.remote.hosts.resources import diff
-from etcdops.remote.runs.local_units import Units, is_installed
+from etcdops.remote.runs.local_units import LocalUnits, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.follow import archive_once
 from etcdops.tasks.backup.backup import backup as back_up
@@ -48,10 +51,10 @@ from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy import deploy
 from etcdops.tasks.doctor import inspection
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.doctor.rules import certificates, rejected
-from etcdops.tasks.doctor.rules.rule import first_and_count
+from etcdops.tasks.doctor.rules.rule import summarize_first
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.space.defrag import databases, defrag
 from etcdops.tasks.space.space import STILL_FULL, space
@@ -61,14 +64,14 @@ from etcdops.tasks.upkeep.schedule import needs_archiver
 DAY = timedelta(days=1)
 # Why a job is due that every run does. It is reported only if it fails.
 ROUTINE = "read and check the stored files"
-RENEW_YOURSELF = (
+MANUAL_RENEWAL_HINT = (
     "to replace a CA, after which every client needs new files: `inv rotate-ca`; else"
     " docs/upkeep.md#jobs"
 )
 
 
 @dataclass(frozen=True)
-class UpkeepState(Checkup):
+class UpkeepState(Inspection):
     """``backups``: those of the timelines that are or were chosen, in the store and on
     the hosts, newest first."""
 
@@ -90,7 +93,7 @@ class UpkeepState(Checkup):
         return self.store_health.timeline if self.store_health else None
 
     @property
-    def waits_for_choice(self) -> bool:
+    def needs_timeline_choice(self) -> bool:
         """Whether the operator has to choose a timeline before anything is stored."""
         return self.store_health is not None and self.timeline is None
 
@@ -124,24 +127,28 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
         for backup in chain(*manifests.values())
         if backup.cluster == run.config.cluster.name and backup.cluster_id in ids
     }
-    by_name |= {backup.name: backup for one in followed for backup in one.bases}
+    by_name |= {
+        backup.name: backup
+        for followed_timeline in followed
+        for backup in followed_timeline.bases
+    }
     by_name |= {
         name: backup
         for name, backup in state.stored.items()
         if backup.purpose == "backup" and backup.cluster_id in ids
     }
-    own = sorted(by_name.values(), key=by_age, reverse=True)
-    return replace(state, backups=own, on_hosts=manifests)
+    backups_by_age = sorted(by_name.values(), key=by_age, reverse=True)
+    return replace(state, backups=backups_by_age, on_hosts=manifests)
 
 
 def timeline_due(state: UpkeepState) -> str:
     if state.stored and UnsentRecords.of(state.config):
         return "the store has no record of the timeline yet"
-    _require_choice(state)
+    _require_timeline_choice(state)
     return ""
 
 
-def _require_choice(state: UpkeepState) -> None:
+def _require_timeline_choice(state: UpkeepState) -> None:
     if reasons := state.store_health and list(state.store_health.timeline_reasons()):
         raise Unhealthy(join_reasons(reasons))
 
@@ -149,7 +156,7 @@ def _require_choice(state: UpkeepState) -> None:
 def _send_records(run: Run, state: UpkeepState) -> None:
     with open_repository(run) as repository:
         send_records(repository)
-    _require_choice(state)
+    _require_timeline_choice(state)
 
 
 def certificates_due(state: UpkeepState) -> str:
@@ -167,27 +174,31 @@ def certificates_due(state: UpkeepState) -> str:
     if rotation := state.ca_rotation:
         if items:
             raise Refused(
-                f"{first_and_count(items)}; not finished: {rotation}",
+                f"{summarize_first(items)}; not finished: {rotation}",
                 hint=rotation.hint,
                 kind="rotation-under-way",
             )
         return ""
     older = [
         f"{name} has other files than {state.config.pki.dir}"
-        for name, want in state.desired.items()
-        if want.pki and want.facts.identity and _is_outdated(want, state.now)
+        for name, host_state in state.desired.items()
+        if host_state.pki
+        and host_state.facts.identity
+        and _is_outdated(host_state, state.now)
     ]
-    return first_and_count(items or older)
+    return summarize_first(items or older)
 
 
-def _is_outdated(want: desired.DesiredHost, now: datetime) -> bool:
-    changes = diff(desired.distribute(want), want.facts)
+def _is_outdated(host_state: desired.DesiredHost, now: datetime) -> bool:
+    changes = diff(desired.distribute(host_state), host_state.facts)
     return bool(
-        unmanaged_files.sparing(changes, unmanaged_files.in_changes(want, changes, now))
+        unmanaged_files.without_unmanaged(
+            changes, unmanaged_files.find_in_changes(host_state, changes, now)
+        )
     )
 
 
-def by_hand_due(state: UpkeepState) -> str:
+def unmanaged_files_due(state: UpkeepState) -> str:
     """Never: only a person can decide about files that somebody has changed."""
     if reasons := unmanaged_files.reasons(state.by_hand):
         raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
@@ -208,26 +219,26 @@ def expiring_due(state: UpkeepState) -> str:
             if state.now >= renew_from(info):
                 expiring.append(f"{name}: {path} ends on {info.not_after:%Y-%m-%d}")
     if expiring:
-        raise Unhealthy(first_and_count(expiring), hint=RENEW_YOURSELF)
+        raise Unhealthy(summarize_first(expiring), hint=MANUAL_RENEWAL_HINT)
     return ""
 
 
 def clients_due(state: UpkeepState) -> str:
     """Only a person can copy a new certificate to its application. To renew it here
     would end the warning, and the application would still have the old one."""
-    shut_out = [
+    locked_out = [
         finding.reason
-        for finding in rejected.of_all_members(state)
+        for finding in rejected.rejection_findings(state)
         if finding.level == "warning" and rejected.EXPIRED in finding.message
     ]
-    return _left_to_a_person([*certificates.of_applications(state), *shut_out])
+    return _require_operator([*certificates.application_reasons(state), *locked_out])
 
 
 def prometheus_due(state: UpkeepState) -> str:
-    return _left_to_a_person(certificates.of_prometheus(state))
+    return _require_operator(certificates.prometheus_reasons(state))
 
 
-def _left_to_a_person(reasons: Iterable[Reason]) -> str:
+def _require_operator(reasons: Iterable[Reason]) -> str:
     """Such a job is never due. It fails at each run while there are ``reasons``."""
     if text := join_reasons(reasons):
         raise Unhealthy(text)
@@ -246,14 +257,18 @@ def space_due(state: UpkeepState) -> str:
     kinds = {kind for host in state.hosts.values() for kind in host.view.alarm_kinds}
     if kinds:
         last = state.last_upkeep
-        left = last.failed.get("space", "") if last else ""
-        keys_fill_it = STILL_FULL in left and too_full(sizes) and not defrag_due(state)
-        if was_tried and keys_fill_it:
-            raise Unhealthy(left.removeprefix("error: "))
+        last_error = last.failed.get("space", "") if last else ""
+        is_full_of_keys = (
+            STILL_FULL in last_error
+            and members_near_quota(sizes)
+            and not defrag_due(state)
+        )
+        if was_tried and is_full_of_keys:
+            raise Unhealthy(last_error.removeprefix("error: "))
         return f"the alarm {' and '.join(sorted(kinds))} is raised"
     if was_tried:
         return ""
-    return first_and_count(
+    return summarize_first(
         [
             f"{name} uses {100 * size.used / size.quota:.0f} % of its quota"
             for name, size in sizes.items()
@@ -264,7 +279,7 @@ def space_due(state: UpkeepState) -> str:
 
 def defrag_due(state: UpkeepState) -> str:
     sizes = databases(state.hosts)
-    return first_and_count(
+    return summarize_first(
         [
             f"{name}: {size}"
             for name, size in sizes.items()
@@ -274,18 +289,18 @@ def defrag_due(state: UpkeepState) -> str:
 
 
 def collect_due(state: UpkeepState) -> str:
-    missing = to_collect(state)
+    missing = backups_to_collect(state)
     if not missing:
         return ""
     _, newest = missing[0]
     return f"{count(len(missing), 'backup')} on the hosts, the newest {newest.name}"
 
 
-def to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
+def backups_to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
     """The backups that ``backup.keep`` would keep in the store, each with its host; the
     newest if nothing is set."""
     keep = state.config.backup.keep
-    if not keep.deletes:
+    if not keep.deletes_backups:
         keep = KeepSection(last=1)
     wanted = {*kept_by_rule(state.backups, keep, state.now)}
     lost = backups_with_lost_writes(known_loss(state.config), state.backups)
@@ -304,12 +319,14 @@ def backup_due(state: UpkeepState) -> str:
     late."""
     if state.store_error:
         raise state.store_error
-    if state.waits_for_choice:
+    if state.needs_timeline_choice:
         return ""
-    if state.store_health and (why := state.store_health.why_backup_is_due):
+    if state.store_health and (why := state.store_health.backup_due_reason):
         return why
     settings = state.config.upkeep
-    past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
+    past = [
+        backup for backup in state.backups if not is_future_dated(backup, state.now)
+    ]
     if state.timeline:
         past = [backup for backup in past if backup.cluster_id == state.timeline.id]
     if not past:
@@ -344,13 +361,13 @@ def archiver_due(state: UpkeepState) -> str:
     longest = settings.every + timedelta(seconds=3)
     has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
     age = state.now - times[-1]
-    is_expected = has_run or is_installed(Units.of(config).archiver)
-    if is_expected and age > patience(settings):
+    is_expected = has_run or is_installed(LocalUnits.of(config).archiver)
+    if is_expected and age > max_archive_lag(settings):
         last = state.store_health and state.store_health.archiver_failure
         raise Unhealthy(
             "backup --follow does not archive the WAL: the WAL archive ends"
             f" {format_duration(age)} ago",
-            hint=f"{last.reason}; {FOLLOW}" if last else FOLLOW,
+            hint=f"{last.reason}; {FOLLOW_HINT}" if last else FOLLOW_HINT,
         )
     return ""
 
@@ -368,7 +385,7 @@ def _scrub(run: Run, state: UpkeepState) -> None:
     with open_repository(run, state.cluster_id) as repository:
         scrub(repository)
         health = repository.health(running)
-        if health.why_backup_is_due and health.timeline:
+        if health.backup_due_reason and health.timeline:
             back_up(run)
             repository.forget_listing()
             health = repository.health(running)
@@ -379,25 +396,25 @@ def _scrub(run: Run, state: UpkeepState) -> None:
 def store_due(state: UpkeepState) -> str:
     """Only a person can correct a key, or accept that old files are gone."""
     health = state.store_health
-    return _left_to_a_person(health.settings_reasons() if health else ())
+    return _require_operator(health.settings_reasons() if health else ())
 
 
 def prune_due(state: UpkeepState) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
     health = state.store_health
-    if not health or state.waits_for_choice or is_corrupt(state.answers):
+    if not health or state.needs_timeline_choice or is_corrupt(state.answers):
         return ""
     keep = state.config.backup.keep
-    retention = retention_here(state.config, health, keep)
-    return first_and_count([backup.name for backup in retention.expired_backups])
+    retention = effective_retention(state.config, health, keep)
+    return summarize_first([backup.name for backup in retention.expired_backups])
 
 
 def drill_due(state: UpkeepState, job: str) -> str:
     """``job``: drill; or drill-key, which only reminds somebody, where the secret key
     is elsewhere on purpose."""
     age = state.config.backup.age
-    lacks_key = bool(age and not age.identity)
-    if lacks_key != (job == "drill-key") or state.waits_for_choice:
+    is_key_missing = bool(age and not age.identity)
+    if is_key_missing != (job == "drill-key") or state.needs_timeline_choice:
         return ""
     last = state.done.get(job)
     if last is None:
@@ -417,7 +434,7 @@ def recipients_of(config: Config) -> list[str]:
     return sorted(config.backup.age.recipients) if config.backup.age else []
 
 
-def old_names(state: UpkeepState) -> list[str]:
+def expired_data_names(state: UpkeepState) -> list[str]:
     """The data that restores have set aside, and that config.yaml does not want any
     more."""
     limit = state.config.upkeep.delete_old_data
@@ -452,15 +469,19 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
 
 def _delete_old_data(run: Run, state: UpkeepState) -> None:
     run.sync.require_current()
-    for name in old_names(state):
+    for name in expired_data_names(state):
         set_aside.drop(replace(run, yes=True), name)
 
 
 JOBS = (
     Job("timeline", timeline_due, _send_records),
-    Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
+    Job(
+        "collect",
+        collect_due,
+        lambda run, state: collect(run, backups_to_collect(state)),
+    ),
     Job("certificates", certificates_due, _renew_certificates),
-    Job("by-hand", by_hand_due, lambda run, state: None),
+    Job("by-hand", unmanaged_files_due, lambda run, state: None),
     Job("expiring", expiring_due, lambda run, state: None),
     Job("clients", clients_due, lambda run, state: None),
     Job("prometheus", prometheus_due, lambda run, state: None),
@@ -484,5 +505,9 @@ JOBS = (
         "the secret key of age is not here; on the machine that has it, run"
         " `inv snapshot.verify latest --drill`",
     ),
-    Job("old-data", lambda state: first_and_count(old_names(state)), _delete_old_data),
+    Job(
+        "old-data",
+        lambda state: summarize_first(expired_data_names(state)),
+        _delete_old_data,
+    ),
 )

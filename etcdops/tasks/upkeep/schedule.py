@@ -18,19 +18,21 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.errors import Locked, OpsError, UsageError
 from etcdops.output import format_duration
-from etcdops.recovery.repository.store_health import patience
+from etcdops.recovery.repository.store_health import max_archive_lag
 from etcdops.remote.hosts.backup_units import calendar, due_offset
 from etcdops.remote.hosts.render import render
-from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.local_units import Units, is_installed
+from etcdops.remote.runs.archiver_record import ArchiverRecord
+from etcdops.remote.runs.local_units import LocalUnits, is_installed
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.service_environment import service_environment
-from etcdops.remote.runs.steps import carry_out
+from etcdops.remote.runs.steps import execute_plan
 
-NOTHING = "nothing to do"
+NOTHING_TO_DO = "nothing to do"
 SYSTEMD = Path("/run/systemd/system")  # exists where it runs
-FIRST_TRY = 120  # seconds to wait for the service, which may make a backup first
-WITHOUT_TERMINAL = "docs/upkeep.md#without-a-terminal"
+FIRST_ATTEMPT_TIMEOUT = (
+    120  # seconds to wait for the service, which may make a backup first
+)
+UNATTENDED_DOCS = "docs/upkeep.md#without-a-terminal"
 
 
 def schedule(run: Run) -> None:
@@ -41,7 +43,7 @@ def schedule(run: Run) -> None:
     program = [str(paths.program()), "-f", str(config.path)]
     command = [*program, "upkeep"]
     follow = [*program, "backup", "--follow"]
-    if not config.backup.keep.deletes:
+    if not config.backup.keep.deletes_backups:
         run.ui.warn(
             "backup.keep is not set, so no backup is ever deleted, and the store will"
             " fill up"
@@ -54,27 +56,29 @@ def schedule(run: Run) -> None:
         if needs_archiver(config):
             run.ui.warn(f"this has to run all the time, too: `{shlex.join(follow)}`")
         return
-    units = Units.of(config)
-    steps = units.starting(units.timer, unit_files(config, command, units))
+    units = LocalUnits.of(config)
+    steps = units.start_steps(units.timer, unit_files(config, command, units))
     is_started = False
     if needs_archiver(config):
         file = archiver_file(config, follow, units)
-        start = units.starting(units.archiver, [file], works=_stores(config))
+        start = units.start_steps(
+            units.archiver, [file], is_working=_is_archiving(config)
+        )
         is_started = bool(start)
         steps += start
     else:
-        steps += units.removing(units.archiver)
-    if carry_out(run, steps, effects=()) is None:
+        steps += units.removal_steps(units.archiver)
+    if execute_plan(run, steps, effects=()) is None:
         return
     started = datetime.now(UTC) if is_started else None
-    if lingering := units.lingering_is_off():
+    if lingering := units.linger_warning():
         run.ui.warn(lingering.text)
     every = format_duration(config.upkeep.every)
     run.ui.result(
-        f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
+        f"{'done' if steps else NOTHING_TO_DO}: upkeep runs every {every}; what it says:"
         f" {units.journal(units.service)}"
     )
-    _try_without_terminal(run, program, units)
+    _test_unattended(run, program, units)
     if needs_archiver(config):
         _report_archiver(run, units, started)
 
@@ -101,12 +105,12 @@ def _require_installed_file() -> None:
 def unschedule(run: Run) -> None:
     """Stop the units and delete their files. An upkeep that is under way comes to its
     end."""
-    units = Units.of(run.config)
+    units = LocalUnits.of(run.config)
     had_archiver = is_installed(units.archiver)
-    steps = units.removing_all()
-    if carry_out(run, steps, effects=()) is None:
+    steps = units.all_removal_steps()
+    if execute_plan(run, steps, effects=()) is None:
         return
-    run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
+    run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING_TO_DO)
     if had_archiver:
         run.ui.warn("the WAL archiver is stopped, so new writes are not archived")
 
@@ -117,13 +121,15 @@ def needs_archiver(config: Config) -> bool:
     return settings is not None and settings.every < config.upkeep.every
 
 
-def unit_files(config: Config, command: Sequence[str], units: Units) -> list[NewFile]:
+def unit_files(
+    config: Config, command: Sequence[str], units: LocalUnits
+) -> list[NewFile]:
     every = config.upkeep.every
     cluster = config.cluster.name
     service = render(
         "etcdops-upkeep.service.j2",
         cluster=cluster,
-        command=_for_systemd(command),
+        command=_quote_for_systemd(command),
         locked=Locked.exit_code,
     )
     timer = render(
@@ -136,19 +142,19 @@ def unit_files(config: Config, command: Sequence[str], units: Units) -> list[New
     return [NewFile(units.service, service, 0o644), NewFile(units.timer, timer, 0o644)]
 
 
-def archiver_file(config: Config, command: Sequence[str], units: Units) -> NewFile:
+def archiver_file(config: Config, command: Sequence[str], units: LocalUnits) -> NewFile:
     service = render(
         "etcdops-log.service.j2",
         cluster=config.cluster.name,
-        command=_for_systemd(command),
+        command=_quote_for_systemd(command),
     )
     return NewFile(units.archiver, service, 0o644)
 
 
-def _for_systemd(command: Sequence[str]) -> str:
+def _quote_for_systemd(command: Sequence[str]) -> str:
     """systemd reads the quotes and escapes of JSON."""
-    words = " ".join(json.dumps(word, ensure_ascii=False) for word in command)
-    return words.replace("%", "%%").replace("$", "$$")
+    quoted = " ".join(json.dumps(arg, ensure_ascii=False) for arg in command)
+    return quoted.replace("%", "%%").replace("$", "$$")
 
 
 def cron_line(config: Config, command: Sequence[str]) -> str:
@@ -171,34 +177,38 @@ def _calendar(config: Config) -> list[str]:
     )
 
 
-def _stores(config: Config) -> bool:
+def _is_archiving(config: Config) -> bool:
     """Whether backup --follow has just archived the WAL from this machine."""
-    last = LastTry.read(config)
+    last = ArchiverRecord.read(config)
     settings = config.backup.continuous
-    return bool(last and settings and not last.error and last.age <= patience(settings))
+    return bool(
+        last and settings and not last.error and last.age <= max_archive_lag(settings)
+    )
 
 
-def _report_archiver(run: Run, units: Units, started: datetime | None) -> None:
+def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> None:
     """If the service was ``started`` in this run, only a try after that counts."""
     journal = f"what it says: {units.journal(units.archiver)}"
-    for _ in range(FIRST_TRY):
-        last = LastTry.read(run.config)
+    for _ in range(FIRST_ATTEMPT_TIMEOUT):
+        last = ArchiverRecord.read(run.config)
         if last and (not started or started < last.ended <= datetime.now(UTC)):
             break
         run.interrupts.stop_if_interrupted()
         time.sleep(1)
     else:
-        run.ui.warn(f"the service has stored nothing in {FIRST_TRY} s; {journal}")
+        run.ui.warn(
+            f"the service has stored nothing in {FIRST_ATTEMPT_TIMEOUT} s; {journal}"
+        )
         return
     if last.error:
         raise OpsError(
             f"the service runs, but does not archive the WAL: {last.error}",
-            hint=f"it goes on trying; {WITHOUT_TERMINAL}",
+            hint=f"it goes on trying; {UNATTENDED_DOCS}",
         )
     run.ui.result(f"a service archives the WAL; {journal}")
 
 
-def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> None:
+def _test_unattended(run: Run, program: Sequence[str], units: LocalUnits) -> None:
     """Look at the cluster and the store as the timer will: with the PATH and the other
     variables of its service, and nobody can type a password."""
     run.ui.step("Test that upkeep works without a terminal")
@@ -208,7 +218,7 @@ def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> Non
     environment = account | service_environment(units.service.name)
     environment.pop("SSH_AUTH_SOCK", None)  # an agent ends when its user logs out
     for task in (["upkeep", "--dry-run"], ["snapshot.list"]):
-        done = subprocess.run(
+        result = subprocess.run(
             [*program, *task],
             capture_output=True,
             text=True,
@@ -217,8 +227,8 @@ def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> Non
             env=environment,
         )
         run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
-        if done.returncode != 0:
-            raise OpsError(_explain_failed_test(done.stderr), hint=WITHOUT_TERMINAL)
+        if result.returncode != 0:
+            raise OpsError(_explain_failed_test(result.stderr), hint=UNATTENDED_DOCS)
 
 
 def _explain_failed_test(stderr: str) -> str:

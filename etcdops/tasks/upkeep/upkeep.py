@@ -9,11 +9,11 @@ from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 
-from etcdops.config.notify_url import with_real_url
+from etcdops.config.notify_url import resolve_notify_url
 from etcdops.errors import (
     Locked,
     LockLost,
-    NeedsCare,
+    NeedsAttention,
     OpsError,
     Reason,
     Refused,
@@ -27,16 +27,19 @@ from etcdops.output import error_lines
 from etcdops.output.markup import plain_document
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
-from etcdops.recovery.plan.recovery_window import describe_begin, how_far_back
+from etcdops.recovery.plan.recovery_window import (
+    describe_earliest_time,
+    earliest_restore_time,
+)
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.snapshots import schedule_status
-from etcdops.recovery.snapshots.record_metrics import exporting, record
+from etcdops.recovery.snapshots.record_metrics import exporting_members, record
 from etcdops.remote.hosts import preflight
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.status.status import backup_line
 from etcdops.tasks.upkeep.due_jobs import (
     JOBS,
@@ -47,8 +50,8 @@ from etcdops.tasks.upkeep.due_jobs import (
     recipients_of,
 )
 
-PATIENCE = 300.0  # seconds to wait for another run that has the lock
-POLL = 5.0  # seconds
+LOCK_TIMEOUT = 300.0  # seconds to wait for another run that has the lock
+POLL_INTERVAL = 5.0  # seconds
 
 
 @dataclass(frozen=True)
@@ -74,7 +77,9 @@ def upkeep(run: Run) -> None:
         state = read_state(run)
         _plan(run, state)
         state.hosts.raise_errors()
-        with_real_url(run.config)  # so upkeep.schedule learns if its timer lacks it
+        resolve_notify_url(
+            run.config
+        )  # so upkeep.schedule learns if its timer lacks it
         return
     try:
         _wait_for_lock(run)
@@ -94,7 +99,7 @@ def upkeep(run: Run) -> None:
         # Each job is asked again in its turn: one before it may have made it due, or
         # needless.
         for job in JOBS:
-            if result := _do_if_due(run, job, state):
+            if result := _run_if_due(run, job, state):
                 results.append(result)
                 state = read_state(run, backups_on_hosts=False)
         _report(run, state, results)
@@ -119,7 +124,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
             why = job.due(state)
         except OpsError as error:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
-        except OSError as error:  # as in ``_do_if_due``
+        except OSError as error:  # as in ``_run_if_due``
             why = f"cannot be done: {error}"
         if why not in ("", ROUTINE):
             lines.append(f"{job.name}  {why}")
@@ -128,17 +133,17 @@ def _plan(run: Run, state: UpkeepState) -> None:
 
 def _wait_for_lock(run: Run) -> None:
     """``Locked`` if another run still has the lock when the time is up."""
-    until = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + LOCK_TIMEOUT
     while True:
         try:
             run.connect()
             return
         except Locked as error:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise
             run.ui.line(f"waiting: {error.message}")
             run.close()
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL)
             run.sync.refresh()  # the other run may have stored a change
 
 
@@ -148,24 +153,24 @@ def _recorded(run: Run) -> Iterator[list[JobResult]]:
 
     The block adds its results to the list.
     """
-    began = datetime.now(UTC)
+    started = datetime.now(UTC)
     results = list[JobResult]()
     notify(run, "start")
     try:
         yield results
     except BaseException as error:
-        _end_record(run, began, results, error)
+        _finish_record(run, started, results, error)
         raise
-    _end_record(run, began, results, None)
+    _finish_record(run, started, results, None)
 
 
-def _end_record(
+def _finish_record(
     run: Run,
     began: datetime,
     results: Sequence[JobResult],
     error: BaseException | None,
 ) -> None:
-    said = (str(error) or "interrupted") if error else ""
+    error_text = (str(error) or "interrupted") if error else ""
     # A try at making space counts: it has defragmented every member, even if the keys
     # themselves fill the quota. If it was not due, there was no try.
     done = [
@@ -173,7 +178,7 @@ def _end_record(
         for result in results
         if result.result == "done" or (result.job == "space" and result.why)
     ]
-    last = LastRun.read(run.config)
+    last = UpkeepRecord.read(run.config)
     now = datetime.now(UTC)
     next_by = None
     if not sys.stdin.isatty():
@@ -182,11 +187,11 @@ def _end_record(
     drilled_for = last.drilled_for if last else None
     if drilled_for is None or {"drill", "drill-key"} & {*done}:
         drilled_for = recipients_of(run.config)
-    ended = LastRun(
+    ended = UpkeepRecord(
         began=began,
         ended=now,
         exit_code=exit_code(error),
-        error=said,
+        error=error_text,
         failed={result.job: result.left for result in results if result.exit_code},
         # by the clocks of the hosts, as ``UpkeepState.now``: ours may be wrong
         done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
@@ -195,20 +200,20 @@ def _end_record(
     )
     try:
         ended.write(run.config)
-    except OpsError as unwritten:
-        run.ui.warn(f"{unwritten}; so status does not know of this run")
+    except OpsError as write_error:
+        run.ui.warn(f"{write_error}; so status does not know of this run")
     lines = [
         f"{result.job} {result.result}: {result.left or result.why}"
         for result in results
     ]
-    text = "\n".join([title(run), *lines, said or "all is well"])
+    text = "\n".join([title(run), *lines, error_text or "all is well"])
     notify(run, "fail" if error else "success", text)
     # a member that misses it goes on telling Prometheus of the run before
     with suppress(OpsError):
         record(run, "upkeep", now, len(ended.failed), ended.next_by)
 
 
-def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
+def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
     """What became of the job; None if it is not due. What it prints is progress here,
     not the result."""
     as_json = run.json
@@ -227,7 +232,7 @@ def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
         raise
-    except NeedsCare as warning:
+    except NeedsAttention as warning:
         left = Reason(warning.message, warning.hint).text
         run.ui.warn(left)
         return JobResult(job.name, why, "done", left, warning.exit_code)
@@ -252,8 +257,8 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     if store := state.store_health:
         loss = known_loss(run.config)
         catalog = with_hosts(store.catalog, views, [], loss, state.now)
-        back_to = how_far_back(catalog, views, store.damage)
-        record_recovery_point(run, store.recovery_time, exporting(views))
+        back_to = earliest_restore_time(catalog, views, store.damage)
+        record_recovery_point(run, store.recovery_time, exporting_members(views))
     document = {
         "cluster": run.config.cluster.name,
         "healthy": bool(health),
@@ -264,7 +269,7 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     def show() -> None:
         if schedule := schedule_status.summarize(views):
             run.ui.line(backup_line(schedule))
-        run.ui.line(describe_begin(back_to))
+        run.ui.line(describe_earliest_time(back_to))
         if results:
             run.ui.table(
                 ("job", "result", "why, or what is left to you"),

@@ -34,8 +34,8 @@ class Cluster:
     """Members 1 to 4 of one cluster, each on an address of its own; 4 is the learner
     that comes later."""
 
-    def __init__(self, programs: Path, folder: Path) -> None:
-        self.programs, self.folder = programs, folder
+    def __init__(self, programs: Path, directory: Path) -> None:
+        self.programs, self.directory = programs, directory
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(
@@ -45,7 +45,7 @@ class Cluster:
             client, peer = f"http://{NET}.{number}:2379", f"http://{NET}.{number}:2380"
             flags = {
                 "name": f"etcd0{number}",
-                "data-dir": self.folder / str(number),
+                "data-dir": self.directory / str(number),
                 "listen-client-urls": client,
                 "advertise-client-urls": client,
                 "listen-peer-urls": peer,
@@ -54,11 +54,11 @@ class Cluster:
                     f"etcd0{member}=http://{NET}.{member}:2380" for member in members
                 ),
                 "initial-cluster-state": state,
-                "initial-cluster-token": self.folder.name,
+                "initial-cluster-token": self.directory.name,
                 "quota-backend-bytes": QUOTA,
                 "logger": "zap",
             }
-            log = (self.folder / f"{number}.log").open("ab")
+            log = (self.directory / f"{number}.log").open("ab")
             argv = [
                 str(self.programs / "etcd"),
                 *(f"--{name}={value}" for name, value in flags.items()),
@@ -163,7 +163,7 @@ def record(cluster: Cluster) -> dict[str, dict[str, dict[str, str]]]:
 
 
 def log(cluster: Cluster, number: int) -> bytes:
-    return (cluster.folder / f"{number}.log").read_bytes()
+    return (cluster.directory / f"{number}.log").read_bytes()
 
 
 def flags(program: Path) -> str:
@@ -173,13 +173,13 @@ def flags(program: Path) -> str:
     return "".join(f"{name}\n" for name in sorted(set(names)))
 
 
-def main(folder: str, *versions: str) -> None:
+def main(directory: str, *versions: str) -> None:
     for version in versions:
         Path(__file__).with_name(f"{version}.flags").write_text(
-            flags(Path(folder) / version / "etcd")
+            flags(Path(directory) / version / "etcd")
         )
         with tempfile.TemporaryDirectory() as scratch:
-            cluster = Cluster(Path(folder) / version, Path(scratch))
+            cluster = Cluster(Path(directory) / version, Path(scratch))
             try:
                 seen = record(cluster)
             finally:

@@ -134,17 +134,17 @@ def members(programs: Path, names: str, *flags: str) -> Iterator[Members]:
             made.kill(*made._running)
 
 
-def main(folder: Path) -> None:
+def main(directory: Path) -> None:
     for version in ("3.4.23", "3.5.30", "3.6.16", "3.7.3"):
-        with members(folder / version, "a") as one:
+        with members(directory / version, "a") as one:
             one.fill("a", 20)
             one.kill("a")
             one.start("a")
             one.fill("a", 3)
             one.save(version, "a")
-        with members(folder / version, "a") as one:
+        with members(directory / version, "a") as one:
             requests_of_clients(one, f"clients-{version.rpartition('.')[0]}")
-    newest = folder / "3.6.16"
+    newest = directory / "3.6.16"
     with members(newest, "a") as one:  # 64 MB and a little
         one.fill("a", 55, b"x" * 1_300_000)
         one.save("segments", "a")

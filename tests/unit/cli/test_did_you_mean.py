@@ -10,13 +10,13 @@ import pytest
 
 import tasks
 from etcdops.cli import did_you_mean
-from etcdops.cli.task import may_harm
+from etcdops.cli.task import is_destructive
 from etcdops.config.draft import Draft
 from etcdops.config.load import load_config
 from etcdops.output.markup import plain
 
 TASKS = set(tasks.ns.task_names)
-HARMFUL = {name for name in TASKS if may_harm(tasks.ns[name])}
+HARMFUL = {name for name in TASKS if is_destructive(tasks.ns[name])}
 
 
 @pytest.mark.parametrize(
@@ -44,17 +44,19 @@ HARMFUL = {name for name in TASKS if may_harm(tasks.ns[name])}
 def test_a_word_that_people_know_is_answered_with_the_command(
     typed: str, command: str
 ) -> None:
-    answer = did_you_mean.task_for(typed)
+    answer = did_you_mean.hint_for_task(typed)
     assert command in answer
     assert bool(command) == bool(answer)
 
 
 def test_the_table_names_real_tasks_and_no_word_twice() -> None:
-    commands = " ".join(did_you_mean.OTHER_WORDS)
+    commands = " ".join(did_you_mean.TASK_SYNONYMS)
     named = set(re.findall(r"\binv ([a-z][\w.-]*)", commands))
     assert named <= TASKS
     words = [
-        word for line in did_you_mean.OTHER_WORDS.values() for word in line.split(", ")
+        word
+        for line in did_you_mean.TASK_SYNONYMS.values()
+        for word in line.split(", ")
     ]
     assert [word for word in words if words.count(word) > 1] == []
     assert [word for word in words if word in TASKS] == []
@@ -79,7 +81,7 @@ def test_a_task_that_may_harm_is_only_guessed_if_one_letter_is_wrong(
 
 
 @pytest.mark.parametrize(
-    ("typed", "is_slip"),
+    ("typed", "is_typo"),
     [
         ("restore", False),
         ("restor", True),
@@ -91,8 +93,8 @@ def test_a_task_that_may_harm_is_only_guessed_if_one_letter_is_wrong(
         ("", False),
     ],
 )
-def test_a_slip_is_one_letter(typed: str, is_slip: bool) -> None:
-    assert did_you_mean.is_slip(typed, "restore") == is_slip
+def test_a_slip_is_one_letter(typed: str, is_typo: bool) -> None:
+    assert did_you_mean.is_typo(typed, "restore") == is_typo
 
 
 @pytest.mark.parametrize(
@@ -110,7 +112,7 @@ def test_a_slip_is_one_letter(typed: str, is_slip: bool) -> None:
 def test_words_of_etcdctl_are_answered_with_our_task_and_its_own(
     typed: list[str], answer: str
 ) -> None:
-    assert answer in did_you_mean.task_for(*typed)
+    assert answer in did_you_mean.hint_for_task(*typed)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,7 @@ def test_words_of_etcdctl_are_answered_with_our_task_and_its_own(
     ["alarm disarm", "auth disable", "member remove etcd03", "compaction 5"],
 )
 def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
-    assert "inv etcdctl" not in did_you_mean.task_for(*typed.split())
+    assert "inv etcdctl" not in did_you_mean.hint_for_task(*typed.split())
 
 
 @pytest.mark.parametrize(
@@ -167,7 +169,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
 def test_a_flag_that_people_know_is_answered(
     task: str, flag: str, value: str, answer: str
 ) -> None:
-    given = plain(did_you_mean.instead_of_flag(task, flag, value))
+    given = plain(did_you_mean.hint_for_flag(task, flag, value))
     assert answer in given
     assert bool(answer) == bool(given)
 
@@ -186,7 +188,7 @@ def test_a_flag_that_people_know_is_answered(
 def test_a_word_that_a_task_does_not_take_is_answered(
     task: str, word: str, answer: str
 ) -> None:
-    given = did_you_mean.instead_of_word(task, word)
+    given = did_you_mean.hint_for_argument(task, word)
     assert answer in given
     assert bool(answer) == bool(given)
 
@@ -217,7 +219,7 @@ def test_a_flag_for_what_config_yaml_says_is_answered_with_the_setting(
     assert did_you_mean.setting_for(task, flag, value) == setting
 
 
-SETTINGS = [line for lines in did_you_mean.IN_CONFIG.values() for line in lines]
+SETTINGS = [line for lines in did_you_mean.SETTINGS_BY_FLAG.values() for line in lines]
 KEY = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 VALUES = {
     "every": "6h",
@@ -252,8 +254,8 @@ def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
     members = "members: [{name: a, address: 192.0.2.1}]\n"
     path.write_text(f"cluster: {{name: a, version: 3.6.14}}\n{members}")
     answers = [
-        plain(did_you_mean.instead_of_flag(task, f"--{flags.split()[-1]}", value))
-        for task, settings in did_you_mean.IN_CONFIG.items()
+        plain(did_you_mean.hint_for_flag(task, f"--{flags.split()[-1]}", value))
+        for task, settings in did_you_mean.SETTINGS_BY_FLAG.items()
         for flags in settings.values()
     ]
     commands = [one.partition("; then")[0] for one in answers if "; then" in one]
@@ -267,6 +269,9 @@ def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
 
 def test_a_word_in_the_explanation_of_a_task() -> None:
     texts = {"a": "Copies it to Patroni.", "b": "Patronis.", "c": "", "d": "a word"}
-    assert did_you_mean.that_mention("patroni", texts) == ["a", "b"]
-    assert did_you_mean.that_mention("word", {**texts, "e": "words", "f": "word"}) == []
-    assert did_you_mean.that_mention("a", {"a": "a"}) == []
+    assert did_you_mean.tasks_mentioning("patroni", texts) == ["a", "b"]
+    assert (
+        did_you_mean.tasks_mentioning("word", {**texts, "e": "words", "f": "word"})
+        == []
+    )
+    assert did_you_mean.tasks_mentioning("a", {"a": "a"}) == []

@@ -31,8 +31,8 @@ end
 def test_an_installed_program_names_a_command_that_prints_the_section(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    installed = shutil.copytree(program_name.MANUAL, tmp_path / PIPX)
-    monkeypatch.setattr(program_name, "MANUAL", installed)
+    installed = shutil.copytree(program_name.MANUAL_DIR, tmp_path / PIPX)
+    monkeypatch.setattr(program_name, "MANUAL_DIR", installed)
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr(program_name, "_options", ["-f", "other.yaml"])
     monkeypatch.chdir(tmp_path)

@@ -500,9 +500,9 @@ def test_removing_added_members_restores_the_text(
     style: str,
     data: st.DataObject,
 ) -> None:
-    folder = tmp_path_factory.mktemp("edit")
+    directory = tmp_path_factory.mktemp("edit")
     text = whole(STYLES[style][0])
-    config = written(folder, text)
+    config = written(directory, text)
     taken = {(member.name, member.address) for member in config.members}
     added: list[Member] = []
     for member in members:

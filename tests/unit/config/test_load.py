@@ -22,7 +22,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.syntax_hints import UNKNOWN
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from tests.unit.build import config
 
 FLAG = "write the name of an etcd flag, such as heartbeat-interval"
@@ -574,11 +574,11 @@ MISTAKES = {
         )
     },
     **{
-        f"folder on the hosts {folder}": (
-            section(f"backup: {{schedule: {{dir: '{folder}'}}}}"),
+        f"folder on the hosts {directory}": (
+            section(f"backup: {{schedule: {{dir: '{directory}'}}}}"),
             [f"3: backup.schedule.dir: {why}"],
         )
-        for folder, why in {
+        for directory, why in {
             "backups": FOLDER,
             "/": FOLDER,
             "/srv/a b": FOLDER,
@@ -589,11 +589,11 @@ MISTAKES = {
         }.items()
     },
     **{
-        f"folder for the data {folder}": (
-            cluster(f"data_dir: '{folder}'"),
+        f"folder for the data {directory}": (
+            cluster(f"data_dir: '{directory}'"),
             [f"4: cluster.data_dir: {why}"],
         )
-        for folder, why in {
+        for directory, why in {
             "data": FOLDER.replace("/var/backups/etcd", "/srv/etcd"),
             "/srv/a b": FOLDER.replace("/var/backups/etcd", "/srv/etcd"),
             "/tmp/etcd": NO_FOLDER,
@@ -682,7 +682,7 @@ def test_invalid_version_is_refused(version: str) -> None:
     text = f"cluster: {{name: c, version: {version}}}\n{MEMBERS}"
     assert mistakes(text) == [
         "1: cluster.version: write all three parts of an etcd release, such as"
-        f" {NEWEST['3.6']}"
+        f" {LATEST_PATCHES['3.6']}"
     ]
 
 
@@ -973,7 +973,7 @@ def test_url_of_a_member(address: str, url: str) -> None:
     (member,) = parse_config(
         members(f"{{name: a, address: '{address}'}}"), PATH
     ).members
-    assert member.for_peers.url("https") == url
+    assert member.peer_endpoint.url("https") == url
 
 
 def test_anchors_aliases_and_merges_are_plain_values() -> None:
@@ -1205,7 +1205,7 @@ def test_a_member_has_the_ports_of_the_cluster_or_its_own() -> None:
     text = text.replace(MEMBERS, "members:\n- {name: a, address: 192.0.2.1}\n")
     made = parse_config(text, PATH)
     assert made.client_urls == ["https://192.0.2.1:12379", "https://192.0.2.2:22379"]
-    assert [member.for_peers.url("http") for member in made.members] == [
+    assert [member.peer_endpoint.url("http") for member in made.members] == [
         "http://192.0.2.1:2380",
         "http://192.0.2.2:22380",
     ]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dev import parts
-from dev.parts import CRASH_MATRIX, LONGEST_PART, PARTS, Part
+from dev.parts import CRASH_MATRIX, MAX_PART_SECONDS, PARTS, Part
 from dev.testing import IS_SLOW, WITH_SLOW_TESTS
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
@@ -43,7 +43,7 @@ def test_no_other_tier_has_slow_tests() -> None:
 
 def test_no_part_is_too_long(packed: list[dict[str, int]]) -> None:
     longest = max(parts.duration(part) for part in packed)
-    assert longest <= LONGEST_PART, "raise PARTS in dev/parts.py"
+    assert longest <= MAX_PART_SECONDS, "raise PARTS in dev/parts.py"
 
 
 def test_every_part_has_kills(packed: list[dict[str, int]]) -> None:

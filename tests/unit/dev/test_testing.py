@@ -13,7 +13,7 @@ import pytest
 from dev import needs, testing
 from dev.needs import Machine
 from dev.parts import PARTS
-from dev.testing import IS_SLOW, SIDE_BY_SIDE
+from dev.testing import IS_SLOW, PARALLEL_OPTIONS
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
 from etcdops.remote.runs.run import Run
@@ -57,15 +57,15 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
     fake = Pytest()
     monkeypatch.setattr(testing, "_pytest", fake)
     monkeypatch.setattr(testing, "install", lambda run: None)
-    monkeypatch.setattr(Machine, "look", lambda: fake.machine)
+    monkeypatch.setattr(Machine, "detect", lambda: fake.machine)
     monkeypatch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
     return fake
 
 
 def test_every_folder_of_tests_is_a_tier() -> None:
     files = (ROOT / "tests").rglob("test_*.py")
-    folders = {file.relative_to(ROOT).parts[1] for file in files}
-    assert folders == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}
+    directories = {file.relative_to(ROOT).parts[1] for file in files}
+    assert directories == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}
 
 
 def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
@@ -73,8 +73,8 @@ def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
 ) -> None:
     assert testing.test(run, "", "") == 0
     tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
-    folders = [f"tests/{tier}" for tier in tiers]
-    assert fake.calls == [[*folders, "-m", NOT_SLOW, *SIDE_BY_SIDE]]
+    directories = [f"tests/{tier}" for tier in tiers]
+    assert fake.calls == [[*directories, "-m", NOT_SLOW, *PARALLEL_OPTIONS]]
     first, *others = capsys.readouterr().err.splitlines()
     assert "minutes" in first
     for flag in ("--tier=lab", f"--part=1/{PARTS}", "--tier=vagrant"):
@@ -89,7 +89,14 @@ def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
         (
             "chaos",
             [],
-            ["tests/stores", "tests/chaos", "tests/lab", "-m", IS_SLOW, *SIDE_BY_SIDE],
+            [
+                "tests/stores",
+                "tests/chaos",
+                "tests/lab",
+                "-m",
+                IS_SLOW,
+                *PARALLEL_OPTIONS,
+            ],
         ),
         (
             "cli",
@@ -111,7 +118,7 @@ def test_what_pytest_gets(
 def test_the_tier_lab_has_workers(run: Run, fake: Pytest) -> None:
     testing.test(run, "lab", "")
     ((_, *arguments),) = fake.calls
-    assert arguments == ["tests/lab", "-m", NOT_SLOW, *SIDE_BY_SIDE]
+    assert arguments == ["tests/lab", "-m", NOT_SLOW, *PARALLEL_OPTIONS]
 
 
 @pytest.mark.parametrize(("tier", "part"), [("fast", ""), ("", "9/8"), ("lab", "1/8")])
@@ -136,7 +143,7 @@ def test_wrong_flags(run: Run, fake: Pytest, tier: str, part: str) -> None:
     ],
 )
 def test_what_is_left_out(machine: Machine, marks: list[str]) -> None:
-    assert [tests.mark for tests in needs.left_out(machine)] == marks
+    assert [tests.mark for tests in needs.skipped_tests(machine)] == marks
 
 
 def test_an_ordinary_user_is_told_what_is_left_out(
@@ -176,7 +183,7 @@ def test_slow_tier_rotates_cases_and_seeds_by_commit(
     assert testing.test(run, "slow", "") == 0
     ((_, *arguments),) = fake.calls
     tiers = ["tests/stores", "tests/chaos", "tests/lab"]
-    assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *SIDE_BY_SIDE]
+    assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *PARALLEL_OPTIONS]
     assert os.environ["ETCDOPS_SEED"] == "42"
 
 

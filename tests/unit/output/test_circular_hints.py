@@ -6,7 +6,7 @@ import pytest
 
 from etcdops.errors import HostError
 from etcdops.output import Reporter
-from etcdops.output.circular_hints import WAY_OUT, without_own_advice
+from etcdops.output.circular_hints import FALLBACK_HINT, remove_circular_hints
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def test_a_hint_that_names_the_running_command_is_left_out(
     monkeypatch: pytest.MonkeyPatch, typed: str, line: str, shown: str
 ) -> None:
     monkeypatch.setattr("sys.argv", ["inv", *typed.split()])
-    assert without_own_advice(line) == shown
+    assert remove_circular_hints(line) == shown
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_other_hints_stay(
     monkeypatch: pytest.MonkeyPatch, typed: str, line: str
 ) -> None:
     monkeypatch.setattr("sys.argv", ["inv", *typed.split()])
-    assert without_own_advice(line) == line
+    assert remove_circular_hints(line) == line
 
 
 def test_no_line_of_a_run_has_it_and_an_error_names_a_way_out(
@@ -63,4 +63,4 @@ def test_no_line_of_a_run_has_it_and_an_error_names_a_way_out(
     waiting, warning, error = capsys.readouterr().err.splitlines()
     assert (waiting, warning) == ("    waiting: it hangs", "warning: it is down")
     assert error.startswith("error: it did not start; the same command does not help")
-    assert error.endswith(WAY_OUT.partition("/")[2])
+    assert error.endswith(FALLBACK_HINT.partition("/")[2])

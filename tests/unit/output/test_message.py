@@ -6,7 +6,7 @@ import pytest
 
 from etcdops import program_name
 from etcdops.output.message import lay_out
-from etcdops.output.terminal import Screen
+from etcdops.output.terminal import TerminalInfo
 
 LONG = "inv restore-keys /registry/ --snapshot=prod-20261122T200000Z-r3051-4969"
 LAID_OUT = {
@@ -60,7 +60,7 @@ LAID_OUT = {
 
 @pytest.mark.parametrize(("text", "lines"), LAID_OUT.items())
 def test_lay_out(text: str, lines: list[str]) -> None:
-    assert lay_out(text, Screen(60)) == lines
+    assert lay_out(text, TerminalInfo(60)) == lines
 
 
 def test_a_command_has_the_typed_name_and_a_colour(
@@ -69,7 +69,7 @@ def test_a_command_has_the_typed_name_and_a_colour(
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr("sys.argv", ["etcdops", "restart", "first"])
     text = "stopped; `inv status`; continue with: `etcdops restart first`"
-    assert lay_out(text, Screen(60, has_colours=True), "error: ") == [
+    assert lay_out(text, TerminalInfo(60, has_colors=True), "error: ") == [
         "error: stopped",
         "  run:",
         "    \x1b[36metcdops status\x1b[0m",
@@ -81,9 +81,9 @@ def test_a_command_has_the_typed_name_and_a_colour(
 def test_a_typed_key_is_no_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr("sys.argv", ["etcdops", "get", "a; `inv stop`"])
-    assert lay_out("no key a; `inv stop`", Screen(60)) == ["no key a; `inv stop`"]
+    assert lay_out("no key a; `inv stop`", TerminalInfo(60)) == ["no key a; `inv stop`"]
 
 
 def test_command_without_a_statement_keeps_the_start_of_its_line() -> None:
-    lines = lay_out("`inv space`", Screen(60), " NOSPACE  ", 10)
+    lines = lay_out("`inv space`", TerminalInfo(60), " NOSPACE  ", 10)
     assert lines == [" NOSPACE  run:", "            inv space"]

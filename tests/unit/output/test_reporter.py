@@ -12,11 +12,11 @@ import pytest
 from invoke.exceptions import Exit
 
 from etcdops import program_name
-from etcdops.cli.task import boundary
+from etcdops.cli.task import error_boundary
 from etcdops.errors import (
     HostError,
     HostsFailed,
-    NeedsCare,
+    NeedsAttention,
     OpsError,
     Refused,
     Unhealthy,
@@ -65,7 +65,7 @@ ERRORS: dict[str, tuple[OpsError, list[str]]] = {
         ["error: unknown task; inv --list"],
     ),
     "unhealthy": (Unhealthy("no leader"), ["error: no leader"]),
-    "only warnings": (NeedsCare("1 warning: disk"), ["warning: 1 warning: disk"]),
+    "only warnings": (NeedsAttention("1 warning: disk"), ["warning: 1 warning: disk"]),
     "what would command the terminal": (
         OpsError("a\x1b[2Jb\u2028c\udcff"),
         ["error: a\\x1b[2Jb\\u2028c\\xff"],
@@ -306,7 +306,7 @@ def test_messages_repeat_the_configuration_that_was_named(
 )
 def test_a_typed_key_stays_as_it_is(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
-    monkeypatch.setattr(program_name, "_manual", lambda: "/manual")
+    monkeypatch.setattr(program_name, "_shortest_manual_path", lambda: "/manual")
     monkeypatch.setattr("sys.argv", ["inv", "del", f"--key={key}"])
     text = f"no key {one_line(key)}; inv keys; docs/keys.md"
     shown = f"no key {one_line(key)}; etcdops keys; /manual/keys.md"
@@ -321,7 +321,7 @@ def test_a_key_of_the_cluster_stays_as_it_is_in_a_hint(
     monkeypatch: pytest.MonkeyPatch, words: str
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
-    monkeypatch.setattr(program_name, "_manual", lambda: "/manual")
+    monkeypatch.setattr(program_name, "_shortest_manual_path", lambda: "/manual")
     assert program_name.with_typed_name(f"inv {words}") == f"etcdops {words}"
 
 
@@ -334,7 +334,7 @@ def test_a_line_break_makes_a_new_line_only_in_a_value(
 
 
 def test_file_of_another_user_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(Exit) as caught, boundary(Run(Path("config.yaml"))):
+    with pytest.raises(Exit) as caught, error_boundary(Run(Path("config.yaml"))):
         raise PermissionError(13, "Permission denied", "pki/ca-key.pem")
     assert caught.value.code == 1
     assert capsys.readouterr().err.startswith(

@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.output import Reporter, spinner
 from etcdops.output.spinner import QUIET_SECONDS, line
-from etcdops.output.terminal import Screen
+from etcdops.output.terminal import TerminalInfo
 from etcdops.paths import ROOT
 from tests.terminal import SIGN_OF_LIFE, Terminal, visible_lines
 
@@ -76,12 +76,12 @@ def test_another_program_that_asks_for_a_password_is_left_alone(
 def test_a_pipe_gets_none() -> None:
     threads = threading.active_count()
     with spinner.during("deploy"):
-        assert not spinner.is_on
+        assert not spinner.is_active
         assert threading.active_count() <= threads
 
 
 def test_the_line_never_wraps() -> None:
-    screen = Screen(30, has_unicode=False)
+    screen = TerminalInfo(30, has_unicode=False)
     assert line(125, "Look at etcd01, etcd02", screen) == "| 2 min 5 s  Look at etcd01,"
 
 

@@ -11,7 +11,7 @@ import pytest
 from etcdops import program_name
 from etcdops.output import table
 from etcdops.output.markup import plain
-from etcdops.output.terminal import Screen, width_of
+from etcdops.output.terminal import TerminalInfo, width_of
 from etcdops.paths import ROOT
 from tests.terminal import visible_lines
 
@@ -60,7 +60,7 @@ TABLES = {
 
 
 def shown(columns: list[str], rows: list[list[str]], width: int) -> list[str]:
-    screen = Screen(width, has_colours=True)
+    screen = TerminalInfo(width, has_colors=True)
     return visible_lines("\n".join(table.lay_out(columns, rows, screen)))
 
 
@@ -91,7 +91,7 @@ def test_no_cell_is_cut(columns: list[str], width: int) -> None:
 
 def test_the_columns_with_a_meaning_are_those_of_the_tables() -> None:
     columns = {column for names in TABLES.values() for column in names}
-    assert columns >= table.VERDICT_COLUMNS | table.COUNTS
+    assert columns >= table.VERDICT_COLUMNS | table.COUNT_COLUMNS
     assert {names[-1] for names in TABLES.values()} >= table.ADVICE
     assert not table.ADVICE & {name for names in TABLES.values() for name in names[:-1]}
 
@@ -125,7 +125,7 @@ def test_a_table_without_a_header_is_broken_between_its_cells(width: int) -> Non
             "deleted 10,412 keys below /registry/",
         ],
     ]
-    lines = table.without_header(rows, Screen(width))
+    lines = table.without_header(rows, TerminalInfo(width))
     assert max(map(width_of, lines)) <= width
     for cell in (cell for row in rows for cell in row):
         assert any(cell in line for line in lines)
@@ -135,7 +135,7 @@ STATES = [["ok", "a"], ["note", "b"], ["error", "c"], ["warning", "d"], ["error"
 
 
 def test_a_terminal_shows_problems_first_and_in_colour() -> None:
-    lines = table.lay_out(["state", "check"], STATES, Screen(80, has_colours=True))
+    lines = table.lay_out(["state", "check"], STATES, TerminalInfo(80, has_colors=True))
     assert [line.split() for line in lines[3:-1]] == [
         ["\x1b[1;31merror\x1b[0m", "c"],
         ["\x1b[1;31merror\x1b[0m", "e"],
@@ -147,7 +147,7 @@ def test_a_terminal_shows_problems_first_and_in_colour() -> None:
 
 def test_a_pipe_gets_each_row_on_one_line_and_in_its_order() -> None:
     rows = [["ok", "10412", 500 * "x"], ["error", "", "[red]"]]
-    assert table.lay_out(["state", "keys", "name"], rows, Screen()) == [
+    assert table.lay_out(["state", "keys", "name"], rows, TerminalInfo()) == [
         516 * " ",
         f" state  keys   {'name':500} ",
         f" {514 * '─'} ",

@@ -25,7 +25,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdops.pki.ca import BACKDATE, CA, KeyKind, LeafRequest, Pair
+from etcdops.pki.ca import BACKDATE, CA, CertPair, KeyKind, LeafRequest
 from etcdops.pki.read_certificate import PemError, PrivateKey, inspect, read_certificate
 from etcdops.pki.renewal import renew_from
 
@@ -50,7 +50,7 @@ def issue(
     request: LeafRequest = SERVER,
     lifetime: timedelta = YEAR,
     now: datetime = NOW,
-) -> Pair:
+) -> CertPair:
     return ca.issue(request, "ecdsa-p256", lifetime, now)
 
 
@@ -117,31 +117,33 @@ def brought(
     )
 
 
-def context(side: int, trust: bytes, pair: Pair | None, folder: Path) -> ssl.SSLContext:
+def context(
+    side: int, trust: bytes, pair: CertPair | None, directory: Path
+) -> ssl.SSLContext:
     result = ssl.SSLContext(side)
     result.verify_mode = ssl.CERT_REQUIRED
     result.load_verify_locations(cadata=trust.decode())
     if pair:
-        file = folder / f"{side}.pem"
+        file = directory / f"{side}.pem"
         file.write_bytes(pair.pem)  # one file for certificate and key, as on a host
         result.load_cert_chain(file, file)
     return result
 
 
 def handshake(
-    folder: Path,
+    directory: Path,
     *,
-    server: Pair,
+    server: CertPair,
     trusts: bytes,
-    client: Pair | None,
+    client: CertPair | None,
     client_trusts: bytes,
     host: str,
 ) -> str:
     """A mutual TLS handshake between OpenSSL and itself: the client's CN as the server
     sees it."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    accept = context(ssl.PROTOCOL_TLS_SERVER, trusts, server, folder)
-    dial = context(ssl.PROTOCOL_TLS_CLIENT, client_trusts, client, folder)
+    accept = context(ssl.PROTOCOL_TLS_SERVER, trusts, server, directory)
+    dial = context(ssl.PROTOCOL_TLS_CLIENT, client_trusts, client, directory)
     callee = accept.wrap_bio(incoming, outgoing, server_side=True)
     caller = dial.wrap_bio(outgoing, incoming, server_hostname=host)
     waiting = [caller, callee]
@@ -347,9 +349,9 @@ def test_connections_between_members(tmp_path: Path) -> None:
         assert seen == "etcd01"
 
 
-def refused(folder: Path, **sides: Any) -> str:
+def refused(directory: Path, **sides: Any) -> str:
     with pytest.raises(ssl.SSLError) as caught:
-        handshake(folder, **sides)
+        handshake(directory, **sides)
     return str(caught.value)
 
 
@@ -744,7 +746,7 @@ def test_hosts_get_what_etcd_can_read(content: bytes, expected: bytes | None) ->
 
 def test_hosts_get_certificates_without_byte_order_marks() -> None:
     pair, mark = issue(SHARED_CA), b"\xef\xbb\xbf"
-    saved = Pair(mark + pair.certificate_pem, mark + pair.key_pem)
+    saved = CertPair(mark + pair.certificate_pem, mark + pair.key_pem)
     assert SHARED_CA.why_unusable(saved, SERVER, NOW) == ""
     assert saved.pem == pair.pem
 
@@ -776,15 +778,20 @@ def test_find_problem() -> None:
     moved = LeafRequest("server", "etcd01", ("198.18.40.12", "2001:db8::12"))
     cases = [
         (leaf, NOW, SERVER, ""),
-        (Pair(b"", leaf.key_pem), NOW, SERVER, "it cannot be read as a certificate"),
         (
-            Pair(leaf.certificate_pem, b"x"),
+            CertPair(b"", leaf.key_pem),
+            NOW,
+            SERVER,
+            "it cannot be read as a certificate",
+        ),
+        (
+            CertPair(leaf.certificate_pem, b"x"),
             NOW,
             SERVER,
             "its key is not a PEM private key",
         ),
         (
-            Pair(leaf.certificate_pem, client.key_pem),
+            CertPair(leaf.certificate_pem, client.key_pem),
             NOW,
             SERVER,
             "its key belongs to another certificate",
@@ -828,7 +835,7 @@ def test_extended_key_usages() -> None:
         certificate = sign(
             EC, guide_name("etcd01"), issuer, key.public_key(), names, *extensions
         )
-        return ca.why_unusable(Pair(certificate, key_pem(key)), request, NOW)
+        return ca.why_unusable(CertPair(certificate, key_pem(key)), request, NOW)
 
     assert (
         fault()
@@ -917,7 +924,7 @@ def test_renew_from(lifetime: timedelta, left: timedelta) -> None:
 def test_the_subject_of_an_application() -> None:
     """Its CN is its user in etcd; a client of the JSON gateway must have none."""
     user, gateway = (
-        LeafRequest("client", "app", only_these=True, for_gateway=is_gateway)
+        LeafRequest("client", "app", exact_names=True, for_gateway=is_gateway)
         for is_gateway in (False, True)
     )
     pairs = [

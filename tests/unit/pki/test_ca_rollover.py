@@ -33,39 +33,39 @@ RETIRED = f"retired-{LATER:%Y%m%dT%H%M%SZ}"
 NAMES = {"ca": "etcd client CA", "peer-ca": "etcd peer CA"}
 
 
-def own(folder: Path) -> Keystore:
+def own(directory: Path) -> Keystore:
     """Two CAs, as gen-ca makes them, and a member's leaves."""
-    store = Keystore(folder, PkiSection())
+    store = Keystore(directory, PkiSection())
     make_ca(store, NOW)
     make_leaves(store, ONE, NOW)
     return store
 
 
-def brought(folder: Path) -> Keystore:
+def brought(directory: Path) -> Keystore:
     """One CA that signs for both roles."""
-    folder.mkdir()
+    directory.mkdir()
     ca = CA.create("etcd ca", "ecdsa-p256", YEAR, NOW)
-    (folder / "ca.pem").write_bytes(ca.certificate_pem)
-    (folder / "ca-key.pem").write_bytes(ca.key_pem or b"")
-    (folder / "ca-key.pem").chmod(0o600)
-    store = Keystore(folder, PkiSection())
+    (directory / "ca.pem").write_bytes(ca.certificate_pem)
+    (directory / "ca-key.pem").write_bytes(ca.key_pem or b"")
+    (directory / "ca-key.pem").chmod(0o600)
+    store = Keystore(directory, PkiSection())
     make_leaves(store, ONE, NOW)
     return store
 
 
-def without_keys(folder: Path, make: Callable[[Path], Keystore]) -> Keystore:
+def without_keys(directory: Path, make: Callable[[Path], Keystore]) -> Keystore:
     """The same, but the CA's key is elsewhere."""
-    store = make(folder)
+    store = make(directory)
     for stem in CA_STEMS:
-        (folder / f"{stem}-key.pem").unlink(missing_ok=True)
+        (directory / f"{stem}-key.pem").unlink(missing_ok=True)
     return store
 
 
 KINDS: dict[str, Callable[[Path], Keystore]] = {
     "ours": own,
     "brought": brought,
-    "ours, keys elsewhere": lambda folder: without_keys(folder, own),
-    "brought, key elsewhere": lambda folder: without_keys(folder, brought),
+    "ours, keys elsewhere": lambda directory: without_keys(directory, own),
+    "brought, key elsewhere": lambda directory: without_keys(directory, brought),
 }
 kinds = pytest.mark.parametrize("make", KINDS.values(), ids=KINDS.keys())
 
@@ -94,9 +94,9 @@ def test_a_pki_folder_made_by_hand_has_no_next_folder_afterwards(
     tmp_path: Path,
 ) -> None:
     store = own(tmp_path / "pki")
-    (store.folder / ".gitignore").unlink()
+    (store.directory / ".gitignore").unlink()
     walk(store)
-    assert not (store.folder / "next").exists()
+    assert not (store.directory / "next").exists()
 
 
 @kinds
@@ -158,7 +158,7 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     assert {item.action for item in plan_leaves(store, ONE, LATER)} == {"keep"}
     assert {*rollover.old_cas} == ({*CA_STEMS} if "ca-key.pem" in before else set())
 
-    assert rollover.retire_old_cas(LATER) == store.folder / RETIRED
+    assert rollover.retire_old_cas(LATER) == store.directory / RETIRED
     assert rollover.stage == ""
     left = files(store)
     assert left[f"{RETIRED}/ca.pem"] == before["ca.pem"]
@@ -235,14 +235,14 @@ def test_rotation_undone_in_its_first_stage(
     first, before = ours(store), files(store)
     rollover = CaRollover(store)
     rollover.add_new_cas(LATER)
-    old = store.folder / "old"
+    old = store.directory / "old"
     for path in [*old.glob("*.pem")]:
         if keys or not path.name.endswith("-key.pem"):
-            path.replace(store.folder / path.name)
+            path.replace(store.directory / path.name)
     if keys:
         old.rmdir()
         assert before.items() <= files(store).items()
-    (store.folder / "next").rename(tmp_path / "unused-cas")
+    (store.directory / "next").rename(tmp_path / "unused-cas")
     assert rollover.stage == ""
     now = ours(store)
     assert prints(now.client_ca, now.peer_ca) == prints(first.client_ca, first.peer_ca)
@@ -255,5 +255,5 @@ def test_rotation_undone_in_its_first_stage(
 
 def test_empty_folder_is_no_rotation(tmp_path: Path) -> None:
     store = own(tmp_path / "pki")
-    (store.folder / "old").mkdir()
+    (store.directory / "old").mkdir()
     assert CaRollover(store).stage == ""

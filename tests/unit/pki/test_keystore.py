@@ -29,7 +29,7 @@ from etcdops import atomic_file
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki import revocation
-from etcdops.pki.ca import CA, LeafRequest, Pair
+from etcdops.pki.ca import CA, CertPair, LeafRequest
 from etcdops.pki.keystore import FileAction, Keystore
 from etcdops.pki.read_certificate import inspect, read_certificate
 from tests.unit.keystore import (
@@ -78,7 +78,7 @@ def hostile_umask(request: pytest.FixtureRequest) -> Iterator[None]:
 
 def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
     """What would change if a file were written again, even with the same content."""
-    states = {path: path.stat() for path in store.folder.rglob("[!.]*")}
+    states = {path: path.stat() for path in store.directory.rglob("[!.]*")}
     return {
         str(path): (state.st_ino, state.st_mtime_ns) for path, state in states.items()
     }
@@ -86,14 +86,14 @@ def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
 
 def put(store: Keystore, **contents: bytes) -> None:
     """Files that the user brought: ``ca`` becomes ca.pem, ``ca_key`` ca-key.pem."""
-    store.folder.mkdir(exist_ok=True)
+    store.directory.mkdir(exist_ok=True)
     for name, data in contents.items():
-        path = store.folder / f"{name.replace('_', '-')}.pem"
+        path = store.directory / f"{name.replace('_', '-')}.pem"
         path.write_bytes(data)
         path.chmod(0o600)
 
 
-def issuer_of(pair: Pair) -> str:
+def issuer_of(pair: CertPair) -> str:
     return read_certificate(pair.certificate_pem).issuer.rfc4514_string()
 
 
@@ -111,7 +111,7 @@ def bring_ca(store: Keystore, ca: CA) -> None:
 def test_files_of_gen_ca_and_gen_server_cert(store: Keystore) -> None:
     assert actions(plan_ca(store, NOW)) == {"ca.pem": "make", "peer-ca.pem": "make"}
     planned = plan_leaves(store, THREE, NOW)
-    assert not store.folder.exists()  # a plan reads
+    assert not store.directory.exists()  # a plan reads
     make_ca(store, NOW)
     assert files(store).keys() == CAS
     assert make_leaves(store, THREE, NOW) == planned
@@ -153,7 +153,7 @@ def with_names(
 ) -> Any:
     """What happens to the member's certificates with these names in config.yaml, and
     which of them they then have."""
-    changed = Keystore(store.folder, PkiSection(names=shared))
+    changed = Keystore(store.directory, PkiSection(names=shared))
     done = actions(
         make_leaves(changed, [member.model_copy(update={"names": own})], NOW)
     )
@@ -171,7 +171,7 @@ def with_names(
 
 
 def lose_keys(store: Keystore) -> None:
-    for path in (store.folder / "members/etcd01").glob("*-key.pem"):
+    for path in (store.directory / "members/etcd01").glob("*-key.pem"):
         path.unlink()
 
 
@@ -228,7 +228,7 @@ def test_new_settings_keep_valid_certificates(full: Keystore) -> None:
     other = PkiSection.model_validate(
         {"key": "rsa-2048", "ca_lifetime": "48h", "leaf_lifetime": "1d"}
     )
-    changed = Keystore(full.folder, other)
+    changed = Keystore(full.directory, other)
     assert {
         item.action for item in make_ca(changed, NOW) + make_leaves(changed, ONE, NOW)
     } == {"keep"}
@@ -255,7 +255,7 @@ def test_each_role_is_signed_by_its_ca(full: Keystore) -> None:
         == peers.why_unusable(got.peer, request, NOW)
         == ""
     )
-    client = Pair(made["client.pem"], made["client-key.pem"])
+    client = CertPair(made["client.pem"], made["client-key.pem"])
     operator = LeafRequest("client", "root")
     assert clients.why_unusable(client, operator, NOW) == ""
     assert (
@@ -268,7 +268,7 @@ def test_each_role_is_signed_by_its_ca(full: Keystore) -> None:
 def test_certificate_and_key_of_a_role_are_one_file(
     full: Keystore, tmp_path: Path
 ) -> None:
-    leaf = full.folder / "members/etcd01/server.pem"
+    leaf = full.directory / "members/etcd01/server.pem"
     leaf.write_bytes(leaf.read_bytes().rstrip())  # as an editor may leave it
     got = full.member_files(ONE[0], NOW)
     for pem in (got.server.pem, got.peer.pem):
@@ -293,7 +293,7 @@ def test_modes_under_any_umask(
     make_ca(store, NOW)
     make_leaves(store, ONE, NOW)
     assert len(born) == 13 and not any(mode & 0o077 for mode in born)
-    for path in [store.folder, *store.folder.rglob("*")]:
+    for path in [store.directory, *store.directory.rglob("*")]:
         wanted = (
             0o700
             if path.is_dir()
@@ -308,16 +308,16 @@ def test_modes_under_any_umask(
 
 
 def lose(name: str) -> Callable[[Keystore], object]:
-    return lambda store: (store.folder / name).unlink()
+    return lambda store: (store.directory / name).unlink()
 
 
 def overwrite(name: str, data: bytes) -> Callable[[Keystore], object]:
-    return lambda store: (store.folder / name).write_bytes(data)
+    return lambda store: (store.directory / name).write_bytes(data)
 
 
 def copy(source: str, target: str) -> Callable[[Keystore], object]:
-    return lambda store: (store.folder / target).write_bytes(
-        (store.folder / source).read_bytes()
+    return lambda store: (store.directory / target).write_bytes(
+        (store.directory / source).read_bytes()
     )
 
 
@@ -421,7 +421,7 @@ def test_renewal_before_and_after_expiry(
 def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
     """As after the list of a host was copied into an older copy of the folder."""
     (serial,) = revocation.serials_of(files(full)[SERVER])
-    revocation.add(full.folder, {serial}, NOW, for_members=True)
+    revocation.add(full.directory, {serial}, NOW, for_members=True)
     assert full.member_files(ONE[0], NOW).server is None
     items = {item.path: item for item in make_leaves(full, ONE, NOW)}
     assert (items[SERVER].action, items[SERVER].why) == ("renew", "it was revoked")
@@ -443,7 +443,7 @@ def rotate(store: Keystore, now: datetime) -> list[str]:
     """Begin to replace every leaf, or go on with it; what was issued for that."""
     rotating = store.for_rotation(now)
     plan_leaves(rotating, ONE, now)  # raises errors first, as rotate-certs does
-    rotating.begin_rotation(now)
+    rotating.start_rotation(now)
     return [item.path for item in make_leaves(store, ONE, now) if item.action != "keep"]
 
 
@@ -462,7 +462,7 @@ def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     # it was interrupted: what was issued for it will do
     assert rotate(full, again) == []
     assert full.rotating_since(again) == later
-    full.for_rotation(again).end_rotation()
+    full.for_rotation(again).finish_rotation()
     assert files(full) == {
         name: data for name, data in after.items() if name != "rotating"
     }
@@ -482,7 +482,7 @@ def test_a_rotation_that_began_in_the_future_is_continued_now(full: Keystore) ->
 
 def test_any_run_continues_a_rotation(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
-    full.for_rotation(later).begin_rotation(later)
+    full.for_rotation(later).start_rotation(later)
     assert full.member_files(ONE[0], later).server is None
     server, *_ = make_leaves(full, ONE, later)
     assert (server.action, server.why) == (
@@ -494,13 +494,13 @@ def test_any_run_continues_a_rotation(full: Keystore) -> None:
 
 def test_rotation_that_began_in_the_future(full: Keystore) -> None:
     # the clock of the control machine was wrong
-    full.for_rotation(NOW + YEAR).begin_rotation(NOW + YEAR)
+    full.for_rotation(NOW + YEAR).start_rotation(NOW + YEAR)
     assert len(rotate(full, NOW + DAY)) == 4
     assert rotate(full, NOW + DAY) == []
 
 
 def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
-    (full.folder / "ca-key.pem").unlink()
+    (full.directory / "ca-key.pem").unlink()
     before = files(full)
     with pytest.raises(
         UsageError,
@@ -511,7 +511,7 @@ def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
 
 
 def test_invalid_start_of_a_rotation(full: Keystore) -> None:
-    (full.folder / "rotating").write_text("soon")
+    (full.directory / "rotating").write_text("soon")
     with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
         plan_leaves(full, ONE, NOW)
 
@@ -519,10 +519,10 @@ def test_invalid_start_of_a_rotation(full: Keystore) -> None:
 # A CA that the user brought
 
 
-def openssl_ca(folder: Path) -> None:
+def openssl_ca(directory: Path) -> None:
     """The guide's `cfssl gencert -initca`, by openssl: RSA 2048 in PKCS#1, the guide's
     names."""
-    key, certificate = folder / "ca-key.pem", folder / "ca.pem"
+    key, certificate = directory / "ca-key.pem", directory / "ca.pem"
     made = rsa.generate_private_key(65537, 2048)
     key.write_bytes(
         made.private_bytes(
@@ -548,8 +548,8 @@ def openssl_ca(folder: Path) -> None:
 
 
 def test_ca_of_the_guide_signs_for_both_roles(store: Keystore) -> None:
-    store.folder.mkdir()
-    openssl_ca(store.folder)
+    store.directory.mkdir()
+    openssl_ca(store.directory)
     before, now = files(store), datetime.now(UTC) + timedelta(minutes=1)
     (item,) = make_ca(store, now)
     assert (item.path, item.action) == ("ca.pem", "keep")
@@ -615,7 +615,7 @@ def test_members_get_the_whole_bundle(store: Keystore) -> None:
 
 def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
     for name in ("ca-key.pem", SERVER_KEY):
-        (full.folder / name).chmod(0o644)
+        (full.directory / name).chmod(0o644)
     ca = FileAction(
         "ca-key.pem", "tighten", "others can read it: mode 0644 becomes 0600"
     )
@@ -624,10 +624,10 @@ def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
     )
     before = files(full)
     assert ca in plan_ca(full, NOW) and leaf in plan_leaves(full, ONE, NOW)
-    assert (full.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o644
+    assert (full.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o644
     assert ca in make_ca(full, NOW) and leaf in make_leaves(full, ONE, NOW)
     for name in ("ca-key.pem", SERVER_KEY):
-        assert (full.folder / name).stat().st_mode & 0o777 == 0o600
+        assert (full.directory / name).stat().st_mode & 0o777 == 0o600
     assert files(full) == before
     assert {
         item.action for item in make_ca(full, NOW) + make_leaves(full, ONE, NOW)
@@ -665,7 +665,7 @@ def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> 
             act(full, ONE, NOW)
         assert (
             str(caught.value)
-            == f"{full.folder / stem}-key.pem: the CA's key is missing, but {name}.pem"
+            == f"{full.directory / stem}-key.pem: the CA's key is missing, but {name}.pem"
             " is needed: there is none yet"
         )
         assert caught.value.hint
@@ -718,7 +718,7 @@ def test_error_names_the_wrong_file(
     for act in attempts:
         with pytest.raises(UsageError) as caught:
             act()
-        assert str(caught.value).startswith(f"{full.folder / file}: {message}")
+        assert str(caught.value).startswith(f"{full.directory / file}: {message}")
         assert (
             caught.value.exit_code == 2
             and caught.value.hint
@@ -737,9 +737,9 @@ def test_server_certificate_as_ca(store: Keystore) -> None:
 @pytest.mark.parametrize("stem", ["ca", "peer-ca"])
 def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
     ca = own_ca()
-    store.folder.mkdir()
-    (store.folder / f"{stem}.crt").write_bytes(ca.certificate_pem)
-    (store.folder / f"{stem}.key").write_bytes(ca.key_pem or b"")
+    store.directory.mkdir()
+    (store.directory / f"{stem}.crt").write_bytes(ca.certificate_pem)
+    (store.directory / f"{stem}.key").write_bytes(ca.key_pem or b"")
     before = files(store)
     for act in (plan_ca, make_ca, lambda store, now: make_leaves(store, ONE, now)):
         names = (
@@ -749,8 +749,8 @@ def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
         with pytest.raises(UsageError, match=names):
             act(store, NOW)
         assert files(store) == before
-    (store.folder / f"{stem}.crt").rename(store.folder / f"{stem}.pem")
-    (store.folder / f"{stem}.key").rename(store.folder / f"{stem}-key.pem")
+    (store.directory / f"{stem}.crt").rename(store.directory / f"{stem}.pem")
+    (store.directory / f"{stem}.key").rename(store.directory / f"{stem}-key.pem")
     assert files(store) == {
         f"{stem}.pem": ca.certificate_pem,
         f"{stem}-key.pem": ca.key_pem,
@@ -811,7 +811,7 @@ def test_expired_ca_is_not_replaced(full: Keystore) -> None:
 
 @pytest.mark.parametrize("name", ["ca.pem", "members/etcd01/server-key.pem"])
 def test_unreadable_file(full: Keystore, name: str) -> None:
-    path = full.folder / name
+    path = full.directory / name
     path.unlink()
     path.mkdir()
     with pytest.raises(UsageError) as caught:
@@ -840,7 +840,7 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
         if not killed(at, lambda store=store: make(store)):  # type: ignore[misc]
             break
         cas = {name: data for name, data in files(store).items() if name in CAS}
-        done = actions(plan_ca(store, NOW)) if store.folder.exists() else {}
+        done = actions(plan_ca(store, NOW)) if store.directory.exists() else {}
         made = make_ca(store, NOW)
         if done:
             assert actions(made) == done  # the plan said what would be done
@@ -897,7 +897,7 @@ def test_long_run_waits_for_one_that_writes_at_the_same_moment(
 ) -> None:
     """client.renew by cron must not stop rotate-ca between two members."""
     with ExitStack() as other:
-        other.enter_context(atomic_file.locked(full.folder))
+        other.enter_context(atomic_file.locked(full.directory))
         monkeypatch.setattr(
             "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
         )
@@ -908,7 +908,7 @@ def test_second_run_at_the_same_time_is_refused(
     full: Keystore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(atomic_file, "LOCK_TIMEOUT", 0)
-    with atomic_file.locked(full.folder):
+    with atomic_file.locked(full.directory):
         attempts: list[Callable[[], object]] = [
             lambda: make_ca(full, NOW),
             lambda: make_leaves(full, ONE, NOW),
@@ -921,15 +921,15 @@ def test_second_run_at_the_same_time_is_refused(
 
 
 def test_key_of_the_ca_is_made_private_also_if_a_certificate_fails(full):
-    (full.folder / "ca-key.pem").chmod(0o644)
-    (full.folder / "peer-ca-key.pem").unlink()
+    (full.directory / "ca-key.pem").chmod(0o644)
+    (full.directory / "peer-ca-key.pem").unlink()
     with pytest.raises(UsageError, match="the CA's key is missing"):
         full.update(NOW, full.requests(THREE), cas=full.ca_stems())
-    assert (full.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o600
+    assert (full.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o600
 
 
 def test_nothing_is_written_beside_a_ca_that_has_expired(store):
     bring_ca(store, own_ca(DAY, NOW - 2 * DAY))
     with pytest.raises(UsageError, match="the CA expired"):
         make_ca(store, NOW)
-    assert {path.name for path in store.folder.iterdir()} == {"ca.pem", "ca-key.pem"}
+    assert {path.name for path in store.directory.iterdir()} == {"ca.pem", "ca-key.pem"}

@@ -26,7 +26,7 @@ from etcdops.output.markup import plain
 from etcdops.pki import signing_requests
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import Keystore
-from etcdops.pki.pem_file import readable
+from etcdops.pki.pem_file import normalize_pem
 from etcdops.pki.read_certificate import load_key, read_certificate
 from tests.unit.keystore import NOW, ONE, make_ca, make_leaves, plan_ca
 
@@ -62,7 +62,7 @@ READ: dict[str, Callable[[bytes], bytes]] = {
 def test_etcd_gets_what_it_can_read(
     pem: bytes, change: Callable[[bytes], bytes]
 ) -> None:
-    assert readable(change(pem)) == pem
+    assert normalize_pem(change(pem)) == pem
 
 
 def test_good_files_stay_as_they_are() -> None:
@@ -73,8 +73,8 @@ def test_good_files_stay_as_they_are() -> None:
         b"",
         b"garbage",
     ):
-        assert readable(pem) == pem
-    assert readable(CERT.strip() + CERT) == CERT + CERT
+        assert normalize_pem(pem) == pem
+    assert normalize_pem(CERT.strip() + CERT) == CERT + CERT
 
 
 # content of ca.pem -> what is said of it, and whether the hint is a command that helps
@@ -111,13 +111,13 @@ def test_other_files_are_named(
     content: bytes, said: str, helps: bool, tmp_path: Path
 ) -> None:
     store = Keystore(tmp_path / "a FILE", PkiSection())
-    store.folder.mkdir()
-    (store.folder / "ca.pem").write_bytes(content)
+    store.directory.mkdir()
+    (store.directory / "ca.pem").write_bytes(content)
     with pytest.raises(UsageError) as caught:
         plan_ca(store, NOW)
     assert (
         caught.value.message
-        == f"{store.folder}/ca.pem: is not a PEM certificate: {said}"
+        == f"{store.directory}/ca.pem: is not a PEM certificate: {said}"
     )
     if helps:
         _follow(caught.value)
@@ -190,7 +190,7 @@ def test_a_link_stays_when_its_certificate_is_renewed(tmp_path: Path) -> None:
     store = Keystore(tmp_path / "pki", PkiSection())
     make_ca(store, NOW)
     (tmp_path / "mine.pem").write_text("old")
-    link = store.folder / "client.pem"
+    link = store.directory / "client.pem"
     link.symlink_to("../mine.pem")
     make_leaves(store, ONE, NOW)
     assert link.is_symlink() and read_certificate((tmp_path / "mine.pem").read_bytes())
@@ -201,7 +201,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     (tmp_path / "ca.pem").write_bytes(CERT)
     wanted = store.requests(ONE)
     signing_requests.update(store, wanted, NOW)
-    server, folder = "members/etcd01/server", tmp_path / "members/etcd01"
+    server, directory = "members/etcd01/server", tmp_path / "members/etcd01"
 
     def refusal() -> str:
         with pytest.raises(UsageError) as caught:
@@ -210,7 +210,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
 
     assert (
         refusal()
-        == f"{server}.pem: there is none yet; have your CA sign {folder}/server.csr,"
+        == f"{server}.pem: there is none yet; have your CA sign {directory}/server.csr,"
         " and put its answer there"
     )
     answers = {}
@@ -222,25 +222,25 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
         answer = OWN.issue(asked, "ecdsa-p256", timedelta(days=99), NOW)
         answers[stem] = answer.certificate_pem
         (tmp_path / f"{stem}.pem").write_bytes(answers[stem])
-    (folder / "server.pem").rename(folder / "server.crt")
+    (directory / "server.pem").rename(directory / "server.crt")
     assert refusal().startswith(
         f"{server}.crt: the certificate must be called server.pem"
     )
-    (folder / "server.crt").rename(folder / "server.pem")
-    (folder / "server.pem").write_bytes(
+    (directory / "server.crt").rename(directory / "server.pem")
+    (directory / "server.pem").write_bytes(
         read_certificate(answers[server]).public_bytes(Encoding.DER)
     )
     assert refusal().startswith(
         f"{server}.pem: is not a PEM certificate: it is DER; `mv "
     )
-    (folder / "server.pem").write_bytes(CERT.strip() + answers[server])
+    (directory / "server.pem").write_bytes(CERT.strip() + answers[server])
     assert "written again" in next(
         item.why
         for item in make_leaves(store, ONE, NOW)
         if item.path == f"{server}.pem"
     )
-    assert (folder / "server.pem").read_bytes() == answers[server] + CERT
-    assert (folder / "server-key.pem").exists()
+    assert (directory / "server.pem").read_bytes() == answers[server] + CERT
+    assert (directory / "server-key.pem").exists()
 
 
 @pytest.mark.sshd

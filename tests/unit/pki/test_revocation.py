@@ -19,7 +19,7 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight.tls import revocation_list_lost
 from etcdops.remote.hosts.resources import File
 from etcdops.tasks.clients import certificate
-from etcdops.tasks.clients.application import Application, folder_of
+from etcdops.tasks.clients.application import Application, client_dir
 from tests.unit.build import TOKEN, config, fresh, serving
 from tests.unit.keystore import make_ca, make_leaves
 
@@ -30,7 +30,7 @@ SETTING = b'ETCD_CLIENT_CRL_FILE="/etc/etcd/ssl/revoked.crl"\n'
 
 
 def test_a_list_is_der_and_is_read_again() -> None:
-    der = revocation.make({1, 2**150}, NOW)
+    der = revocation.build_crl({1, 2**150}, NOW)
     assert der.startswith(b"\x30")
     assert revocation.parse(der, "x") == {1, 2**150}
     with pytest.raises(UsageError, match="x: is not a revocation list in DER"):
@@ -61,11 +61,11 @@ def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
         )
         seen |= {
             *revocation.serials_of(
-                (folder_of(store, "shop") / "client.pem").read_bytes()
+                (client_dir(store, "shop") / "client.pem").read_bytes()
             )
         }
     assert len(seen) == 3
-    assert revocation.serials_in(folder_of(store, "shop")) == seen
+    assert revocation.serials_in(client_dir(store, "shop")) == seen
 
 
 @pytest.fixture
@@ -105,8 +105,8 @@ def test_members_without_a_list_get_it_with_the_first_revocation(
     """Until then, their hosts have the same files as before there were lists, and
     nobody restarts."""
     assert wanted(store, serving()) is None
-    listed = revocation.make({1}, NOW)
-    (store.folder / "revoked.crl").write_bytes(listed)
+    listed = revocation.build_crl({1}, NOW)
+    (store.directory / "revoked.crl").write_bytes(listed)
     assert wanted(store, serving()) == wanted(store, fresh()) == listed
 
 
@@ -132,15 +132,15 @@ def test_the_port_for_members_gets_the_list_once_it_matters_there(
     )
     assert (has_list(fresh()), has_list(old), has_list(new)) == (True, False, True)
     # of an application, which this port refuses anyway
-    revocation.add(store.folder, {1}, NOW, for_members=False)
+    revocation.add(store.directory, {1}, NOW, for_members=False)
     assert not has_list(old)
-    revocation.add(store.folder, {2}, NOW, for_members=True)
-    revocation.add(store.folder, {3}, NOW, for_members=False)
+    revocation.add(store.directory, {2}, NOW, for_members=True)
+    revocation.add(store.directory, {3}, NOW, for_members=False)
     assert has_list(old)
-    assert revocation.read(store.folder) == {1, 2, 3}
+    assert revocation.read(store.directory) == {1, 2, 3}
 
 
-ONE, TWO = revocation.make({1}, NOW), revocation.make({1, 2}, NOW)
+ONE, TWO = revocation.build_crl({1}, NOW), revocation.build_crl({1, 2}, NOW)
 
 
 @pytest.mark.parametrize(
@@ -183,6 +183,6 @@ def test_a_killed_renewal_leaves_no_certificate_that_is_not_noted(
     later = NOW + timedelta(days=1)
     with pytest.raises(KeyboardInterrupt):
         certificate.issue(replace(store, since=later), shop, later)
-    folder = folder_of(store, "shop")
-    (folder / "client.pem").unlink()  # somebody has moved it to the application
-    assert len(revocation.serials_in(folder)) == 2
+    directory = client_dir(store, "shop")
+    (directory / "client.pem").unlink()  # somebody has moved it to the application
+    assert len(revocation.serials_in(directory)) == 2

@@ -16,7 +16,7 @@ from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.signing_requests import read_key
 from etcdops.tasks.clients import certificate
-from etcdops.tasks.clients.application import Application, folder_of
+from etcdops.tasks.clients.application import Application, client_dir
 from tests.unit.keystore import make_ca, make_leaves, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
@@ -26,7 +26,7 @@ COMPANY = CA.create("company", "ecdsa-p256", timedelta(days=3650), NOW)
 STEMS = [*(f"members/etcd01/{role}" for role in ("server", "peer", "client")), "client"]
 
 
-def openssl(folder: Path, *words: str) -> bytes:
+def openssl(directory: Path, *words: str) -> bytes:
     """A request as somebody else makes it."""
     argv = [
         "openssl",
@@ -36,7 +36,7 @@ def openssl(folder: Path, *words: str) -> bytes:
         "-subj",
         "/CN=other",
         "-keyout",
-        folder / "own-key.pem",
+        directory / "own-key.pem",
         *words,
     ]
     return subprocess.run(argv, check=True, capture_output=True).stdout
@@ -55,20 +55,20 @@ def test_the_key_of_an_application_stays_where_it_is(
     make_ca(store, NOW)
     csr = openssl(tmp_path, "-text", "-newkey", *kind)
     shop = Application(name="shop", prefix="/shop/")
-    folder = folder_of(store, "shop")
-    folder.mkdir(parents=True)
-    (folder / certificate.REQUEST).write_bytes(csr)  # client.add does that
+    directory = client_dir(store, "shop")
+    directory.mkdir(parents=True)
+    (directory / certificate.CSR_FILE).write_bytes(csr)  # client.add does that
     certificate.issue(store, shop, NOW)
-    issued = x509.load_pem_x509_certificate((folder / "client.pem").read_bytes())
+    issued = x509.load_pem_x509_certificate((directory / "client.pem").read_bytes())
     assert (issued.subject.rfc4514_string(), issued.public_key()) == (
         "CN=shop",
         read_key(csr, ""),
     )
-    assert not (folder / "client-key.pem").exists()
+    assert not (directory / "client-key.pem").exists()
     assert certificate.plan(store, shop, NOW) == []
     assert certificate.plan(store, shop, LATER)[0].action == "renew"
     certificate.issue(store, shop, LATER)
-    assert not (folder / "client-key.pem").exists()
+    assert not (directory / "client-key.pem").exists()
 
 
 @pytest.mark.parametrize(
@@ -91,9 +91,9 @@ def test_a_file_that_is_no_request() -> None:
         read_key(COMPANY.certificate_pem, "app.csr")
 
 
-def answer(folder: Path, stem: str, now: datetime) -> None:
+def answer(directory: Path, stem: str, now: datetime) -> None:
     """What the company's CA does: it signs the request as it is."""
-    csr = x509.load_pem_x509_csr((folder / f"{stem}.csr").read_bytes())
+    csr = x509.load_pem_x509_csr((directory / f"{stem}.csr").read_bytes())
     names = [
         extension.value
         for extension in csr.extensions
@@ -104,15 +104,15 @@ def answer(folder: Path, stem: str, now: datetime) -> None:
     request = LeafRequest(
         "server" if names else "client", name, addresses, key=csr.public_key()
     )
-    (folder / f"{stem}.pem").write_bytes(
+    (directory / f"{stem}.pem").write_bytes(
         COMPANY.issue(request, "ecdsa-p256", timedelta(days=365), now).certificate_pem
     )
 
 
 def test_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     """Requests are kept until they are answered, and the old key works until then."""
-    store, folder = Keystore(tmp_path, PkiSection()), tmp_path
-    (folder / "ca.pem").write_bytes(COMPANY.certificate_pem)
+    store, directory = Keystore(tmp_path, PkiSection()), tmp_path
+    (directory / "ca.pem").write_bytes(COMPANY.certificate_pem)
     with pytest.raises(UsageError, match="the CA's key is missing") as caught:
         make_leaves(store, MEMBERS, NOW)
     assert "gen-server-cert --requests" in caught.value.hint
@@ -120,21 +120,21 @@ def test_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     assert [item.path for item in signing_requests.update(store, wanted, NOW)] == [
         f"{stem}.csr" for stem in STEMS
     ]
-    written = {stem: (folder / f"{stem}.csr").read_bytes() for stem in STEMS}
+    written = {stem: (directory / f"{stem}.csr").read_bytes() for stem in STEMS}
     assert {item.action for item in signing_requests.update(store, wanted, NOW)} == {
         "keep"
     }
-    assert {stem: (folder / f"{stem}.csr").read_bytes() for stem in STEMS} == written
+    assert {stem: (directory / f"{stem}.csr").read_bytes() for stem in STEMS} == written
     for stem in STEMS:
-        answer(folder, stem, NOW)
+        answer(directory, stem, NOW)
     assert {item.action for item in plan_leaves(store, MEMBERS, NOW)} == {"keep"}
     assert {item.action for item in make_leaves(store, MEMBERS, NOW)} == {"keep"}
-    assert not [*folder.rglob("*.csr"), *folder.rglob("*requested*")]
-    old = (folder / "client-key.pem").read_bytes()
+    assert not [*directory.rglob("*.csr"), *directory.rglob("*requested*")]
+    old = (directory / "client-key.pem").read_bytes()
     assert signing_requests.update(store, wanted, NOW) == []
     assert len(signing_requests.update(store, wanted, LATER)) == len(STEMS)
-    assert (folder / "client-key.pem").read_bytes() == old
+    assert (directory / "client-key.pem").read_bytes() == old
     assert plan_leaves(store, MEMBERS, LATER)[0].action == "keep"
-    answer(folder, "client", LATER)
+    answer(directory, "client", LATER)
     make_leaves(store, MEMBERS, LATER)
-    assert (folder / "client-key.pem").read_bytes() != old
+    assert (directory / "client-key.pem").read_bytes() != old

@@ -14,8 +14,8 @@ from itertools import chain, groupby
 from etcdops.errors import OpsError
 from etcdops.output import MIB
 from etcdops.recovery.store.archive.file_names import (
+    ARCHIVE_DIR,
     BUNDLE,
-    FOLDER,
     STOP,
     ArchiveFile,
     WalRange,
@@ -32,25 +32,27 @@ def bundle_segments(store: Store, *wals: WalRange) -> None:
     that gets each of them once. Segments beside their bundle do no harm, and a later
     run deletes them."""
     bundled: list[ArchiveFile] = []
-    for files in chain(*map(to_bundle, wals)):
-        with _unless_gone(store, files):
-            _bundle(store, files)
+    for files in chain(*map(plan_bundles, wals)):
+        with _ignore_concurrent_deletion(store, files):
+            _write_bundle(store, files)
             bundled += files
     # the older ones first, because their locks end first
-    for bundle, files in chain(*map(left_beside_bundles, wals)):
-        with _unless_gone(store, [bundle, *files]):
+    for bundle, files in chain(*map(already_bundled_segments, wals)):
+        with _ignore_concurrent_deletion(store, [bundle, *files]):
             _delete_copies(store, bundle, files)
     for file in bundled:
         store.delete(file.path)
 
 
 @contextmanager
-def _unless_gone(store: Store, files: Sequence[ArchiveFile]) -> Iterator[None]:
+def _ignore_concurrent_deletion(
+    store: Store, files: Sequence[ArchiveFile]
+) -> Iterator[None]:
     """An error does not count if another run has deleted one of these files."""
     try:
         yield
     except OpsError:
-        if {file.name for file in files} <= store.files(FOLDER).keys():
+        if {file.name for file in files} <= store.files(ARCHIVE_DIR).keys():
             raise
 
 
@@ -58,17 +60,20 @@ def _delete_copies(
     store: Store, bundle: ArchiveFile, files: Sequence[ArchiveFile]
 ) -> None:
     """Delete those segments whose very bytes are in the bundle."""
-    inside = dict(segments_in(bundle, read_whole(store, bundle)))
+    contained = dict(segments_in(bundle, read_archive_file(store, bundle)))
     for file in files:
-        if file.name in inside and read_whole(store, file) == inside[file.name]:
+        if (
+            file.name in contained
+            and read_archive_file(store, file) == contained[file.name]
+        ):
             store.delete(file.path)
 
 
-def _bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
+def _write_bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as bundle:
         for file in files:
-            segment = read_whole(store, file)
+            segment = read_archive_file(store, file)
             member = tarfile.TarInfo(file.name)
             member.size = len(segment)
             bundle.addfile(member, io.BytesIO(segment))
@@ -76,7 +81,9 @@ def _bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
     store.put(replace(files[0], end=end, kind=BUNDLE).path, content.getvalue())
 
 
-def left_beside_bundles(wal: WalRange) -> list[tuple[ArchiveFile, list[ArchiveFile]]]:
+def already_bundled_segments(
+    wal: WalRange,
+) -> list[tuple[ArchiveFile, list[ArchiveFile]]]:
     """Each bundle with the segments of its hour whose entries it has, if there are
     any."""
     by_hour = defaultdict(list)
@@ -84,13 +91,13 @@ def left_beside_bundles(wal: WalRange) -> list[tuple[ArchiveFile, list[ArchiveFi
         by_hour[hour_of(segment.end.time)].append(segment)
     pairs = []
     for bundle in (file for file in wal.files if file.kind == BUNDLE):
-        inside = [
+        contained = [
             segment
             for segment in by_hour[hour_of(bundle.end.time)]
             if bundle.first <= segment.first and segment.end <= bundle.end
         ]
-        if inside:
-            pairs.append((bundle, inside))
+        if contained:
+            pairs.append((bundle, contained))
     return pairs
 
 
@@ -98,17 +105,21 @@ def _segments_of(wal: WalRange) -> list[ArchiveFile]:
     return [file for file in wal.files if file.kind not in (BUNDLE, STOP)]
 
 
-def to_bundle(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
+def plan_bundles(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
     """The segments of each bundle to make, of the hours that are over."""
-    present = hour_of(wal.end.time)
-    bundled = {file for _, files in left_beside_bundles(wal) for file in files}
+    current_hour = hour_of(wal.end.time)
+    bundled = {file for _, files in already_bundled_segments(wal) for file in files}
     segments = [file for file in _segments_of(wal) if file not in bundled]
-    for hour, of_hour in groupby(segments, key=lambda file: hour_of(file.end.time)):
-        if hour < present:
-            yield from (files for files in _up_to_size(of_hour) if len(files) > 1)
+    for hour, hour_segments in groupby(
+        segments, key=lambda file: hour_of(file.end.time)
+    ):
+        if hour < current_hour:
+            yield from (
+                files for files in _split_by_size(hour_segments) if len(files) > 1
+            )
 
 
-def _up_to_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
+def _split_by_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
     files: list[ArchiveFile] = []
     size = last = 0
     for segment in segments:
@@ -123,7 +134,7 @@ def _up_to_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
     yield files
 
 
-def read_whole(store: Store, file: ArchiveFile) -> bytes:
+def read_archive_file(store: Store, file: ArchiveFile) -> bytes:
     if file.size > MAX_SIZE:
         raise OpsError(f"{file.name}: is damaged: it is too large for a segment")
     return b"".join(store.read(file.path))

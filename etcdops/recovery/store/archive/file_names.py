@@ -21,7 +21,7 @@ from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import RevisionTime
 
-FOLDER = "log"
+ARCHIVE_DIR = "log"
 BUNDLE = "tar"
 # An empty file at the end of a WAL that the cluster has lost: VM snapshots were rolled
 # back, and the same entries and revisions stand for other writes there.
@@ -35,7 +35,7 @@ NAME = re.compile(
 
 
 @dataclass(frozen=True, order=True)
-class End:
+class WalPosition:
     """How far a copy of the WAL has come.
 
     It has all that was acknowledged before ``time``, when the cluster had ``revision``.
@@ -66,7 +66,7 @@ class ArchiveFile:
 
     cluster_id: str
     first: int
-    end: End
+    end: WalPosition
     kind: str
     size: int = 0
 
@@ -80,9 +80,9 @@ class ArchiveFile:
 
     @property
     def path(self) -> str:
-        return f"{FOLDER}/{self.name}"
+        return f"{ARCHIVE_DIR}/{self.name}"
 
-    def fits(self, entries: Sequence[WalEntry]) -> bool:
+    def matches(self, entries: Sequence[WalEntry]) -> bool:
         """Whether these are the entries of the segment with this name."""
         indexes = [entry.index for entry in entries]
         if len(indexes) != self.end.entry - self.first + 1:
@@ -99,7 +99,9 @@ class ArchiveFile:
             return None
         with suppress(ValueError):
             time = datetime.fromisoformat(match["time"])
-            end = End(int(match["last"]), time, int(match["revision"]), match["mark"])
+            end = WalPosition(
+                int(match["last"]), time, int(match["revision"]), match["mark"]
+            )
             file = cls(match["cluster"], int(match["first"]), end, match["kind"], size)
             return file if file.name == name else None
         return None
@@ -109,7 +111,7 @@ def hour_of(time: datetime) -> datetime:
     return time.replace(minute=0, second=0)
 
 
-def files_in(listing: Mapping[str, int]) -> list[ArchiveFile]:
+def parse_listing(listing: Mapping[str, int]) -> list[ArchiveFile]:
     """By cluster, and then in the order of the WAL."""
     return sorted(filter(None, map(ArchiveFile.parse, listing, listing.values())))
 
@@ -119,12 +121,12 @@ def is_stopped(files: Iterable[ArchiveFile]) -> bool:
     return any(file.kind == STOP for file in files)
 
 
-def unfinished_in(listing: Iterable[str], before: datetime) -> Iterator[str]:
+def unfinished_paths(listing: Iterable[str], before: datetime) -> Iterator[str]:
     """The paths of files that a killed run has begun, whose time is ``before`` this."""
     for name in listing:
         file = ArchiveFile.parse(name.rsplit(".", 2)[0], 0)
         if file and name.endswith(".part") and file.end.time < before:
-            yield f"{FOLDER}/{name}"
+            yield f"{ARCHIVE_DIR}/{name}"
 
 
 @dataclass(frozen=True)
@@ -135,7 +137,7 @@ class WalRange:
     """
 
     files: Sequence[ArchiveFile]
-    end: End
+    end: WalPosition
     bases: Sequence[Manifest]
 
     @property
@@ -143,7 +145,7 @@ class WalRange:
         return self.files[0].first
 
     @property
-    def start(self) -> End | None:
+    def start(self) -> WalPosition | None:
         """The first time that it has: that of its first backup, unless the archive
         shows that this is dated too late."""
         if not self.bases:
@@ -154,12 +156,12 @@ class WalRange:
 
     def size_until(self, backup: Manifest) -> int:
         """The bytes of the files that begin before a backup."""
-        return self._sizes[
+        return self._cumulative_sizes[
             bisect(self.files, entry_of(backup), key=attrgetter("first"))
         ]
 
     @cached_property
-    def _sizes(self) -> list[int]:
+    def _cumulative_sizes(self) -> list[int]:
         return [0, *accumulate(file.size for file in self.files)]
 
 
@@ -168,11 +170,11 @@ def entry_of(backup: Manifest) -> int:
     return -1 if backup.entry is None or backup.purpose != "backup" else backup.entry
 
 
-def end_of(backup: Manifest) -> End:
-    return End(entry_of(backup), backup.taken, backup.revision)
+def end_of(backup: Manifest) -> WalPosition:
+    return WalPosition(entry_of(backup), backup.taken, backup.revision)
 
 
-def furthest(ends: Collection[End]) -> End:
+def furthest(ends: Collection[WalPosition]) -> WalPosition:
     """The first of these ends of one timeline that has all writes of the others.
 
     Users and leases change without a new revision, so then the entry decides. Only for
@@ -191,7 +193,7 @@ def ranges_of(
     """Those of one timeline, in the order of the WAL. An empty file is a gap."""
     by_entry = sorted(backups, key=lambda backup: (entry_of(backup), backup.taken))
     ranges = []
-    for chain in _without_gaps(sorted(file for file in files if file.size)):
+    for chain in _contiguous_runs(sorted(file for file in files if file.size)):
         end = max(file.end for file in chain)
         first = bisect_left(by_entry, chain[0].first - 1, key=entry_of)
         last = bisect(by_entry, end.entry, key=entry_of)
@@ -204,7 +206,7 @@ def ranges_of(
     return ranges
 
 
-def _without_gaps(files: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
+def _contiguous_runs(files: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
     chain: list[ArchiveFile] = []
     last = 0
     for file in files:

@@ -22,14 +22,14 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.output import MIB
 from etcdops.recovery.store import revision_times
-from etcdops.recovery.store.archive.file_names import ArchiveFile, End
+from etcdops.recovery.store.archive.file_names import ArchiveFile, WalPosition
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
 FORMAT = 1
 # Bytes, compressed or not. The archiver writes far less, so more means damage.
 MAX_SIZE = 128 * MIB
-ENTRY_HEAD = struct.Struct(">QQI")
+ENTRY_HEADER = struct.Struct(">QQI")
 RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
 
 
@@ -40,7 +40,7 @@ class Segment:
     end. ``hashed``: the last HashKV of that member."""
 
     cluster_id: str
-    end: End
+    end: WalPosition
     entries: Sequence[WalEntry]
     times: Sequence[RevisionTime] = ()
     release: str = ""
@@ -52,19 +52,20 @@ class Segment:
         return self.end.entry - len(self.entries) + 1
 
     def is_stored_as(self, file: ArchiveFile) -> bool:
-        place = self.cluster_id, self.first, self.end
-        return bool(file.size) and place == (file.cluster_id, file.first, file.end)
+        identity = self.cluster_id, self.first, self.end
+        return bool(file.size) and identity == (file.cluster_id, file.first, file.end)
 
     def compressed(self) -> bytes:
-        lines = revision_times.as_lines(self.times)
+        lines = revision_times.format_records(self.times)
         times = [
-            f"{line} {one.entry}" for line, one in zip(lines, self.times, strict=True)
+            f"{line} {record.entry}"
+            for line, record in zip(lines, self.times, strict=True)
         ]
-        head: dict[str, object] = {"format": FORMAT, "times": times}
+        header: dict[str, object] = {"format": FORMAT, "times": times}
         if self.release:
-            head["etcd"] = self.release
+            header["etcd"] = self.release
         if hashed := self.hashed:
-            head["hashkv"] = {
+            header["hashkv"] = {
                 "time": f"{hashed.time:%Y-%m-%dT%H:%M:%SZ}",
                 "revision": hashed.revision,
                 "entry": hashed.entry,
@@ -72,15 +73,15 @@ class Segment:
                 "hash": hashed.hash,
             }
         if self.auth:
-            head["auth"] = self.auth._asdict()
-        parts = [json.dumps(head).encode() + b"\n"]
+            header["auth"] = self.auth._asdict()
+        parts = [json.dumps(header).encode() + b"\n"]
         for entry in self.entries:
-            parts.append(ENTRY_HEAD.pack(entry.index, entry.term, len(entry.data)))
+            parts.append(ENTRY_HEADER.pack(entry.index, entry.term, len(entry.data)))
             parts.append(entry.data)
         return gzip.compress(b"".join(parts), compresslevel=6)
 
 
-class SegmentHead(NamedTuple):
+class SegmentHeader(NamedTuple):
     """What the first line says. Earlier releases have written only the times."""
 
     times: list[RevisionTime]
@@ -89,10 +90,10 @@ class SegmentHead(NamedTuple):
     auth: AuthWitness | None
 
     @classmethod
-    def parse(cls, head: Any) -> SegmentHead:
-        release = head.get("etcd", "")
+    def parse(cls, header: Any) -> SegmentHeader:
+        release = header.get("etcd", "")
         hashed = None
-        if fields := head.get("hashkv"):
+        if fields := header.get("hashkv"):
             hashed = Witness(
                 datetime.fromisoformat(fields["time"]).astimezone(UTC),
                 int(fields["revision"]),
@@ -102,25 +103,25 @@ class SegmentHead(NamedTuple):
                 compacted=int(fields["compact_revision"]),
             )
         auth = None
-        if fields := head.get("auth"):
+        if fields := header.get("auth"):
             auth = AuthWitness(int(fields["entry"]), int(fields["revision"]))
-        times = revision_times.parse_records(head["times"])
+        times = revision_times.parse_records(header["times"])
         # it becomes a part of a URL and of a path
         return cls(times, release if RELEASE.fullmatch(release) else "", hashed, auth)
 
 
-def unpack(name: str, compressed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
+def unpack(name: str, compressed: bytes) -> tuple[SegmentHeader, list[WalEntry]]:
     """The first line and the entries of the segment ``name``."""
     if not compressed:
         raise OpsError(f"{name}: is empty")
     try:
-        line, _, records = _unzipped(compressed).partition(b"\n")
-        head = json.loads(line)
-        if head["format"] != FORMAT:
+        line, _, records = _decompress(compressed).partition(b"\n")
+        header = json.loads(line)
+        if header["format"] != FORMAT:
             raise OpsError(
-                f"{name}: has the format {head['format']}", hint="use a newer etcdops"
+                f"{name}: has the format {header['format']}", hint="use a newer etcdops"
             )
-        return SegmentHead.parse(head), list(_entries(records))
+        return SegmentHeader.parse(header), list(_parse_entries(records))
     except (
         OSError,
         EOFError,
@@ -135,7 +136,7 @@ def unpack(name: str, compressed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
         raise OpsError(f"{name}: is damaged: {error}") from None
 
 
-def _unzipped(compressed: bytes) -> bytes:
+def _decompress(compressed: bytes) -> bytes:
     content = bytearray()
     with gzip.GzipFile(fileobj=io.BytesIO(compressed)) as stream:
         while chunk := stream.read(MIB):
@@ -145,11 +146,11 @@ def _unzipped(compressed: bytes) -> bytes:
     return bytes(content)
 
 
-def _entries(records: bytes) -> Iterator[WalEntry]:
+def _parse_entries(records: bytes) -> Iterator[WalEntry]:
     offset = 0
     while offset < len(records):
-        index, term, length = ENTRY_HEAD.unpack_from(records, offset)
-        offset += ENTRY_HEAD.size + length
+        index, term, length = ENTRY_HEADER.unpack_from(records, offset)
+        offset += ENTRY_HEADER.size + length
         if offset > len(records):
             raise ValueError(f"entry {index} is cut off")
         yield WalEntry(index, term, records[offset - length : offset])

@@ -12,14 +12,14 @@ from operator import attrgetter
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.formats.etcd_files.wal_entries import WalEntry
-from etcdops.recovery.store.age_keys import AgeKeys, OtherKey
+from etcdops.recovery.store.age_keys import AgeKeys, NoMatchingKey
 from etcdops.recovery.store.archive import segments
-from etcdops.recovery.store.archive.bundles import read_whole, segments_in
+from etcdops.recovery.store.archive.bundles import read_archive_file, segments_in
 from etcdops.recovery.store.archive.file_names import (
+    ARCHIVE_DIR,
     BUNDLE,
-    FOLDER,
     ArchiveFile,
-    files_in,
+    parse_listing,
 )
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.revision_times import RevisionTime
@@ -29,7 +29,7 @@ from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
 def archive_files(store: Store) -> list[ArchiveFile]:
     """Those of all clusters in the store."""
-    return files_in(store.files(FOLDER))
+    return parse_listing(store.files(ARCHIVE_DIR))
 
 
 def add_segment(config: Config, store: Store, segment: Segment) -> ArchiveFile:
@@ -93,7 +93,7 @@ class ArchiveReader:
             try:
                 yield from self._entries_in(file)
             except OpsError as error:
-                if file not in (files := self._listed_now(file.cluster_id)):
+                if file not in (files := self._relist(file.cluster_id)):
                     unread = deque(files)  # it has gone into a bundle meanwhile
                     index = file.first
                 elif isinstance(error, HostError | UsageError):
@@ -107,26 +107,26 @@ class ArchiveReader:
         indexes = []
         try:
             indexes = [entry.index for entry in self._entries_in(file)]
-        except OtherKey as error:
+        except NoMatchingKey as error:
             self.errors.append(error)
-        is_of_old_key = all(isinstance(error, OtherKey) for error in self.errors)
+        only_key_errors = all(isinstance(error, NoMatchingKey) for error in self.errors)
         needed = max(file.first, key_since + 1) if self.errors else file.first
         for index in indexes:
             needed += index == needed
-        is_excused = is_of_old_key and file.first <= key_since + 1
-        if self.errors and not (is_excused and needed > file.end.entry):
+        is_tolerated = only_key_errors and file.first <= key_since + 1
+        if self.errors and not (is_tolerated and needed > file.end.entry):
             raise self.errors[0]
         if needed <= file.end.entry:
             raise OpsError(f"{file.name}: is damaged: it has no entry {needed}")
 
-    def _listed_now(self, id_: str) -> Sequence[ArchiveFile]:
+    def _relist(self, id_: str) -> Sequence[ArchiveFile]:
         with suppress(OpsError):
             files = archive_files(self.store)
             self.files = [file for file in files if file.cluster_id == id_]
         return self.files
 
     def _entries_in(self, file: ArchiveFile) -> Iterator[WalEntry]:
-        content = read_whole(self.store, file)
+        content = read_archive_file(self.store, file)
         if file.kind != BUNDLE:
             yield from self._unpack(file.name, content)
             return
@@ -141,15 +141,15 @@ class ArchiveReader:
     def _unpack(self, name: str, stored: bytes) -> list[WalEntry]:
         keys = AgeKeys(self.config.backup.age, self.config.resolve)
         compressed = keys.decrypt(name, stored) if name.endswith(".age") else stored
-        head, entries = segments.unpack(name, compressed)
-        named = ArchiveFile.parse(name, 0)
-        if not named or not named.fits(entries):
+        header, entries = segments.unpack(name, compressed)
+        parsed = ArchiveFile.parse(name, 0)
+        if not parsed or not parsed.matches(entries):
             raise OpsError(
                 f"{name}: is damaged: it has other entries than its name says"
             )
-        self.times.update(head.times)
-        self.witnesses.extend(map(Witness.of, head.times))
-        self.witnesses.extend(filter(None, (head.hashed, head.auth)))
-        if head.release:
-            self.releases[named.end.entry + 1] = head.release
+        self.times.update(header.times)
+        self.witnesses.extend(map(Witness.of, header.times))
+        self.witnesses.extend(filter(None, (header.hashed, header.auth)))
+        if header.release:
+            self.releases[parsed.end.entry + 1] = header.release
         return entries

@@ -32,10 +32,16 @@ def refuse(reasons: Iterable[Refused]) -> None:
 
     If the hosts are separate clusters, the other reasons only follow from that.
     """
-    given = tuple(reasons)
-    cause = [reason for reason in given if reason.kind == "separate-clusters"]
-    if given:
-        raise Refused("nothing was changed", reasons=cause or given, kind="summary")
+    refusals = tuple(reasons)
+    split_brain_refusals = [
+        reason for reason in refusals if reason.kind == "separate-clusters"
+    ]
+    if refusals:
+        raise Refused(
+            "nothing was changed",
+            reasons=split_brain_refusals or refusals,
+            kind="summary",
+        )
 
 
 def refuse_hosts(
@@ -47,7 +53,7 @@ def refuse_hosts(
 
 
 def refuse_other_members(config: Config, facts: Facts) -> None:
-    refuse_hosts(facts, lambda fact: host.is_other_member(config, fact))
+    refuse_hosts(facts, lambda fact: host.member_mismatch(config, fact))
 
 
 def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -57,27 +63,27 @@ def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.unsuitable_host(config, fact)
         yield from host.differs_from_config(config, fact)
         # Not for a new member: the others may have to follow it.
-        yield from host.data_in_other_folder(config, fact)
+        yield from host.data_dir_mismatch(config, fact)
         yield from release.changed_since_adopt(fact)
     yield from release.would_never_compact(config, facts)
-    yield from _of_cluster(config, facts)
+    yield from _cluster_checks(config, facts)
 
 
 def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in facts.values():
-        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
         yield from host.interrupted_restore(fact)
-        yield from tls.runs_other_tls_mode(config, fact)
-    yield from settings.would_not_work(config, facts)
-    yield from _of_cluster(config, facts)
+        yield from tls.tls_mode_mismatch(config, fact)
+    yield from settings.invalid_settings(config, facts)
+    yield from _cluster_checks(config, facts)
     yield from restart_safety.unsafe_restart(facts, facts)
 
 
 def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
     """What forbids a change between plain http and TLS, or to continue one."""
     for fact in facts.values():
-        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
-        yield from host.runs_other_minor(config, fact)
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
+        yield from host.minor_version_mismatch(config, fact)
         yield from host.interrupted_restore(fact)
         if not fact.has_data:
             yield fact.refused(
@@ -93,13 +99,13 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
                 "to write it: `inv deploy`",
                 kind="identity-missing",
             )
-    yield from settings.would_not_work(config, facts)
-    yield from _of_cluster(config, facts)
+    yield from settings.invalid_settings(config, facts)
+    yield from _cluster_checks(config, facts)
     yield from restart_safety.unsafe_restart(facts, facts)
 
 
-def _of_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
-    yield from cross_host.hosts_do_not_fit_together(config, facts)
+def _cluster_checks(config: Config, facts: Facts) -> Iterator[Refused]:
+    yield from cross_host.host_conflicts(config, facts)
     yield from release.known_bad_release(config, facts)
     yield from data.data_of_other_cluster(config, facts)
     yield from data.member_lost_its_data(config, facts)
@@ -113,11 +119,11 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
     It replaces data, members, etcd version and TLS mode, so these are not compared.
     """
     for fact in facts.values():
-        yield from host.unsuitable_host(config, fact, host.REWRITTEN)
-        yield from host.is_other_member(config, fact)
+        yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
+        yield from host.member_mismatch(config, fact)
         if not fact.runtime.in_container:  # which keeps its own settings
             yield from settings.cannot_listen(config, fact)
-    yield from cross_host.hosts_do_not_fit_together(config, facts)
+    yield from cross_host.host_conflicts(config, facts)
     yield from release.known_bad_release(config, facts)
     yield from restart_safety.dangerous_settings(facts, deployed=facts)
 
@@ -135,28 +141,28 @@ def for_new_member(
     ``facts`` are those of the hosts that answer, ``ids`` the members of the cluster,
     ``token`` is the cluster's token.
     """
-    own = facts[name]
+    member_facts = facts[name]
     tokens = {token}
     # given up with the cluster that was restored, so it is set aside
-    if name in member_list.hosts_of_older_cluster(facts):
-        tokens.add(own.token)
-    if cross_host.is_copy(own, facts):  # it is set aside, too
-        ids = {*ids} - {int(own.identity["member_id"], 16)}
-    yield from host.cannot_join(config, own, ids, tokens)
-    yield from data.disk_does_not_work(own)
+    if name in member_list.hosts_in_old_cluster(facts):
+        tokens.add(member_facts.token)
+    if cross_host.is_copy(member_facts, facts):  # it is set aside, too
+        ids = {*ids} - {int(member_facts.identity["member_id"], 16)}
+    yield from host.cannot_join(config, member_facts, ids, tokens)
+    yield from data.disk_failure(member_facts)
     yield from restart_safety.dangerous_settings(facts, deployed=[name])
-    others = [fact for fact in facts.values() if fact is not own]
-    yield from settings.cannot_listen(config, own)
+    others = [fact for fact in facts.values() if fact is not member_facts]
+    yield from settings.cannot_listen(config, member_facts)
     yield from settings.new_quota_too_small(config, facts)
     upgraded = [fact for fact in others if host.runs_next_minor(config, fact)]
     for fact in others:
         if fact in upgraded and len(upgraded) < len(others):
             yield from host.interrupted_restore(fact)
-            yield from tls.runs_other_tls_mode(config, fact)
+            yield from tls.tls_mode_mismatch(config, fact)
         else:
             yield from host.differs_from_config(config, fact)
-        yield from host.is_other_member(config, fact)
-    yield from cross_host.hosts_do_not_fit_together(config, facts)
+        yield from host.member_mismatch(config, fact)
+    yield from cross_host.host_conflicts(config, facts)
 
 
 def for_moved_member(
@@ -164,15 +170,15 @@ def for_moved_member(
 ) -> Iterator[Refused]:
     """What forbids to give ``member`` the new address of its host, which still has all
     its data."""
-    own = facts[member.name]
+    member_facts = facts[member.name]
     yield from split_brain.separate_clusters(facts)
-    yield from host.unsuitable_host(config, own)
-    yield from host.has_not_moved(config, old, member, own)
+    yield from host.unsuitable_host(config, member_facts)
+    yield from host.incomplete_move(config, old, member, member_facts)
     yield from restart_safety.unsafe_restart(
         facts, [member.name], deployed=[member.name]
     )
     for fact in facts.values():
         yield from host.differs_from_config(config, fact)
-        yield from host.is_other_member(config, fact)
-        yield from tls.between_http_and_tls(fact)
-    yield from cross_host.hosts_do_not_fit_together(config, facts)
+        yield from host.member_mismatch(config, fact)
+        yield from tls.unfinished_tls_change(fact)
+    yield from cross_host.host_conflicts(config, facts)

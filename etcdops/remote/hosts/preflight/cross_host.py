@@ -8,10 +8,10 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.remote.hosts.facts import Facts, HostFacts
 
-CLOCK_LIMIT = 1.0  # seconds; etcd itself warns above this drift between peers
+MAX_CLOCK_SKEW = 1.0  # seconds; etcd itself warns above this drift between peers
 
 
-def hosts_do_not_fit_together(config: Config, facts: Facts) -> Iterator[Refused]:
+def host_conflicts(config: Config, facts: Facts) -> Iterator[Refused]:
     """Two are one machine, one does not find another by its name, or their clocks
     differ."""
     yield from same_machine(facts)
@@ -77,20 +77,22 @@ def clocks_differ(facts: Facts) -> Iterator[Refused]:
     Each is known only within the question's time.
     """
 
-    def seconds_apart(one: HostFacts, two: HostFacts) -> float:
-        ahead = one.clock[0] - two.clock[1]
-        behind = two.clock[0] - one.clock[1]
+    def seconds_apart(first: HostFacts, second: HostFacts) -> float:
+        ahead = first.clock[0] - second.clock[1]
+        behind = second.clock[0] - first.clock[1]
         return max(ahead, behind)
 
-    def count_agreeing(one: HostFacts) -> int:
-        return sum(seconds_apart(one, two) <= CLOCK_LIMIT for two in facts.values())
+    def count_agreeing(first: HostFacts) -> int:
+        return sum(
+            seconds_apart(first, second) <= MAX_CLOCK_SKEW for second in facts.values()
+        )
 
-    right = max(facts.values(), key=count_agreeing, default=None)
+    reference = max(facts.values(), key=count_agreeing, default=None)
     for fact in facts.values():
-        if right and (apart := seconds_apart(right, fact)) > CLOCK_LIMIT:
+        if reference and (skew := seconds_apart(reference, fact)) > MAX_CLOCK_SKEW:
             yield fact.refused(
-                f"its clock differs by at least {apart:.1f} s from that of"
-                f" {right.name}",
+                f"its clock differs by at least {skew:.1f} s from that of"
+                f" {reference.name}",
                 "synchronise the clocks (chrony, systemd-timesyncd)",
                 kind="clocks-differ",
             )

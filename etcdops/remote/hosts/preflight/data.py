@@ -7,46 +7,46 @@ from collections.abc import Iterator
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.formats.etcd.cluster_health import different_clusters
+from etcdops.formats.etcd.cluster_health import cluster_id_mismatch
 from etcdops.formats.etcd.quorum_and_leader import has_quorum, quorum
-from etcdops.formats.etcd.why_down import LOST_WAL, disk_trouble
+from etcdops.formats.etcd.why_down import LOST_WAL, disk_problem
 from etcdops.formats.etcd.why_unhealthy import (
-    OLDER,
-    too_many_lack_data,
-    way_without_majority,
+    IN_OLD_CLUSTER,
+    has_lost_data_quorum,
+    lost_majority_hint,
     why_unhealthy,
 )
 from etcdops.remote.hosts.facts import Facts, HostFacts, views_of
 from etcdops.remote.hosts.preflight.host import (
-    MOVE_DATA_AWAY,
+    MOVE_DATA_HINT,
     data_of_unknown_origin,
-    is_other_member,
+    member_mismatch,
 )
 from etcdops.remote.hosts.preflight.member_list import (
-    hosts_of_cluster,
-    hosts_of_older_cluster,
+    expected_member_count,
+    hosts_in_cluster,
+    hosts_in_old_cluster,
     live_members,
-    members_at_start,
+    new_addresses_hint,
     token_time,
     too_many_have_moved,
-    way_to_new_addresses,
 )
-from etcdops.remote.hosts.preflight.restart_safety import way_to_other_folder
+from etcdops.remote.hosts.preflight.restart_safety import moved_dir_hint
 from etcdops.remote.hosts.preflight.split_brain import separate_clusters
 
 
 def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
     """A data directory is missing, belongs to another cluster, or is from before this
     one was restored."""
-    older = hosts_of_older_cluster(facts)
-    yield from still_in_older_cluster(facts)
+    stale_hosts = hosts_in_old_cluster(facts)
+    yield from still_in_old_cluster(facts)
     tokens = {}
     for name, fact in facts.items():
-        if name in older:
+        if name in stale_hosts:
             continue
         if reasons := (
-            [*is_other_member(config, fact)]
-            or [*data_is_gone(fact, facts)]
+            [*member_mismatch(config, fact)]
+            or [*data_missing(fact, facts)]
             or [*data_of_unknown_origin(fact)]
         ):
             yield from reasons
@@ -56,7 +56,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         shown = ", ".join(f"{name}: {token}" for name, token in tokens.items())
         hint = (
             "on the hosts with the wrong data: `systemctl stop etcd`; then,"
-            f" {MOVE_DATA_AWAY}"
+            f" {MOVE_DATA_HINT}"
         )
         times = {name: token_time(token) for name, token in tokens.items()}
         newest = max(times, key=lambda name: times[name])
@@ -69,52 +69,54 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
             hint=hint,
             kind="data-of-different-clusters",
         )
-    if not older:
+    if not stale_hosts:
         yield from members_in_different_clusters(facts)
 
 
-def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
+def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
     """The host has been a member, and its data or its write-ahead log is not there.
 
     etcd may still run. ``facts``: of all hosts, because only a majority that has its
     data can give it to a new member.
     """
-    way = way_without_majority(views_of(facts)) or f"`inv replace-member {fact.name}`"
-    if fact.log_folder and (
+    remedy = lost_majority_hint(views_of(facts)) or f"`inv replace-member {fact.name}`"
+    if fact.wal_path and (
         fact.data == "files" or (fact.identity and fact.data == "unfinished")
     ):
         yield fact.refused(
-            f"its write-ahead log in {fact.log_folder} is missing",
-            f"mount the disk; if the WAL is lost: {way}",
+            f"its write-ahead log in {fact.wal_path} is missing",
+            f"mount the disk; if the WAL is lost: {remedy}",
             kind="wal-missing",
         )
     elif fact.view.has_lost_wal:
-        yield fact.refused(LOST_WAL, way, kind="wal-missing")
+        yield fact.refused(LOST_WAL, remedy, kind="wal-missing")
     elif fact.view.needs_new_data:
-        what = "a part of its data is lost, and it must not start with the rest"
-        yield fact.refused(what, f"`inv replace-member {fact.name}`", kind="data-gone")
+        message = "a part of its data is lost, and it must not start with the rest"
+        yield fact.refused(
+            message, f"`inv replace-member {fact.name}`", kind="data-gone"
+        )
     elif fact.identity and fact.data in {"", "unfinished"}:
         is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
-        first = way_to_other_folder("data-dir") if is_moved else "mount the disk"
+        first = moved_dir_hint("data-dir") if is_moved else "mount the disk"
         yield fact.refused(
             f"has been a member, but {paths.DATA_DIR} is empty or not mounted",
-            f"{first}; if the data is lost: {way}",
+            f"{first}; if the data is lost: {remedy}",
             kind="data-gone",
         )
 
 
-def disk_does_not_work(fact: HostFacts) -> Iterator[Refused]:
+def disk_failure(fact: HostFacts) -> Iterator[Refused]:
     """A new member on this host would get the disk that has stopped the old one."""
-    if fact.view.service and (trouble := disk_trouble(fact.view.service, fact.name)):
-        yield fact.refused(*trouble, kind="disk-failed")
+    if fact.view.service and (problem := disk_problem(fact.view.service, fact.name)):
+        yield fact.refused(*problem, kind="disk-failed")
 
 
-def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
+def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
     """Hosts that were away during a restore or `inv recover`, and are back: together
     they may serve beside the new cluster."""
-    for name in hosts_of_older_cluster(facts):
+    for name in hosts_in_old_cluster(facts):
         yield facts[name].refused(
-            OLDER,
+            IN_OLD_CLUSTER,
             "to stop it, set its data aside and join it to the new cluster:"
             f" `inv add-member {name}`; to keep the older one instead:"
             " docs/restore.md#when-old-hosts-come-back",
@@ -125,9 +127,9 @@ def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
 def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
     """The members run in different clusters, for example because some were down during
     `inv recover`."""
-    if known := [*still_in_older_cluster(facts)] or [*separate_clusters(facts)]:
+    if known := [*still_in_old_cluster(facts)] or [*separate_clusters(facts)]:
         yield from known
-    elif shown := different_clusters(views_of(facts)):
+    elif shown := cluster_id_mismatch(views_of(facts)):
         hint = (
             "decide which one to keep; on the other hosts:"
             " `systemctl disable --now etcd`; then see"
@@ -148,15 +150,15 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     so the other members are asked.
     """
     live = live_members(config, facts)
-    joined = [fact.name for fact in hosts_of_cluster(config, facts) if fact.identity]
+    joined = [fact.name for fact in hosts_in_cluster(config, facts) if fact.identity]
     with_data = sum(fact.has_data for fact in facts.values())
-    way = "if most are lost, with any writes that only they had: `inv recover`"
+    remedy = "if most are lost, with any writes that only they had: `inv recover`"
     if with_data >= quorum(len(config.members)):
-        way = "otherwise start the others first: `systemctl start etcd`"
+        remedy = "otherwise start the others first: `systemctl start etcd`"
     for name, fact in facts.items():
         if fact.has_data or fact.identity or fact.is_running:
             continue
-        address = str(config.member(name).for_peers)
+        address = str(config.member(name).peer_endpoint)
         if any(
             member.started and (member.name == name or address in member.peer_addresses)
             for member in live or ()
@@ -171,7 +173,7 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 "has no data, and the cluster is down, so it is not known whether this"
                 f" host was a member like {', '.join(joined)}",
-                f"mount its disk if it is not mounted; {way}",
+                f"mount its disk if it is not mounted; {remedy}",
                 kind="data-maybe-lost",
             )
 
@@ -179,8 +181,8 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
 def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
     """Too few members have good data, so the cluster cannot come up."""
     views = views_of(facts)
-    total = members_at_start(config, facts)
-    if not has_quorum(views) and too_many_lack_data(total, views.values()):
+    total = expected_member_count(config, facts)
+    if not has_quorum(views) and has_lost_data_quorum(total, views.values()):
         for name, fact in facts.items():
             reason = why_unhealthy(name, views) if fact.view.is_damaged else None
             if reason:
@@ -199,7 +201,7 @@ def empty_hosts(config: Config, facts: Facts) -> list[str]:
     )
     tokens = {fact.token for fact in facts.values() if fact.token}
     serves = any(fact.view.has_quorum for fact in facts.values())
-    needed = quorum(members_at_start(config, facts))
+    needed = quorum(expected_member_count(config, facts))
     if serves or len(tokens) > 1 or members < needed:
         return []
     return [
@@ -210,7 +212,7 @@ def empty_hosts(config: Config, facts: Facts) -> list[str]:
     ]
 
 
-def stays_without_quorum(
+def quorum_unreachable(
     config: Config, facts: Facts, name: str, voters: int
 ) -> Iterator[Refused]:
     """The cluster is down, and too few of its ``voters`` can come up together with
@@ -229,7 +231,7 @@ def stays_without_quorum(
         " without any writes that only lost members had: `inv recover`"
     )
     if too_many_have_moved(config, facts):
-        hint = way_to_new_addresses(config, facts)
+        hint = new_addresses_hint(config, facts)
     yield Refused(
         f"even with {name}, only {running} of {voters} members run, and"
         f" {quorum(voters)} must",

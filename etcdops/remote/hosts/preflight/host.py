@@ -14,16 +14,22 @@ from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output import format_size
 from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.packages import way_to_install
+from etcdops.remote.hosts.packages import install_hint
 from etcdops.remote.hosts.preflight import tls
 
-MOVE_DATA_AWAY = (
+MOVE_DATA_HINT = (
     f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
 # the first that knows @system-service; an older one would leave etcd no system call
-OLDEST_SYSTEMD = 239
+MIN_SYSTEMD_VERSION = 239
 # what a run changes on a host that has a member
-REWRITTEN = (paths.CURRENT, paths.CONF, paths.UNIT, paths.DATA_DIR, paths.UNPACKING)
+REWRITTEN_PATHS = (
+    paths.CURRENT,
+    paths.CONF,
+    paths.UNIT,
+    paths.DATA_DIR,
+    paths.UNPACK_DIR,
+)
 
 # bytes; a first start alone preallocates two 64 MB write-ahead logs
 SPACE_FOR_DATA = 512 << 20
@@ -49,27 +55,27 @@ def unsuitable_host(
             "systemd does not run here", "use a host with systemd", kind="no-systemd"
         )
     # one that runs has a system call filter of its own
-    elif facts.systemd < OLDEST_SYSTEMD and not facts.is_ours:
+    elif facts.systemd < MIN_SYSTEMD_VERSION and not facts.is_ours:
         yield facts.refused(
-            f"systemd {facts.systemd} is too old, {OLDEST_SYSTEMD} is needed",
+            f"systemd {facts.systemd} is too old, {MIN_SYSTEMD_VERSION} is needed",
             "use a host with a newer one",
             kind="old-systemd",
         )
     yield from missing_programs(facts)
-    own = ", ".join(sorted(facts.addresses - {"127.0.0.1", "::1"})) or "none"
+    host_addresses = ", ".join(sorted(facts.addresses - {"127.0.0.1", "::1"})) or "none"
     for address in member.own_addresses:
         if not facts.has_address(address):
             yield facts.refused(
-                f"{address} is not an address of this host, which has {own}",
+                f"{address} is not an address of this host, which has {host_addresses}",
                 f"correct it in config.yaml, or 'ssh' of {member.name} if this is"
                 " another host",
                 kind="not-own-address",
             )
-    yield from folder_in_use(member, facts)
-    yield from symlink_in_place_of_folder(facts)
+    yield from data_dir_in_use(member, facts)
+    yield from state_dir_is_symlink(facts)
     yield from not_enough_space(config, facts)
-    yield from read_only_folders(facts, [*_new_files(facts), *written])
-    yield from _foreign_programs(facts)
+    yield from read_only_dirs(facts, [*_new_files(facts), *written])
+    yield from _unmanaged_binaries(facts)
     yield from _ports_taken(member, facts)
     if facts.runs_foreign_etcd:
         yield facts.refused(
@@ -81,8 +87,8 @@ def unsuitable_host(
         )
 
 
-def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
-    for program in paths.PROGRAMS:
+def _unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
+    for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
         if fact and fact.kind != "link" and not facts.was_adopted:
@@ -94,9 +100,11 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
 
 
 def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
-    own = {member.for_clients.port, member.for_peers.port}
-    needed = own | {at.port for at in member.further_listeners}
-    usual = own | {paths.METRICS_PORT}
+    member_ports = {member.client_endpoint.port, member.peer_endpoint.port}
+    needed = member_ports | {
+        listener_address.port for listener_address in member.extra_listeners
+    }
+    standard_ports = member_ports | {paths.METRICS_PORT}
     # one program may listen on IPv4 and IPv6
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
@@ -107,7 +115,7 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
                 f"port {listener.port} is taken by {listener.program}"
                 f" (pid {listener.pid})",
                 "stop it; etcd needs this port"
-                if listener.port in usual
+                if listener.port in standard_ports
                 else "name another port under cluster.settings in config.yaml",
                 kind="port-taken",
             )
@@ -121,12 +129,12 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
 
 
 def missing_programs(facts: HostFacts) -> Iterator[Refused]:
-    needless = {"useradd"} if facts.has_user else set()
-    missing = [name for name in facts.missing_programs if name not in needless]
+    not_needed = {"useradd"} if facts.has_user else set()
+    missing = [name for name in facts.missing_programs if name not in not_needed]
     if missing:
         yield facts.refused(
             f"missing programs: {', '.join(missing)}",
-            way_to_install(missing, facts.package_manager),
+            install_hint(missing, facts.package_manager),
             kind="missing-programs",
         )
 
@@ -138,20 +146,20 @@ def _new_files(facts: HostFacts) -> list[str]:
         for path in (paths.CURRENT, f"{paths.BIN_DIR}/etcd", paths.CONF, paths.UNIT)
         if path not in facts.paths
     ]
-    new += [] if facts.has_user else [paths.ACCOUNTS]
+    new += [] if facts.has_user else [paths.ACCOUNTS_FILE]
     new += [] if facts.has_data else [paths.DATA_DIR]
-    return [*new, paths.UNPACKING] if new else []
+    return [*new, paths.UNPACK_DIR] if new else []
 
 
-def read_only_folders(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]:
+def read_only_dirs(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]:
     """Not even root can write to a folder where ``needed`` paths belong."""
-    folders: dict[str, str] = {}
+    directories: dict[str, str] = {}
     for path in needed:
         if path in facts.read_only:
-            folders.setdefault(facts.read_only[path], path)
-    for folder, path in folders.items():
+            directories.setdefault(facts.read_only[path], path)
+    for directory, path in directories.items():
         yield facts.refused(
-            f"{folder} is read-only, and {path if path != folder else 'it'} must be"
+            f"{directory} is read-only, and {path if path != directory else 'it'} must be"
             " written",
             "mount it with rw, or mount a writable file system there",
             kind="read-only-folder",
@@ -162,13 +170,13 @@ def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """The member differs from config.yaml in something that a deploy must not
     change."""
     yield from interrupted_restore(facts)
-    yield from tls.runs_other_tls_mode(config, facts)
-    yield from runs_other_minor(config, facts)
+    yield from tls.tls_mode_mismatch(config, facts)
+    yield from minor_version_mismatch(config, facts)
     yield from http_is_unreliable(config.cluster.version, facts)
     yield from needs_new_wal(config.cluster.version, facts)
 
 
-def is_other_member(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """The host is a member of another cluster, or another member of this one than
     config.yaml says."""
     if not facts.identity:
@@ -178,7 +186,7 @@ def is_other_member(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if cluster != config.cluster.name:
         hint = "use another host, or correct cluster.name"
         if not facts.is_running:
-            hint += f"; to give it up: `rm {paths.IDENTITY}`; {MOVE_DATA_AWAY}"
+            hint += f"; to give it up: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
         yield facts.refused(
             f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
         )
@@ -195,14 +203,14 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
     if facts.data == "files":
         yield facts.refused(
             f"{paths.DATA_DIR} contains files that are not etcd's",
-            MOVE_DATA_AWAY,
+            MOVE_DATA_HINT,
             kind="foreign-files",
         )
     elif facts.has_data and not facts.token:
         yield facts.refused(
             f"{paths.DATA_DIR} has data, but there is no {paths.CONF} that says of"
             " which cluster",
-            MOVE_DATA_AWAY,
+            MOVE_DATA_HINT,
             kind="unknown-data",
         )
 
@@ -217,16 +225,20 @@ def cannot_join(
     a restore. The data of a removed member is set aside, and forbids nothing.
     """
     yield from unsuitable_host(config, facts)
-    current = int(str(facts.identity.get("member_id") or "0"), 16) in ids
-    ours = facts.identity.get("cluster", config.cluster.name) == config.cluster.name
+    is_current_member = int(str(facts.identity.get("member_id") or "0"), 16) in ids
+    is_same_cluster = (
+        facts.identity.get("cluster", config.cluster.name) == config.cluster.name
+    )
     if facts.view.restore.unfinished:
         yield from interrupted_restore(facts)
-    elif not ours or (current and facts.identity.get("name") != facts.name):
-        yield from is_other_member(config, facts)
+    elif not is_same_cluster or (
+        is_current_member and facts.identity.get("name") != facts.name
+    ):
+        yield from member_mismatch(config, facts)
     elif unknown := [*data_of_unknown_origin(facts)]:
         yield from unknown
     elif facts.has_data and facts.token not in tokens:
-        hint = f"`systemctl stop etcd`; {MOVE_DATA_AWAY}"
+        hint = f"`systemctl stop etcd`; {MOVE_DATA_HINT}"
         yield facts.refused(
             f"{paths.DATA_DIR} holds data of another cluster",
             hint,
@@ -234,7 +246,7 @@ def cannot_join(
         )
 
 
-def has_not_moved(
+def incomplete_move(
     config: Config, old: Member, member: Member, facts: HostFacts
 ) -> Iterator[Refused]:
     """The host does not have the member's data, or still has the old address.
@@ -302,7 +314,7 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
             )
 
 
-def or_start_anew(facts: HostFacts) -> str:
+def start_over_hint(facts: HostFacts) -> str:
     """What else to do where the first start has failed: the member has data, but may
     never have been in a cluster.
 
@@ -318,32 +330,31 @@ def or_start_anew(facts: HostFacts) -> str:
     )
 
 
-def folder_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
+def data_dir_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
     """The folder for the data cannot be mounted at /var/lib/etcd, or has files of
     others."""
-    if facts.in_the_way == paths.STATE_DIR:
+    if facts.mount_obstacle == paths.STATE_DIR:
         yield facts.refused(
-            f"a disk is mounted at {paths.STATE_DIR}, where {member.data_folder}"
-            " belongs",
+            f"a disk is mounted at {paths.STATE_DIR}, where {member.data_path} belongs",
             f"to have the data on that disk, write data_dir: {paths.STATE_DIR} for"
             f" {facts.name} in config.yaml; or unmount it, if it has no data",
             kind="disk-in-the-way",
         )
-    elif facts.in_the_way:
+    elif facts.mount_obstacle:
         yield facts.refused(
-            f"{member.data_folder} is not empty: {facts.in_the_way}",
+            f"{member.data_path} is not empty: {facts.mount_obstacle}",
             "the data needs a folder of its own, such as data_dir:"
-            f" {member.data_folder}/etcd",
+            f" {member.data_path}/etcd",
             kind="folder-not-empty",
         )
 
 
-def symlink_in_place_of_folder(facts: HostFacts) -> Iterator[Refused]:
+def state_dir_is_symlink(facts: HostFacts) -> Iterator[Refused]:
     """systemd does not start a service whose ``StateDirectory`` is a symlink."""
-    folder = facts.paths.get(paths.STATE_DIR)
-    if folder and folder.kind == "link" and not facts.is_running:
+    directory = facts.paths.get(paths.STATE_DIR)
+    if directory and directory.kind == "link" and not facts.is_running:
         yield facts.refused(
-            f"{paths.STATE_DIR} is a symlink to {folder.target}, and systemd needs a"
+            f"{paths.STATE_DIR} is a symlink to {directory.target}, and systemd needs a"
             " folder there",
             f"on that host: `rm {paths.STATE_DIR}`; and name that folder as data_dir"
             " in config.yaml",
@@ -351,23 +362,23 @@ def symlink_in_place_of_folder(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def data_in_other_folder(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """`data_dir` or `wal_dir` has changed.
 
     A replaced member gets its data from the others, while clients write.
     """
     member = config.member(facts.name)
-    beside = "the data directory"
+    default_location = "the data directory"
     misplaced = []
     if facts.misplaced_data:
-        misplaced.append(("data", "data_dir", facts.misplaced_data, member.data_folder))
-    if facts.has_data and facts.log_folder != member.log_folder:
+        misplaced.append(("data", "data_dir", facts.misplaced_data, member.data_path))
+    if facts.has_data and facts.wal_path != member.wal_path:
         misplaced.append(
-            ("write-ahead log", "wal_dir", facts.log_folder, member.log_folder)
+            ("write-ahead log", "wal_dir", facts.wal_path, member.wal_path)
         )
     for what, key, old, new in misplaced:
         yield facts.refused(
-            f"its {what} is in {old or beside}, but belongs in {new or beside} by"
+            f"its {what} is in {old or default_location}, but belongs in {new or default_location} by"
             f" {config.path.name}",
             f"one member after the other: `inv replace-member {facts.name}`; or put"
             f" the old {key} back",
@@ -376,12 +387,12 @@ def data_in_other_folder(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    log_folder = config.member(facts.name).log_folder
+    wal_path = config.member(facts.name).wal_path
     needs = []
     if not facts.has_data or facts.misplaced_data:
         needs.append((paths.DATA_DIR, SPACE_FOR_DATA))
-    if log_folder and not (facts.has_data and facts.log_folder == log_folder):
-        needs.append((log_folder, SPACE_FOR_DATA))
+    if wal_path and not (facts.has_data and facts.wal_path == wal_path):
+        needs.append((wal_path, SPACE_FOR_DATA))
     if config.cluster.version not in facts.releases:
         needs.append((paths.RELEASES, SPACE_FOR_RELEASE))
     for path, need in needs:
@@ -394,7 +405,7 @@ def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
             )
 
 
-def runs_other_minor(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def minor_version_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """The member has another minor version than config.yaml, which only `inv upgrade`
     and `inv downgrade` change."""
     if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
@@ -419,12 +430,12 @@ def runs_next_minor(config: Config, facts: HostFacts) -> bool:
 def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
     """The member serves http and https, and would get a release with which http fails
     after some starts."""
-    halfway = tls_stage.of_host(facts) in {
+    serves_both = tls_stage.of_host(facts) in {
         tls_stage.TlsStage.BOTH,
         tls_stage.TlsStage.PEERS,
     }
     if (
-        halfway
+        serves_both
         and not facts.runs_foreign_etcd
         and facts.installed_version != version
         and not tls_stage.serves_both(version)
@@ -444,19 +455,19 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
 
     An adopted member is not compared: `inv deploy` may change its release at once.
     """
-    before = facts.installed_version
+    installed = facts.installed_version
     if (
         facts.runs_foreign_etcd
         or facts.runtime.is_adopted
-        or not (facts.has_data and before)
+        or not (facts.has_data and installed)
     ):
         return
-    step = VersionStep(before, version)
+    step = VersionStep(installed, version)
     if step.needs_new_wal and not step.changes_minor:
         yield facts.refused(
-            f"etcd {version} can misread the WAL of etcd {before} or older, and treat"
+            f"etcd {version} can misread the WAL of etcd {installed} or older, and treat"
             " current members as removed",
-            f"set cluster.version back to {before}, then upgrade, which begins new"
+            f"set cluster.version back to {installed}, then upgrade, which begins new"
             f" WALs first: `inv upgrade --to={version}`",
             kind="old-wal",
         )

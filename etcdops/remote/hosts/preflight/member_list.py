@@ -9,16 +9,16 @@ from urllib.parse import urlsplit
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
-from etcdops.formats.etcd.cluster_health import RAISED, way_to_finish
-from etcdops.formats.etcd.etcdctl_output import ClusterMember, address_in
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION, finish_learner_hint
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, url_address
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.host import (
-    or_start_anew,
+    start_over_hint,
 )
 
 
-def hosts_of_older_cluster(facts: Facts) -> list[str]:
+def hosts_in_old_cluster(facts: Facts) -> list[str]:
     """The hosts that still have the data from before a restore or recovery, because
     they were away then.
 
@@ -34,7 +34,7 @@ def hosts_of_older_cluster(facts: Facts) -> list[str]:
     }
     newest = max(times.values(), default="")
     was_restored = any(
-        fact.view.status and fact.view.status.revision >= RAISED
+        fact.view.status and fact.view.status.revision >= MIN_BUMPED_REVISION
         for name, fact in facts.items()
         if times.get(name) == newest
     )
@@ -47,7 +47,7 @@ def token_time(token: str) -> str:
     return match[1] if match else ""
 
 
-def hosts_of_cluster(config: Config, facts: Facts) -> list[HostFacts]:
+def hosts_in_cluster(config: Config, facts: Facts) -> list[HostFacts]:
     """The hosts of this cluster.
 
     Other reasons cover a host of another cluster, or with a foreign etcd.
@@ -63,9 +63,9 @@ def hosts_of_cluster(config: Config, facts: Facts) -> list[HostFacts]:
 def live_members(config: Config, facts: Facts) -> tuple[ClusterMember, ...] | None:
     """The member list, from any member that has a quorum, even if an alarm is
     raised."""
-    older = hosts_of_older_cluster(facts)
-    for fact in hosts_of_cluster(config, facts):
-        if fact.name not in older and fact.view.has_quorum and fact.view.members:
+    stale_hosts = hosts_in_old_cluster(facts)
+    for fact in hosts_in_cluster(config, facts):
+        if fact.name not in stale_hosts and fact.view.has_quorum and fact.view.members:
             return fact.view.members
     return None
 
@@ -75,21 +75,24 @@ def members_differ_from_config(config: Config, facts: Facts) -> Iterator[Refused
     if live is None:
         yield from _initial_members_differ(config, facts)
         return
-    addresses = {member.name: str(member.for_peers) for member in config.members}
-    known = set(hosts_of_older_cluster(facts))
+    addresses = {member.name: str(member.peer_endpoint) for member in config.members}
+    known = set(hosts_in_old_cluster(facts))
     for listed in live:
         # the one that config.yaml has at this address
-        there = next(
+        configured_name = next(
             (name for name in addresses if addresses[name] in listed.peer_addresses), ""
         )
-        known |= {listed.name, there}
-        name = listed.name or there
+        known |= {listed.name, configured_name}
+        name = listed.name or configured_name
         if name in addresses:
-            if name != there:
-                yield _is_at_other_address(config, name, listed)
+            if name != configured_name:
+                yield _address_mismatch_error(config, name, listed)
         # else renamed in config.yaml: what its own host says is enough
-        elif not (there in facts and facts[there].identity.get("name") == name):
-            yield _is_not_in_config(config, listed)
+        elif not (
+            configured_name in facts
+            and facts[configured_name].identity.get("name") == name
+        ):
+            yield _not_in_config_error(config, listed)
     for name in config.names:
         if name not in known:
             yield Refused(
@@ -107,17 +110,19 @@ def at_unknown_addresses(
 ) -> Iterator[Refused]:
     """A new member gets its list of peers from config.yaml, and etcd does not start it
     if one of the ``members`` is missing there."""
-    addresses = {str(member.for_peers) for member in config.members}
+    addresses = {str(member.peer_endpoint) for member in config.members}
     for listed in members:
         if addresses.intersection(listed.peer_addresses):
             continue
         if listed.name in config.names:
-            yield _is_at_other_address(config, listed.name, listed)
+            yield _address_mismatch_error(config, listed.name, listed)
         else:
-            yield _is_not_in_config(config, listed)
+            yield _not_in_config_error(config, listed)
 
 
-def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Refused:
+def _address_mismatch_error(
+    config: Config, name: str, listed: ClusterMember
+) -> Refused:
     member = config.member(name)
     hint = (
         "put the old one back into config.yaml; or, to change it in the cluster:"
@@ -130,22 +135,22 @@ def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Re
         )
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"
-        f" {member.for_peers} in config.yaml",
+        f" {member.peer_endpoint} in config.yaml",
         host=name,
         hint=hint,
         kind="other-address",
     )
 
 
-def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
+def _not_in_config_error(config: Config, listed: ClusterMember) -> Refused:
     add = "add it to config.yaml"
     if not listed.is_voter:
-        way = (
-            way_to_finish(config.names, listed)
+        command = (
+            finish_learner_hint(config.names, listed)
             if listed.name
             else "`inv add-member NAME ADDRESS`"
         )
-        add = f"to finish adding it: {way}"
+        add = f"to finish adding it: {command}"
     return Refused(
         f"member {listed.name or 'without a name'} ({', '.join(listed.peer_urls)}) is"
         " in the running cluster, but not in config.yaml",
@@ -160,10 +165,10 @@ def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
 def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
     """The cluster is down, and when it starts, it looks for other members than
     config.yaml has."""
-    hint = way_to_new_addresses(config, facts)
-    wanted = {f"{member.name}={member.for_peers}" for member in config.members}
-    for fact in hosts_of_cluster(config, facts):
-        known = {f"{name}={address_in(url)}" for name, url in fact.initial_members}
+    hint = new_addresses_hint(config, facts)
+    wanted = {f"{member.name}={member.peer_endpoint}" for member in config.members}
+    for fact in hosts_in_cluster(config, facts):
+        known = {f"{name}={url_address(url)}" for name, url in fact.initial_members}
         if fact.has_data and known and known != wanted:
             shown = ", ".join(sorted(known ^ wanted))
             yield fact.refused(
@@ -171,7 +176,7 @@ def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
                 hint
                 or "put the old members back into config.yaml and start the cluster;"
                 " change them while it runs"
-                + or_start_anew(fact),
+                + start_over_hint(fact),
                 kind="other-initial-members",
             )
 
@@ -186,10 +191,10 @@ def too_many_have_moved(config: Config, facts: Facts) -> bool:
     if not any(fact.has_moved for fact in facts.values()):
         return False
     stayed = sum(fact.has_data and not fact.has_moved for fact in facts.values())
-    return stayed + 1 < quorum(members_at_start(config, facts))
+    return stayed + 1 < quorum(expected_member_count(config, facts))
 
 
-def way_to_new_addresses(config: Config, facts: Facts) -> str:
+def new_addresses_hint(config: Config, facts: Facts) -> str:
     """How to start a cluster that is down and whose hosts have new addresses; '' if
     none has."""
     if too_many_have_moved(config, facts):
@@ -212,7 +217,7 @@ def way_to_new_addresses(config: Config, facts: Facts) -> str:
     return "; then ".join(steps)
 
 
-def members_at_start(config: Config, facts: Facts) -> int:
+def expected_member_count(config: Config, facts: Facts) -> int:
     """How many members the cluster has.
 
     Lost ones may have been taken out of config.yaml already.
@@ -253,7 +258,7 @@ def members_not_in_config(config: Config, facts: Facts) -> dict[str, ClusterMemb
     }
 
 
-def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused]:
+def member_address_mismatches(config: Config, facts: Facts) -> Iterator[Refused]:
     """config.yaml has another host for a member than the cluster has, and that one
     would go on with the old data.
 
@@ -262,11 +267,11 @@ def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused
     one, so at least half of the hosts must contradict config.yaml.
     """
     for member in config.members:
-        right = {str(member.for_peers)}
+        valid_addresses = {str(member.peer_endpoint)}
         own = facts.get(member.name)
         if own and own.has_data:
             urls = own.conf.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", "").split(",")
-            right.update(map(address_in, urls))
+            valid_addresses.update(map(url_address, urls))
         known = [
             set(listed.peer_addresses)
             for fact in facts.values()
@@ -274,11 +279,11 @@ def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused
             if listed.name == member.name and listed.peer_addresses
             if not _runs_on(own, listed)
         ]
-        others = [addresses for addresses in known if not addresses & right]
+        others = [addresses for addresses in known if not addresses & valid_addresses]
         if others and 2 * len(others) >= len(known):
             yield Refused(
                 f"its address is {', '.join(sorted(others[0]))} in the cluster, but"
-                f" {member.for_peers} in config.yaml, and it would go on there with the"
+                f" {member.peer_endpoint} in config.yaml, and it would go on there with the"
                 " old data",
                 host=member.name,
                 hint=(

@@ -17,15 +17,15 @@ def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
     Hosts that already run it are not refused.
     """
     version = config.cluster.version
-    bad = data_loss_bug(version)
-    if not bad:
+    bug = data_loss_bug(version)
+    if not bug:
         return
-    message = f"etcd {version} {bad}"
+    message = f"etcd {version} {bug}"
     hint = "set cluster.version to a newer release"
-    settled = [fact for fact in facts.values() if fact.is_running or fact.has_data]
-    if not settled:
+    existing = [fact for fact in facts.values() if fact.is_running or fact.has_data]
+    if not existing:
         yield Refused(message, hint=hint, kind="bad-release")
-    for fact in settled:
+    for fact in existing:
         if not fact.runs_foreign_etcd and fact.installed_version != version:
             yield fact.refused(message, hint, kind="bad-release")
 
@@ -35,9 +35,9 @@ def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
     the older release on the newer data."""
     version = facts.view.status.version if facts.view.status else ""
     if facts.runtime.is_adopted and version not in {"", facts.running_version}:
-        who = facts.runtime.manager or "somebody"
+        manager = facts.runtime.manager or "somebody"
         yield facts.refused(
-            f"{who} has changed its release to {version} since it was adopted",
+            f"{manager} has changed its release to {version} since it was adopted",
             "`inv adopt`; then run the same command again",
             kind="release-changed",
         )

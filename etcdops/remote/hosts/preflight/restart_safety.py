@@ -12,16 +12,25 @@ from posixpath import normpath
 from etcdops import paths
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd import flag_values
-from etcdops.formats.etcd.flags import variable_of
+from etcdops.formats.etcd.flags import variable_for_flag
 from etcdops.formats.etcd.quorum_and_leader import quorum
-from etcdops.formats.etcd.why_down import DEPLOY, LOG_FILE, START, on_host
+from etcdops.formats.etcd.why_down import (
+    DEPLOY,
+    START,
+    WAL_FILE_SIZE,
+    host_command_hint,
+)
 from etcdops.output import format_size
 from etcdops.output.markup import first_remedy
 from etcdops.remote.hosts import restart_state
 from etcdops.remote.hosts.facts import Facts
-from etcdops.remote.hosts.restart_state import HARM, DangerousSetting, NextStart
+from etcdops.remote.hosts.restart_state import (
+    DANGEROUS_EFFECTS,
+    DangerousSetting,
+    RestartState,
+)
 
-LOOK_AGAIN = "`inv status`"
+RECHECK_HINT = "`inv status`"
 PORTS = ("client", "peer", "metrics")
 PARTS = {
     "log": "write-ahead log",
@@ -34,11 +43,11 @@ PARTS = {
 class Risk:
     """What would go wrong at the next start of one member.
 
-    ``deploy_mends``: a deploy removes the cause before it starts the member.
+    ``fixed_by_deploy``: a deploy removes the cause before it starts the member.
     """
 
     refusal: Refused
-    deploy_mends: bool = False
+    fixed_by_deploy: bool = False
 
     @property
     def reason(self) -> Reason:
@@ -49,24 +58,24 @@ class Risk:
         return self.refusal.kind != "would-not-start"
 
 
-def risks(starts: Mapping[str, NextStart], total: int) -> Iterator[Risk]:
+def risks(states: Mapping[str, RestartState], total: int) -> Iterator[Risk]:
     """Those of all hosts that answer, in a cluster of ``total`` members. What endangers
     data comes first."""
-    intact = sum(not start.lost for start in starts.values())
-    for name, start in starts.items():
-        yield from _dangerous_settings(name, start)
-        yield from _other_folders(name, start)
-        yield from _lost_files(name, start, _way_to_new_files(name, intact, total))
-    for name, start in starts.items():
-        for what, hint in _obstacles(name, start):
-            message = f"would not come back from a restart: {what}"
+    intact = sum(not state.lost for state in states.values())
+    for name, state in states.items():
+        yield from _dangerous_settings(name, state)
+        yield from _changed_dirs(name, state)
+        yield from _lost_files(name, state, _lost_files_hint(name, intact, total))
+    for name, state in states.items():
+        for problem, hint in _obstacles(name, state):
+            message = f"would not come back from a restart: {problem}"
             refusal = Refused(message, host=name, hint=hint, kind="would-not-start")
-            yield Risk(refusal, deploy_mends=first_remedy(hint) == DEPLOY)
+            yield Risk(refusal, fixed_by_deploy=first_remedy(hint) == DEPLOY)
 
 
 def of_hosts(facts: Facts, total: int = 0) -> list[Risk]:
-    starts = {name: fact.next_start for name, fact in facts.items()}
-    return [*risks(starts, total or len(facts))]
+    states = {name: fact.next_start for name, fact in facts.items()}
+    return [*risks(states, total or len(facts))]
 
 
 def unsafe_restart(
@@ -74,16 +83,16 @@ def unsafe_restart(
 ) -> Iterator[Refused]:
     """What forbids to restart ``names``: they would not come back, or the data of any
     member is in danger. ``deployed``: the hosts that get their files anew before."""
-    for risk in _left(facts, deployed) if names else ():
+    for risk in _remaining_risks(facts, deployed) if names else ():
         if risk.endangers_data or risk.refusal.host in names:
             yield risk.refusal
 
 
-def data_in_danger(
+def data_at_risk(
     facts: Facts, names: Collection[str], deployed: Collection[str] = ()
 ) -> Iterator[Refused]:
     """What forbids to start or to stop ``names``."""
-    for risk in _left(facts, deployed):
+    for risk in _remaining_risks(facts, deployed):
         if risk.endangers_data and risk.refusal.host in names:
             yield risk.refusal
 
@@ -101,78 +110,80 @@ def unsafe_reboot(facts: Facts, names: Collection[str]) -> Iterator[Refused]:
 
 def dangerous_settings(facts: Facts, deployed: Collection[str]) -> Iterator[Refused]:
     """What forbids to give members new data: the next start would undo that."""
-    for risk in _left(facts, deployed):
+    for risk in _remaining_risks(facts, deployed):
         if risk.refusal.kind == "dangerous-setting":
             yield risk.refusal
 
 
-def _left(facts: Facts, deployed: Collection[str]) -> list[Risk]:
+def _remaining_risks(facts: Facts, deployed: Collection[str]) -> list[Risk]:
     return [
         risk
         for risk in of_hosts(facts)
-        if not (risk.deploy_mends and risk.refusal.host in deployed)
+        if not (risk.fixed_by_deploy and risk.refusal.host in deployed)
     ]
 
 
-def _dangerous_settings(name: str, start: NextStart) -> Iterator[Risk]:
-    for setting in start.dangerous:
+def _dangerous_settings(name: str, state: RestartState) -> Iterator[Risk]:
+    for setting in state.dangerous:
         source = setting.source
         refusal = Refused(
             f"do not start or restart it: with {setting.name} in {source}, it would"
-            f" {HARM[setting.name]}",
+            f" {DANGEROUS_EFFECTS[setting.name]}",
             host=name,
-            hint=_way_to_remove(setting),
+            hint=_removal_hint(setting),
             kind="dangerous-setting",
         )
-        is_replaced = start.kind == "adopted" and source != restart_state.MANAGER
+        is_replaced = state.kind == "adopted" and source != restart_state.MANAGER
         yield Risk(refusal, is_replaced or source in {paths.CONF, paths.UNIT})
 
 
-def _way_to_remove(setting: DangerousSetting) -> str:
-    variable = variable_of(setting.name)
+def _removal_hint(setting: DangerousSetting) -> str:
+    variable = variable_for_flag(setting.name)
     reload = "systemctl daemon-reload"
     if setting.source == restart_state.CONTAINER or setting.source.startswith("/proc/"):
         return "take it out of the manifest or the command that starts the container"
     if setting.source == restart_state.MANAGER:
-        return on_host(f"systemctl unset-environment {variable}", LOOK_AGAIN)
+        return host_command_hint(
+            f"systemctl unset-environment {variable}", RECHECK_HINT
+        )
     if setting.source == restart_state.LOADED_UNIT:
-        return on_host(reload, LOOK_AGAIN)
-    spelled = variable if variable in setting.line else setting.name
-    alone = rf"\s*(Environment=\W?)?{spelled}\W+\w+\W*"
-    has_own_line = re.fullmatch(alone, setting.line)
-    script = f"/{spelled}/d" if has_own_line else f"s/-*{spelled}[=[:alnum:]]*//"
+        return host_command_hint(reload, RECHECK_HINT)
+    spelling = variable if variable in setting.line else setting.name
+    own_line_pattern = rf"\s*(Environment=\W?)?{spelling}\W+\w+\W*"
+    has_own_line = re.fullmatch(own_line_pattern, setting.line)
+    script = f"/{spelling}/d" if has_own_line else f"s/-*{spelling}[=[:alnum:]]*//"
     edit = shlex.join(["sed", "-i", script, setting.source])
     is_unit = "/systemd/" in setting.source
-    return on_host(f"{edit} && {reload}" if is_unit else edit, LOOK_AGAIN)
+    return host_command_hint(f"{edit} && {reload}" if is_unit else edit, RECHECK_HINT)
 
 
-def _other_folders(name: str, start: NextStart) -> Iterator[Risk]:
+def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
     """Somebody has changed data-dir or wal-dir on the host."""
     known = {
-        "data-dir": {start.data_dir},
-        "wal-dir": {start.wal_dir, paths.LINKED_WAL_DIR},
+        "data-dir": {state.data_dir},
+        "wal-dir": {state.wal_dir, paths.LINKED_WAL_DIR},
     }
-    for setting, folders in known.items():
-        folder = start.settings.get(setting)
+    for setting, directories in known.items():
+        directory = state.settings.get(setting)
         # an adopted unit may have a relative path, or a specifier such as %S
-        if folder.startswith("/") and normpath(folder) not in folders:
-            way = way_to_other_folder(setting)
-            if start.has_second_wal:
-                way = (
-                    f"{start.data_dir} has a WAL, too: move the one that it no longer"
-                    f" uses away; {way}"
+        if directory.startswith("/") and normpath(directory) not in directories:
+            remedy = moved_dir_hint(setting)
+            if state.has_second_wal:
+                remedy = (
+                    f"{state.data_dir} has a WAL, too: move the one that it no longer"
+                    f" uses away; {remedy}"
                 )
             refusal = Refused(
-                f"do not start or restart it: {setting} was changed to {folder} on its"
+                f"do not start or restart it: {setting} was changed to {directory} on its"
                 " host, where it may not find all that it has acknowledged",
                 host=name,
-                hint=way,
+                hint=remedy,
                 kind="dangerous-setting",
             )
-            yield Risk(refusal, deploy_mends=not start.has_second_wal)
+            yield Risk(refusal, fixed_by_deploy=not state.has_second_wal)
 
 
-def way_to_other_folder(setting: str) -> str:
+def moved_dir_hint(setting: str) -> str:
     return (
         f"if its files were moved there, write {setting.replace('-', '_')} into"
         " config.yaml, as docs/config.md#a-disk-for-the-data says; then put the"
@@ -180,18 +191,18 @@ def way_to_other_folder(setting: str) -> str:
     )
 
 
-def _lost_files(name: str, start: NextStart, way: str) -> Iterator[Risk]:
-    if start.lost:
-        parts = " and ".join(PARTS[part] for part in start.lost)
+def _lost_files(name: str, state: RestartState, remedy: str) -> Iterator[Risk]:
+    if state.lost:
+        parts = " and ".join(PARTS[part] for part in state.lost)
         message = (
             f"do not stop or restart it, or reboot its host: a start would not find its"
-            f" {parts} in {start.data_dir}, and only the running etcd has all its data"
+            f" {parts} in {state.data_dir}, and only the running etcd has all its data"
         )
-        hint = way if start.kind == "own" else "`inv backup`; then see docs/adopt.md"
+        hint = remedy if state.kind == "own" else "`inv backup`; then see docs/adopt.md"
         yield Risk(Refused(message, host=name, hint=hint, kind="files-lost"))
 
 
-def _way_to_new_files(name: str, intact: int, total: int) -> str:
+def _lost_files_hint(name: str, intact: int, total: int) -> str:
     if total == 1:
         return (
             "stop all writers; `inv backup`; then, losing any write after that backup:"
@@ -205,48 +216,50 @@ def _way_to_new_files(name: str, intact: int, total: int) -> str:
     return f"`inv replace-member {name}`"
 
 
-def _obstacles(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
+def _obstacles(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
     """What would keep etcd from starting, and what helps."""
-    put_back = f"to put it back: {DEPLOY}" if start.kind == "own" else "put it back"
-    for path in start.missing:
-        yield f"{path} is missing", put_back
-    if start.is_masked:
-        yield "its unit is masked", on_host("systemctl unmask etcd", DEPLOY)
-    for path in start.denied[:1]:
-        way = put_back
+    restore_hint = f"to put it back: {DEPLOY}" if state.kind == "own" else "put it back"
+    for path in state.missing:
+        yield f"{path} is missing", restore_hint
+    if state.is_masked:
+        yield "its unit is masked", host_command_hint("systemctl unmask etcd", DEPLOY)
+    for path in state.denied[:1]:
+        remedy = restore_hint
         if path.startswith(paths.STATE_DIR):
-            folders = f"{paths.DATA_DIR}/ {paths.WAL_DIR}/"
-            mend = f"chown -R etcd: {folders} && chmod -R u+rwX {folders}"
-            way = on_host(mend, LOOK_AGAIN)
-        if not start.read_only:
-            yield f"its account may not use {path}", way
-    if start.read_only:
+            directories = f"{paths.DATA_DIR}/ {paths.WAL_DIR}/"
+            repair_command = (
+                f"chown -R etcd: {directories} && chmod -R u+rwX {directories}"
+            )
+            remedy = host_command_hint(repair_command, RECHECK_HINT)
+        if not state.read_only:
+            yield f"its account may not use {path}", remedy
+    if state.read_only:
         yield (
-            f"{start.read_only} is read-only, as after errors of its disk",
+            f"{state.read_only} is read-only, as after errors of its disk",
             (
                 "repair the disk, or use another host:"
                 f" `inv replace-member {name} ADDRESS`"
             ),
         )
-    full = [item for item in start.free_bytes.items() if item[1] < LOG_FILE]
-    for folder, free in full[:1]:
+    full = [item for item in state.free_bytes.items() if item[1] < WAL_FILE_SIZE]
+    for directory, free in full[:1]:
         yield (
-            f"{folder} has only {format_size(free)} left, or no inodes, and the next"
+            f"{directory} has only {format_size(free)} left, or no inodes, and the next"
             " writes may stop it, too",
             "free some space there; to list old data: `inv snapshot.list --set-aside`",
         )
-    if start.kind == "own" and start.running.values:
-        yield from _wrong_settings(name, start)
-        yield from _foreign_addresses(start)
+    if state.kind == "own" and state.running.values:
+        yield from _invalid_settings(name, state)
+        yield from _foreign_addresses(state)
 
 
-def _foreign_addresses(start: NextStart) -> Iterator[tuple[str, str]]:
+def _foreign_addresses(state: RestartState) -> Iterator[tuple[str, str]]:
     """If the host has lost the address for the other members, it has moved, and the
     member is not healthy anyway."""
-    urls = " ".join(start.settings.get(f"listen-{port}-urls") for port in PORTS)
-    for address in start.foreign_addresses:
-        at = f"//{address}:"
-        if at in urls and at not in start.running.get("listen-peer-urls"):
+    urls = " ".join(state.settings.get(f"listen-{port}-urls") for port in PORTS)
+    for address in state.foreign_addresses:
+        url_part = f"//{address}:"
+        if url_part in urls and url_part not in state.running.get("listen-peer-urls"):
             yield (
                 f"it is to listen at {address}, which its host does not have",
                 f"to write etcd.conf again: {DEPLOY}; if config.yaml has that address,"
@@ -254,19 +267,19 @@ def _foreign_addresses(start: NextStart) -> Iterator[tuple[str, str]]:
             )
 
 
-def _wrong_settings(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
+def _invalid_settings(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
     """Settings that were changed on the host since it has started."""
-    way = f"to write etcd.conf again: {DEPLOY}"
-    for setting in start.twice:
+    remedy = f"to write etcd.conf again: {DEPLOY}"
+    for setting in state.twice:
         yield (
             f"{setting} is both a flag and a variable, which etcd refuses",
             "take the flag out of its unit; to list the drop-ins: `inv doctor`",
         )
-    for setting, value in start.settings.values.items():
-        if value == start.running.get(setting):
+    for setting, value in state.settings.values.items():
+        if value == state.running.get(setting):
             continue
-        has_unit = flag_values.with_unit(setting, value) != value
-        if has_unit or flag_values.wrong_value(setting, value):
-            yield f"etcd does not accept {setting}={value}", way
+        has_unit = flag_values.convert_units(setting, value) != value
+        if has_unit or flag_values.invalid_value_hint(setting, value):
+            yield f"etcd does not accept {setting}={value}", remedy
         elif setting == "name" and value != name:
-            yield f"it would have the name {value}", way
+            yield f"it would have the name {value}", remedy

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 
 from etcdops import paths
 from etcdops.config.settings import LISTEN_SETTINGS, ClusterSection, Config, listeners
-from etcdops.config.types import ANY, HostPort, is_ip_address
+from etcdops.config.types import ANY_ADDRESS, HostPort, is_ip_address
 from etcdops.errors import Refused
 from etcdops.formats.etcd import quota_and_defrag
-from etcdops.formats.etcd.flags import LOG_STREAMS, variable_of
+from etcdops.formats.etcd.flags import LOG_STREAMS, variable_for_flag
 from etcdops.output import format_size
 from etcdops.remote.hosts.facts import Facts, HostFacts
 
@@ -23,18 +23,18 @@ GIB = 1 << 30
 EMPTY_DATABASE = 20 << 10  # bytes
 LOWEST_PORT = 1024  # that an account without privileges may open
 # With one of these keys in cluster.unit, etcd may be allowed more than in our unit.
-OTHER_RIGHTS = re.compile(
+PRIVILEGE_KEYS = re.compile(
     "User|.*Groups?|.*Capabilit.*|Protect(Home|System)|PrivateTmp|.*Paths|.*Directory"
     "|.*Credential.*"
 )
 HIDDEN_BY_UNIT = ("/root/", "/home/", "/tmp/", "/var/tmp/")  # noqa: S108
 
 
-def would_not_work(config: Config, facts: Facts) -> Iterator[Refused]:
+def invalid_settings(config: Config, facts: Facts) -> Iterator[Refused]:
     """All reasons against writing cluster.settings to these hosts."""
     for fact in facts.values():
         yield from cannot_listen(config, fact)
-    yield from outside_of_sandbox(config.cluster)
+    yield from path_outside_sandbox(config.cluster)
     yield from new_quota_too_small(config, facts)
 
 
@@ -45,31 +45,38 @@ def cannot_listen(config: Config, facts: HostFacts) -> Iterator[Refused]:
     own_urls = [*member.client_listeners(["http"]), member.peer_listener("http")]
     taken = listeners(",".join(own_urls))
     for name in LISTEN_SETTINGS:
-        urls = member.fill_in(str(config.cluster.all_settings.get(name, "")))
-        for at in listeners(urls):
-            trouble = _why_not_at(at, taken, config.cluster, facts)
-            taken.append(at)
-            if trouble and urls != facts.running.get(variable_of(name)):
+        urls = member.expand_placeholders(
+            str(config.cluster.all_settings.get(name, ""))
+        )
+        for address_port in listeners(urls):
+            problem = _listen_error(address_port, taken, config.cluster, facts)
+            taken.append(address_port)
+            if problem and urls != facts.running.get(variable_for_flag(name)):
                 yield facts.refused(
-                    f"etcd could not listen on {at} ({name}): {trouble}",
+                    f"etcd could not listen on {address_port} ({name}): {problem}",
                     "correct it under cluster.settings in config.yaml, where {address}"
                     " stands for the address of each member",
                     kind="cannot-listen",
                 )
 
 
-def _why_not_at(
-    at: HostPort, taken: list[HostPort], cluster: ClusterSection, facts: HostFacts
+def _listen_error(
+    address_port: HostPort,
+    taken: list[HostPort],
+    cluster: ClusterSection,
+    facts: HostFacts,
 ) -> str:
-    if at.host != "localhost" and not is_ip_address(at.host):
+    if address_port.host != "localhost" and not is_ip_address(address_port.host):
         return "it needs an IP address"
-    if not _is_local(at.host, facts):
+    if not _is_local(address_port.host, facts):
         return "this host does not have that address"
-    if 0 < at.port < LOWEST_PORT and not has_other_rights(cluster):
+    if 0 < address_port.port < LOWEST_PORT and not has_custom_privileges(cluster):
         return f"it may not open a port below {LOWEST_PORT}"
     for other in taken:
-        hosts = {at.host, other.host}
-        if at.port == other.port and (len(hosts) == 1 or hosts & {ANY, "::"}):
+        hosts = {address_port.host, other.host}
+        if address_port.port == other.port and (
+            len(hosts) == 1 or hosts & {ANY_ADDRESS, "::"}
+        ):
             return f"it also listens on {other}"
     return ""
 
@@ -78,17 +85,17 @@ def _is_local(host: str, facts: HostFacts) -> bool:
     if host == "localhost":
         return True
     address = ipaddress.ip_address(host)
-    is_everywhere = address.is_loopback or address.is_unspecified
-    return is_everywhere or str(address) in facts.addresses
+    is_on_every_host = address.is_loopback or address.is_unspecified
+    return is_on_every_host or str(address) in facts.addresses
 
 
-def has_other_rights(cluster: ClusterSection) -> bool:
-    return any(map(OTHER_RIGHTS.fullmatch, cluster.unit.get("Service", {})))
+def has_custom_privileges(cluster: ClusterSection) -> bool:
+    return any(map(PRIVILEGE_KEYS.fullmatch, cluster.unit.get("Service", {})))
 
 
 def files_to_read(cluster: ClusterSection) -> list[str]:
     """The operator's own files that settings name, if the unit's rights are known."""
-    if has_other_rights(cluster):
+    if has_custom_privileges(cluster):
         return []
     token = str(cluster.settings.get("auth-token", ""))
     files = re.findall(r"(?:pub|priv)-key=([^,]+)", token)
@@ -97,7 +104,7 @@ def files_to_read(cluster: ClusterSection) -> list[str]:
     return [path for path in files if path not in {"", paths.REVOKED}]
 
 
-def outside_of_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
+def path_outside_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
     """A setting names a file that the unit does not let etcd use."""
     for path in files_to_read(cluster):
         if path.startswith(HIDDEN_BY_UNIT):
@@ -110,7 +117,7 @@ def outside_of_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
     writable = (f"{paths.STATE_DIR}/", "/dev/", *HIDDEN_BY_UNIT[2:])
     for path in outputs:
         is_allowed = path in {"", *LOG_STREAMS} or path.startswith(writable)
-        if not is_allowed and not has_other_rights(cluster):
+        if not is_allowed and not has_custom_privileges(cluster):
             yield Refused(
                 f"log-outputs is {path}, and the unit lets etcd write only to its data",
                 hint="for a log in /var/log/etcd, set LogsDirectory: etcd under"
@@ -122,17 +129,17 @@ def outside_of_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
 def new_quota_too_small(config: Config, facts: Facts) -> Iterator[Refused]:
     """``exceeds_quota``, unless that is the quota which the members have."""
     wanted = quota_and_defrag.quota_in_config(config.cluster.all_settings)
-    present = set()
+    current_quotas = set()
     sizes = [EMPTY_DATABASE]
     for fact in facts.values():
         if fact.has_data:
             value = (fact.running or fact.conf).get("ETCD_QUOTA_BACKEND_BYTES", "")
-            present.add(
+            current_quotas.add(
                 quota_and_defrag.quota_in_config({"quota-backend-bytes": value})
             )
         status = fact.view.status
         sizes.append(status.db_size if status else fact.database_size)
-    if present != {wanted}:
+    if current_quotas != {wanted}:
         yield from exceeds_quota(config, max(sizes))
 
 
@@ -142,7 +149,7 @@ def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
     limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
     if limit and size >= limit:
         # a quarter more, in GiB
-        enough = max(
+        suggested = max(
             quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
         )
         yield Refused(
@@ -150,7 +157,7 @@ def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
             f" {format_size(limit)} etcd would refuse every write",
             hint=(
                 "set quota-backend-bytes under cluster.settings in config.yaml, for"
-                f" example to {enough}"
+                f" example to {suggested}"
             ),
             kind="exceeds-quota",
         )

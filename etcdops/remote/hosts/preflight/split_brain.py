@@ -9,43 +9,45 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from etcdops.errors import Refused
-from etcdops.formats.etcd.split_brain import Split, find_split
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.split_brain import SplitBrain, find_split_brain
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.facts import Facts, views_of
 
-PAGE = "docs/restore.md#separate-clusters"
+DOCS_LINK = "docs/restore.md#separate-clusters"
 
 
-def of_hosts(facts: Facts) -> Split | None:
+def detect_split(facts: Facts) -> SplitBrain | None:
     """The split, if all these members were set up for the same cluster.
 
     Other reasons cover a host of another cluster, and one that has missed a restore.
     """
     tokens = {fact.token for fact in facts.values() if fact.view.status}
-    return find_split(views_of(facts)) if len(tokens) == 1 else None
+    return find_split_brain(views_of(facts)) if len(tokens) == 1 else None
 
 
 def separate_clusters(facts: Facts) -> Iterator[Refused]:
-    if split := of_hosts(facts):
+    if split := detect_split(facts):
         yield Refused(
             f"{split}, probably after a restore by hand",
-            hint=_way_to_one(split, facts),
+            hint=_reunify_hint(split, facts),
             kind="separate-clusters",
         )
 
 
-def _way_to_one(split: Split, facts: Facts) -> str:
+def _reunify_hint(split: SplitBrain, facts: Facts) -> str:
     name = split.largest.names[0]
     # a restore needs every host
-    is_any_silent = isinstance(facts, Answers) and bool(facts.errors)
-    task = "recover" if is_any_silent else "restore"
-    if not all(runtime_support.works(task, fact.runtime) for fact in facts.values()):
-        return f"see {PAGE}"
-    does = f"saves the data of each, and makes one cluster with that of {name}"
-    if is_any_silent:
+    has_unreachable_hosts = isinstance(facts, HostResults) and bool(facts.errors)
+    task = "recover" if has_unreachable_hosts else "restore"
+    if not all(
+        runtime_support.is_supported(task, fact.runtime) for fact in facts.values()
+    ):
+        return f"see {DOCS_LINK}"
+    effect = f"saves the data of each, and makes one cluster with that of {name}"
+    if has_unreachable_hosts:
         return (
-            f"bring the other hosts back; if they are lost, a recovery {does}:"
+            f"bring the other hosts back; if they are lost, a recovery {effect}:"
             " `inv recover`"
         )
-    return f"a restore {does}: `inv restore {name}`; to keep other data: {PAGE}"
+    return f"a restore {effect}: `inv restore {name}`; to keep other data: {DOCS_LINK}"

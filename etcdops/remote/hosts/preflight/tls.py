@@ -13,26 +13,26 @@ from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts
 
 
-def runs_other_tls_mode(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def tls_mode_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """The member or its entry in the member list has another scheme than config.yaml
     asks for."""
-    if reasons := [*speaks_other_scheme(config, facts)]:
+    if reasons := [*scheme_mismatch(config, facts)]:
         yield from reasons
     elif not facts.runs_foreign_etcd:
-        yield from peers_use_other_scheme(facts)
+        yield from peer_scheme_mismatch(facts)
 
 
-def speaks_other_scheme(config: Config, facts: HostFacts) -> Iterator[Refused]:
+def scheme_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """The member speaks plain http and config.yaml asks for TLS, or the other way
     round."""
     if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
         return
     tls = config.cluster.tls
     stage = tls_stage.of_host(facts)
-    if stage is not None and not tls_stage.fits_config(stage, tls):
-        was, will = ("plain http", "TLS") if tls else ("TLS", "plain http")
+    if stage is not None and not tls_stage.matches_config(stage, tls):
+        current, wanted = ("plain http", "TLS") if tls else ("TLS", "plain http")
         yield facts.refused(
-            f"runs with {was}, but config.yaml asks for {will}",
+            f"runs with {current}, but config.yaml asks for {wanted}",
             "to change that, one member at a time:"
             f" `inv {'enable' if tls else 'disable'}-tls`; or set cluster.tls:"
             f" {str(not tls).lower()}, as it was",
@@ -48,14 +48,14 @@ def restore_changes_scheme(config: Config, facts: Facts) -> Iterator[Refused]:
     """
     if len(config.members) != 2 and tls_stage.serves_both(config.cluster.version):
         for fact in facts.values():
-            yield from speaks_other_scheme(config, fact)
+            yield from scheme_mismatch(config, fact)
 
 
-def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
+def peer_scheme_mismatch(facts: HostFacts) -> Iterator[Refused]:
     """The member list has http for this member and it listens with https, or the other
     way round."""
-    if right := tls_stage.corrected_peer_urls(facts):
-        id_, urls = right
+    if correction := tls_stage.corrected_peer_urls(facts):
+        id_, urls = correction
         yield facts.refused(
             "a change between http and TLS was interrupted: the member list has the"
             " wrong scheme in its peer URL",
@@ -66,7 +66,7 @@ def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def between_http_and_tls(facts: HostFacts) -> Iterator[Refused]:
+def unfinished_tls_change(facts: HostFacts) -> Iterator[Refused]:
     """The member is between plain http and TLS, so neither scheme is right for its new
     address."""
     if tls_stage.of_host(facts) is tls_stage.TlsStage.BOTH:
@@ -79,7 +79,7 @@ def between_http_and_tls(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def connects_from_unnamed_address(
+def source_address_not_in_certificate(
     name: str, sources: Mapping[str, str], names: Collection[str], then: str
 ) -> Iterator[Refused]:
     """The other members reject its connections, because its certificate does not name
@@ -92,9 +92,9 @@ def connects_from_unnamed_address(
     for other, source in sources.items():
         if source not in names:
             others.setdefault(source, []).append(other)
-    for source, those in others.items():
+    for source, peers in others.items():
         yield Refused(
-            f"connects to {', '.join(those)} from {source}, which its certificate does"
+            f"connects to {', '.join(peers)} from {source}, which its certificate does"
             " not name, so etcd rejects it",
             host=name,
             hint=f"add {source} to 'names' of {name} in config.yaml, then {then}",
@@ -116,11 +116,13 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def revocation_list_lost(facts: HostFacts, here: bytes | None) -> Iterator[Refused]:
+def revocation_list_lost(
+    facts: HostFacts, local_list: bytes | None
+) -> Iterator[Refused]:
     """With the list in pki.dir, the member would let revoked clients in again."""
-    if not facts.revocation_list or facts.revocation_list == here:
+    if not facts.revocation_list or facts.revocation_list == local_list:
         return
-    if revocation.not_revoked(facts.revocation_list, here):
+    if revocation.revoked_only_on_host(facts.revocation_list, local_list):
         yield facts.refused(
             f"{paths.REVOKED} names revoked certificates that revoked.crl in pki.dir on"
             " the control machine lacks, and they would give access again",

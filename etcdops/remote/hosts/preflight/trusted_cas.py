@@ -8,21 +8,21 @@ from typing import NamedTuple
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.pki.ca_rollover import made_after
+from etcdops.pki.ca_rollover import cas_created_after
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts.facts import HostFacts, fingerprints
 from etcdops.remote.hosts.preflight import tls
-from etcdops.remote.hosts.preflight.host import or_start_anew
+from etcdops.remote.hosts.preflight.host import start_over_hint
 
-NEWEST_COPY = (
+NEWEST_PKI_HINT = (
     "use the newest copy of this cluster's pki folder; if it is lost:"
     " docs/certificates.md#if-pki-is-lost"
 )
-ONE_CA = (
+SINGLE_CA_HINT = (
     "the members of this cluster trust ca.pem alone: move peer-ca.pem and"
     " peer-ca-key.pem out of the pki folder"
 )
-UNDONE = (
+ROTATION_UNDONE_HINT = (
     "if the old CAs have expired, replace them, after which every client needs new"
     " files: `inv rotate-ca`; if somebody has used an older copy of the pki folder:"
     " docs/certificates.md#undo"
@@ -59,36 +59,36 @@ def _trust(facts: HostFacts, pki: MemberPki) -> Iterator[_Trust]:
             )
 
 
-def unfit(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
+def pki_mismatch(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """The folder belongs to another cluster, or is an older copy."""
     yield from (
-        [*other_cluster(facts, pki)]
-        or [*older_copy(facts, pki)]
+        [*pki_of_other_cluster(facts, pki)]
+        or [*stale_pki(facts, pki)]
         or tls.revocation_list_lost(facts, pki.revoked)
     )
 
 
-def other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
+def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """The member does not trust the CA in pki.dir, so new certificates would cut it off
     from members and clients.
 
     `inv rotate-ca` avoids that: every member trusts the old and the new CA before the
-    new one issues anything. A member that is ``cut_off`` already needs the new
+    new one issues anything. A member that is ``member_has_stale_cas`` already needs the new
     certificates.
     """
     for trust in _trust(facts, pki):
-        if not trust.issuer & (trust.on_host | trust.loaded) and not _is_cut_off(
-            facts, pki
-        ):
-            hint = f"{NEWEST_COPY}{or_start_anew(facts)}"
-            if _is_set_back(trust, pki):
-                hint = UNDONE
+        if not trust.issuer & (
+            trust.on_host | trust.loaded
+        ) and not _is_down_with_stale_cas(facts, pki):
+            hint = f"{NEWEST_PKI_HINT}{start_over_hint(facts)}"
+            if _has_only_stale_cas(trust, pki):
+                hint = ROTATION_UNDONE_HINT
             elif (
                 trust.path == paths.PEER_CA
                 and fingerprints((pki.client_issuer or b"").decode()) & trust.on_host
             ):
                 # `inv gen-server-cert` has made a CA for members, as for a new cluster
-                hint = ONE_CA
+                hint = SINGLE_CA_HINT
             message = (
                 f"{trust.path} does not contain the CA in pki.dir"
                 " on the control machine"
@@ -96,7 +96,7 @@ def other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             yield facts.refused(message, hint, kind="pki-of-other-cluster")
 
 
-def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
+def stale_pki(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """`inv rotate-ca` has come further with another copy of the folder, and this one
     would undo a part of it.
 
@@ -117,7 +117,7 @@ def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             yield facts.refused(
                 f"rotate-ca has changed {trust.path} with a newer copy of pki.dir than"
                 " the one on the control machine",
-                NEWEST_COPY,
+                NEWEST_PKI_HINT,
                 kind="older-pki",
             )
 
@@ -126,18 +126,18 @@ def _new_cas(bundle: str, pki: MemberPki) -> frozenset[str]:
     """The CAs that `inv rotate-ca` has made after those that sign in pki.dir."""
     issuers = [pem for pem in (pki.client_issuer, pki.peer_issuer) if pem]
     return (
-        fingerprints(made_after(issuers, bundle.encode()).decode())
+        fingerprints(cas_created_after(issuers, bundle.encode()).decode())
         if issuers
         else frozenset()
     )
 
 
-def cut_off(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
+def member_has_stale_cas(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """Somebody has given the member the files of an older copy during a rotation.
 
     Only `inv deploy` brings it back.
     """
-    if _is_cut_off(facts, pki):
+    if _is_down_with_stale_cas(facts, pki):
         yield facts.refused(
             "is down, and has the CAs of an older copy of the pki folder: the other"
             " members refuse it",
@@ -146,15 +146,15 @@ def cut_off(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
         )
 
 
-def _is_cut_off(facts: HostFacts, pki: MemberPki) -> bool:
+def _is_down_with_stale_cas(facts: HostFacts, pki: MemberPki) -> bool:
     """Whether the member is down, and its files have only CAs that this folder
     replaces."""
     return facts.unit.active != "active" and any(
-        _is_set_back(trust, pki) for trust in _trust(facts, pki)
+        _has_only_stale_cas(trust, pki) for trust in _trust(facts, pki)
     )
 
 
-def _is_set_back(trust: _Trust, pki: MemberPki) -> bool:
+def _has_only_stale_cas(trust: _Trust, pki: MemberPki) -> bool:
     replaced = fingerprints(pki.replaced_cas.decode())
     return (
         bool(trust.on_host)

@@ -13,69 +13,75 @@ from etcdops.remote.cluster import auth_state
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.client_impact import (
+    ClientImpact,
     Effect,
     KeyEdit,
     NewLogin,
     OldValues,
-    OnClients,
     Revoked,
 )
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import state_keys
-from etcdops.tasks.applications.base import KeysByName, Recovered, wait_at_most
+from etcdops.tasks.applications.base import KeysByName, RecoveryStatus, wait_at_most
 from etcdops.tasks.applications.patroni import postgres
-from etcdops.tasks.applications.patroni.postgres import Postgres
+from etcdops.tasks.applications.patroni.postgres import PostgresCluster
 
-DECIDING = ("config", "sync", "failover")  # keys without a lease that decide who leads
-LONGEST_WAIT = 120  # seconds
+LEADERSHIP_KEYS = (
+    "config",
+    "sync",
+    "failover",
+)  # keys without a lease that decide who leads
+MAX_WAIT = 120  # seconds
 # Seconds by which the end of a lease must have moved. etcd tells whole seconds, and its
 # answer takes a while.
-RENEWAL = 2.5
+RENEWAL_THRESHOLD = 2.5
 
 
 @dataclass(frozen=True)
 class Patroni:
     """``clusters``: by their folders."""
 
-    clusters: Mapping[str, Postgres]
+    clusters: Mapping[str, PostgresCluster]
 
     @classmethod
     def find(cls, keys: KeysByName) -> Self | None:
         clusters = postgres.clusters_in(keys)
         return cls(clusters) if clusters else None
 
-    def harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
+    def assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         for cluster in self.clusters.values():
             if isinstance(effect, OldValues):
-                yield from _harm_of_old_values(cluster, effect)
+                yield from _impact_of_old_values(cluster, effect)
             elif isinstance(effect, KeyEdit):
-                yield from _harm_of_edit(cluster, effect)
+                yield from _impact_of_edit(cluster, effect)
             elif cluster.leader and not cluster.is_paused:
-                yield from _harm_to_primary(run, cluster, effect)
+                yield from _impact_on_primary(run, cluster, effect)
 
-    def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
+    def wait(self, run: Run, seconds: float | None = None) -> Iterator[RecoveryStatus]:
         locks = self.wait_for_locks(run, seconds)
-        return map(locks.judge, self.clusters)
+        return map(locks.assess, self.clusters)
 
-    def wait_for_locks(self, run: Run, seconds: float | None = None) -> Locks:
+    def wait_for_locks(
+        self, run: Run, seconds: float | None = None
+    ) -> LeaderLockMonitor:
         """A node that has lost its connection needs up to two of its loops, each of
         which may try for a third of the ttl."""
         ttl = max(cluster.ttl for cluster in self.clusters.values())
-        locks = Locks(run, self.clusters)
+        locks = LeaderLockMonitor(run, self.clusters)
         if seconds is None:
-            seconds = min(2 * ttl, LONGEST_WAIT)
-        return wait_at_most(run, locks.look, Locks.missing, seconds)
+            seconds = min(2 * ttl, MAX_WAIT)
+        return wait_at_most(run, locks.look, LeaderLockMonitor.missing, seconds)
 
 
-def _harm_to_primary(
-    run: Run, cluster: Postgres, effect: Effect
+def _impact_on_primary(
+    run: Run, cluster: PostgresCluster, effect: Effect
 ) -> Iterator[Reason | Refused]:
-    pause = (
+    pause_hint = (
         f"to prevent that: {cluster.patronictl('pause')}; afterwards:"
         f" {cluster.patronictl('resume')}"
     )
     match effect:
-        case NewLogin(prefix) if cluster.folder.startswith(prefix):
+        case NewLogin(prefix) if cluster.prefix.startswith(prefix):
             yield Refused(
                 f"{cluster} needs a new login, and its primary would be read-only until"
                 " it has that",
@@ -85,33 +91,40 @@ def _harm_to_primary(
                 ),
                 kind="patroni-cut-off",
             )
-        case Revoked(name, prefix) if cluster.folder.startswith(prefix):
+        case Revoked(name, prefix) if cluster.prefix.startswith(prefix):
             yield Reason(
                 f"{cluster}: PostgreSQL takes no writes if Patroni logs in as {name}",
-                pause,
+                pause_hint,
             )
-        case OnClients.RESTARTS if loses_login(run, cluster):
+        case ClientImpact.RESTARTS if loses_login(run, cluster):
             yield Reason(
                 f"{cluster}: release {cluster.version or 'before 4.1.1'} loses its"
                 " login when members restart, and PostgreSQL may fail over",
-                pause,
+                pause_hint,
             )
-        case OnClients.OUTAGE:
-            yield Reason(f"{cluster}: PostgreSQL takes no writes without etcd", pause)
+        case ClientImpact.OUTAGE:
+            yield Reason(
+                f"{cluster}: PostgreSQL takes no writes without etcd", pause_hint
+            )
         case (
-            OnClients.CLOSED_PORT
-            | OnClients.CLOSED_HTTP
-            | OnClients.CLOSED_HTTPS
-            | OnClients.NEW_CA
+            ClientImpact.CLOSED_PORT
+            | ClientImpact.CLOSED_HTTP
+            | ClientImpact.CLOSED_HTTPS
+            | ClientImpact.NEW_CA
         ):
             yield Reason(
-                f"{cluster}: PostgreSQL takes no writes if Patroni is shut out", pause
+                f"{cluster}: PostgreSQL takes no writes if Patroni is shut out",
+                pause_hint,
             )
 
 
-def _harm_of_old_values(cluster: Postgres, effect: OldValues) -> Iterator[Reason]:
+def _impact_of_old_values(
+    cluster: PostgresCluster, effect: OldValues
+) -> Iterator[Reason]:
     names = [
-        name for name in DECIDING if (cluster.folder + name).encode() in effect.keys
+        name
+        for name in LEADERSHIP_KEYS
+        if (cluster.prefix + name).encode() in effect.keys
     ]
     if names and cluster.nodes:
         yield Reason(
@@ -121,8 +134,8 @@ def _harm_of_old_values(cluster: Postgres, effect: OldValues) -> Iterator[Reason
         )
 
 
-def _harm_of_edit(cluster: Postgres, edit: KeyEdit) -> Iterator[Reason]:
-    if cluster.nodes and edit.touches(cluster.folder):
+def _impact_of_edit(cluster: PostgresCluster, edit: KeyEdit) -> Iterator[Reason]:
+    if cluster.nodes and edit.touches(cluster.prefix):
         yield Reason(
             f"{cluster} runs, and a change of its keys can end a pause, stop its"
             " primary or promote the wrong node",
@@ -130,17 +143,17 @@ def _harm_of_edit(cluster: Postgres, edit: KeyEdit) -> Iterator[Reason]:
         )
 
 
-def loses_login(run: Run, cluster: Postgres) -> bool:
-    if postgres.keeps_login(cluster.version):
+def loses_login(run: Run, cluster: PostgresCluster) -> bool:
+    if postgres.can_reauthenticate(cluster.version):
         return False
-    said = state_keys.ask_any(
+    output = state_keys.query_any_member(
         run, lambda host: run_client(host, auth_state.IS_ON_SCRIPT)
     )
-    return "on" in Report(said or "")
+    return "on" in Report(output or "")
 
 
 @dataclass
-class Locks:
+class LeaderLockMonitor:
     """Watches the clusters that were so ``before`` a change.
 
     A lock stays for its ttl without its owner. So only one that is taken or renewed
@@ -148,73 +161,79 @@ class Locks:
     """
 
     run: Run
-    before: Mapping[str, Postgres]
-    now: dict[str, Postgres] = field(default_factory=dict)
-    _began: float = field(default_factory=time.monotonic)
+    before: Mapping[str, PostgresCluster]
+    now: dict[str, PostgresCluster] = field(default_factory=dict)
+    _started: float = field(default_factory=time.monotonic)
     _first_revision: int = 0
-    _first_ends: dict[int, float] = field(default_factory=dict)  # by lease
+    _first_expiries: dict[int, float] = field(default_factory=dict)  # by lease
     _renewed: set[int] = field(default_factory=set)  # leases
 
     def look(self) -> Self:
-        if reading := state_keys.below(self.run, self.before):
+        if reading := state_keys.read_prefixes(self.run, self.before):
             self._first_revision = self._first_revision or reading.revision
-            for folder in self.before:
-                self.now[folder] = postgres.in_folder(folder, reading.keys)
-                self._look_at_lock(self.now[folder])
+            for prefix in self.before:
+                self.now[prefix] = postgres.cluster_at(prefix, reading.keys)
+                self._check_lock_renewal(self.now[prefix])
         return self
 
-    def _look_at_lock(self, cluster: Postgres) -> None:
+    def _check_lock_renewal(self, cluster: PostgresCluster) -> None:
         lock = cluster.keys.get("leader")
         if not lock or lock.lease in self._renewed:
             return
         if lock.changed > self._first_revision:
             self._renewed.add(lock.lease)
             return
-        words = ("lease", "timetolive", f"{lock.lease:x}", "--write-out=json")
-        said = state_keys.ask_any(self.run, lambda host: etcdctl(host, *words))
-        left = parse_object(said or "").get("ttl", -1)
-        if left >= 0:
-            end = time.monotonic() + left
-            if end > self._first_ends.setdefault(lock.lease, end) + RENEWAL:
+        argv = ("lease", "timetolive", f"{lock.lease:x}", "--write-out=json")
+        output = state_keys.query_any_member(
+            self.run, lambda host: etcdctl(host, *argv)
+        )
+        remaining_ttl = parse_object(output or "").get("ttl", -1)
+        if remaining_ttl >= 0:
+            expiry = time.monotonic() + remaining_ttl
+            if (
+                expiry
+                > self._first_expiries.setdefault(lock.lease, expiry)
+                + RENEWAL_THRESHOLD
+            ):
                 self._renewed.add(lock.lease)
 
-    def leads(self, folder: str) -> bool:
-        cluster = self.now.get(folder)
+    def leads(self, prefix: str) -> bool:
+        cluster = self.now.get(prefix)
         if not cluster or not postgres.has_primary(cluster):
             return False
         return cluster.keys["leader"].lease in self._renewed
 
-    def judge(self, folder: str) -> Recovered:
-        before = self.before[folder]
-        if folder not in self.now:
-            return Recovered(False, f"{before}: no member tells how it is")
-        outcome = postgres.judge(
-            self.now[folder], before.nodes, is_renewed=self.leads(folder)
+    def assess(self, prefix: str) -> RecoveryStatus:
+        before = self.before[prefix]
+        if prefix not in self.now:
+            return RecoveryStatus(False, f"{before}: no member tells how it is")
+        outcome = postgres.assess(
+            self.now[prefix], before.nodes, is_renewed=self.leads(prefix)
         )
         if any(step.hint for step in outcome.to_do):
-            return replace(outcome, to_do=[*outcome.to_do, postgres.WHERE_TO_TYPE])
+            return replace(outcome, to_do=[*outcome.to_do, postgres.PATRONICTL_HINT])
         return outcome
 
     def missing(self) -> list[Reason]:
         return [
             Reason(f"{before} does not hold its lock with all nodes yet")
-            for folder, before in self.before.items()
-            if before.nodes and not self._is_settled(folder)
+            for prefix, before in self.before.items()
+            if before.nodes and not self._is_settled(prefix)
         ]
 
-    def _is_settled(self, folder: str) -> bool:
+    def _is_settled(self, prefix: str) -> bool:
         """Whether it works, or all nodes wait until somebody resumes Patroni."""
-        now = self.now.get(folder)
-        if not now or self.judge(folder).works:
+        now = self.now.get(prefix)
+        if not now or self.assess(prefix).works:
             return bool(now)
         if now.leader or not now.is_paused:
             return False
-        if postgres.without_position(now, self.before[folder].nodes):
+        if postgres.nodes_without_position(now, self.before[prefix].nodes):
             return False
         # a primary that nobody knows of may still report
-        return now.is_standby or time.monotonic() - self._began > now.ttl
+        return now.is_standby or time.monotonic() - self._started > now.ttl
 
-    def may_resume(self, folder: str) -> bool:
+    def may_resume(self, prefix: str) -> bool:
         """While it is paused, no node of a standby cluster takes the lock."""
-        is_standby = self.before[folder].is_standby and self._is_settled(folder)
-        return is_standby or self.leads(folder)
+        is_standby = self.before[prefix].is_standby and self._is_settled(prefix)
+        return is_standby or self.leads(prefix)

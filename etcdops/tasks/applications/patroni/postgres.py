@@ -22,30 +22,30 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd.etcdctl_output import parse_object
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output import printable
-from etcdops.tasks.applications.base import KeysByName, Recovered
+from etcdops.tasks.applications.base import KeysByName, RecoveryStatus
 
 DEFAULT_TTL = 30  # seconds
-PRIMARY = {"primary", "master", "standby_leader"}
-TRUE = {"on", "true", "yes", "1"}  # as in Patroni's parse_bool
+PRIMARY_ROLES = {"primary", "master", "standby_leader"}
+TRUE_VALUES = {"on", "true", "yes", "1"}  # as in Patroni's parse_bool
 # Without one of these in `standby_cluster`, Patroni ignores that section.
 STANDBY_SOURCES = ("host", "port", "restore_command")
 # patronictl finds etcd only by a file. This is that of Debian's package.
 PATRONICTL = ("patronictl", "-c", "/etc/patroni/config.yml")
-WHERE_TO_TYPE = Reason("type patronictl on a node, with Patroni's own file after -c")
+PATRONICTL_HINT = Reason("type patronictl on a node, with Patroni's own file after -c")
 # The first releases of Patroni that log in again by themselves to keep their lock. etcd
 # asks for a valid login there since 3.4.42, 3.5.28 and 3.6.9.
-KEEPS_LOGIN = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
+RELOGIN_RELEASES = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
 
 
 @dataclass(frozen=True)
-class Postgres:
-    """``folder``: such as /service/demo/. ``keys``: by their names in it."""
+class PostgresCluster:
+    """``prefix``: such as /service/demo/. ``keys``: by their names in it."""
 
-    folder: str
+    prefix: str
     keys: Mapping[str, KeyValue]
 
     def __str__(self) -> str:
-        return f"Patroni {printable(self.folder.removesuffix('/'))}"
+        return f"Patroni {printable(self.prefix.removesuffix('/'))}"
 
     def _object(self, name: str) -> dict[str, Any]:
         key = self.keys.get(name)
@@ -53,7 +53,7 @@ class Postgres:
 
     @property
     def is_paused(self) -> bool:
-        return str(self._object("config").get("pause")).lower() in TRUE
+        return str(self._object("config").get("pause")).lower() in TRUE_VALUES
 
     @property
     def is_standby(self) -> bool:
@@ -94,23 +94,25 @@ class Postgres:
 
     def patronictl(self, verb: str, *flags: str) -> str:
         """Return the marked command for this cluster."""
-        *above, last = self.folder.strip("/").split("/")
+        *above, last = self.prefix.strip("/").split("/")
         is_group = last.isdigit() and len(above) > 1  # of Citus: /service/demo/1/
         scope = [above[-1], f"--group={last}"] if is_group else [last]
         return printable(f"`{shlex.join([*PATRONICTL, verb, *scope, *flags])}`")
 
 
-def clusters_in(keys: KeysByName) -> dict[str, Postgres]:
+def clusters_in(keys: KeysByName) -> dict[str, PostgresCluster]:
     """By their folders."""
-    marks = (name.rpartition("/") for name in keys)
-    folders = {
-        f"{above}/" for above, _, last in marks if last in ("initialize", "leader")
+    split_names = (name.rpartition("/") for name in keys)
+    directories = {
+        f"{parent}/"
+        for parent, _, last in split_names
+        if last in ("initialize", "leader")
     }
-    clusters = (in_folder(folder, keys) for folder in sorted(folders))
-    return {cluster.folder: cluster for cluster in clusters if _is_patroni(cluster)}
+    clusters = (cluster_at(prefix, keys) for prefix in sorted(directories))
+    return {cluster.prefix: cluster for cluster in clusters if _is_patroni(cluster)}
 
 
-def _is_patroni(cluster: Postgres) -> bool:
+def _is_patroni(cluster: PostgresCluster) -> bool:
     """Other programs may have keys of these names, but not with the id of a database or
     the URL of a node."""
     initialize = cluster.keys.get("initialize")
@@ -119,152 +121,181 @@ def _is_patroni(cluster: Postgres) -> bool:
     return "config" in cluster.keys and (has_id or has_node)
 
 
-def in_folder(folder: str, keys: KeysByName) -> Postgres:
-    own = {
-        name.removeprefix(folder): key
+def cluster_at(prefix: str, keys: KeysByName) -> PostgresCluster:
+    cluster_keys = {
+        name.removeprefix(prefix): key
         for name, key in keys.items()
-        if name.startswith(folder)
+        if name.startswith(prefix)
     }
-    return Postgres(folder, own)
+    return PostgresCluster(prefix, cluster_keys)
 
 
-def keeps_login(version: str) -> bool:
+def can_reauthenticate(version: str) -> bool:
     """Whether this Patroni logs in again by itself; False if the version is unknown."""
     match = re.match(r"(\d+)\.(\d+)\.(\d+)", version)
     release = tuple(map(int, match.groups())) if match else ()
-    of_its_minor = [known for known in KEEPS_LOGIN if known[:2] == release[:2]]
-    return release >= (of_its_minor or KEEPS_LOGIN)[-1]
+    same_minor = [known for known in RELOGIN_RELEASES if known[:2] == release[:2]]
+    return release >= (same_minor or RELOGIN_RELEASES)[-1]
 
 
-def has_primary(now: Postgres) -> bool:
+def has_primary(cluster: PostgresCluster) -> bool:
     """Whether the node with the lock is the only primary."""
-    return _primaries(now) == [now.leader]
+    return _primaries(cluster) == [cluster.leader]
 
 
-def _primaries(now: Postgres) -> list[str]:
+def _primaries(cluster: PostgresCluster) -> list[str]:
     return [
         name
-        for name, node in now.nodes.items()
-        if node.get("role") in PRIMARY and node.get("state") == "running"
+        for name, node in cluster.nodes.items()
+        if node.get("role") in PRIMARY_ROLES and node.get("state") == "running"
     ]
 
 
-def without_position(now: Postgres, expected: Collection[str]) -> list[str]:
+def nodes_without_position(
+    cluster: PostgresCluster, expected: Collection[str]
+) -> list[str]:
     """The nodes that do not say which commits they have."""
     return [
         name
-        for name in sorted({*expected, *now.nodes})
-        if not isinstance(now.nodes.get(name, {}).get("xlog_location"), int)
+        for name in sorted({*expected, *cluster.nodes})
+        if not isinstance(cluster.nodes.get(name, {}).get("xlog_location"), int)
     ]
 
 
-def furthest(now: Postgres) -> str:
+def most_advanced_node(cluster: PostgresCluster) -> str:
     """The node with the newest commits. One on an older timeline was a primary before a
     failover, and what only it has is given up already. Of equal ones, it is the former
     primary, from which the others stream."""
-    nodes = now.nodes
+    nodes = cluster.nodes
     has_timelines = all("timeline" in node for node in nodes.values())
 
     def rank(name: str) -> tuple[int, int, bool, bool]:
         node = nodes[name]
         timeline = node["timeline"] if has_timelines else 0
-        return timeline, node["xlog_location"], _may_lead(node), not _streams(node)
+        return (
+            timeline,
+            node["xlog_location"],
+            _is_promotable(node),
+            not _is_streaming(node),
+        )
 
     return max(nodes, key=rank)
 
 
-def _streams(node: Mapping[str, Any]) -> bool:
+def _is_streaming(node: Mapping[str, Any]) -> bool:
     return node.get("replication_state") == "streaming"
 
 
-def _may_lead(node: Mapping[str, Any]) -> bool:
+def _is_promotable(node: Mapping[str, Any]) -> bool:
     """Whether its tags let patronictl promote it."""
     tags = node.get("tags") or {}
     zero_or_less = re.fullmatch(r"0|-\d+", str(tags.get("failover_priority")))
     return not tags.get("nofailover", zero_or_less)
 
 
-def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Recovered:
+def assess(
+    cluster: PostgresCluster, expected: Collection[str], *, is_renewed: bool
+) -> RecoveryStatus:
     """``expected``: the nodes that ran before. ``is_renewed``: the primary has shown
     that it reaches etcd; its keys stay for a while if it does not.
 
     To resume Patroni is advised only when that cannot promote the wrong node.
     """
-    primaries = _primaries(now)
-    silent = _names({*expected} - {*now.nodes})
+    primaries = _primaries(cluster)
+    unreported = _join_names({*expected} - {*cluster.nodes})
     if len(primaries) > 1:
-        stop = f"{now}: stop PostgreSQL on those without the lock"
-        words = f"{now} has several primaries: {_names(primaries)}"
-        return Recovered(False, words, [Reason(stop, now.patronictl("list"))])
-    if is_renewed and has_primary(now):
-        words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
-        if not silent:
-            return Recovered(True, words, _resume(now))
-        words += f"; nothing was heard of {silent}"
-        restart = Reason(f"{now}: restart Patroni on {silent}")
-        return Recovered(False, words, [restart, *_resume(now)])
-    words, to_do = _without_primary(now, silent)
-    return Recovered(False, f"{now}: {words}{'; it is paused' * now.is_paused}", to_do)
+        stop = f"{cluster}: stop PostgreSQL on those without the lock"
+        summary = f"{cluster} has several primaries: {_join_names(primaries)}"
+        return RecoveryStatus(
+            False, summary, [Reason(stop, cluster.patronictl("list"))]
+        )
+    if is_renewed and has_primary(cluster):
+        summary = (
+            f"{cluster}: {printable(cluster.leader)} is the primary, and holds its lock"
+        )
+        if not unreported:
+            return RecoveryStatus(True, summary, _resume_advice(cluster))
+        summary += f"; nothing was heard of {unreported}"
+        restart = Reason(f"{cluster}: restart Patroni on {unreported}")
+        return RecoveryStatus(False, summary, [restart, *_resume_advice(cluster)])
+    summary, to_do = _diagnose_missing_primary(cluster, unreported)
+    return RecoveryStatus(
+        False, f"{cluster}: {summary}{'; it is paused' * cluster.is_paused}", to_do
+    )
 
 
-def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
-    """What is wrong, and what helps. ``silent``: the nodes that have not reported."""
-    look = Reason(f"{now}: read its log on each node", now.patronictl("list"))
-    if silent or not now.nodes:
+def _diagnose_missing_primary(
+    cluster: PostgresCluster, unreported: str
+) -> tuple[str, list[Reason]]:
+    """What is wrong, and what helps. ``unreported``: the nodes that have not reported."""
+    read_log = Reason(
+        f"{cluster}: read its log on each node", cluster.patronictl("list")
+    )
+    if unreported or not cluster.nodes:
         start = Reason(
-            f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
+            f"{cluster}: restart Patroni on {unreported or 'every node'}, which may have the"
             " newest commits; then, or if a node is lost for good, see what follows:"
             " `inv doctor`"
         )
-        words = f"nothing was heard of {silent or 'any node'}"
-        return words, [start] if silent or now.is_paused else []
-    if now.leader or not now.is_paused:
-        return "no primary renews its lock", [look]
-    if now.is_standby:
-        return "no node leads this standby cluster", _resume(now)
-    if primaries := _primaries(now):
-        return f"{_names(primaries)} is a primary, but does not take the lock", [look]
-    return "no node is the primary, and PostgreSQL takes no writes", _promote(now)
+        summary = f"nothing was heard of {unreported or 'any node'}"
+        return summary, [start] if unreported or cluster.is_paused else []
+    if cluster.leader or not cluster.is_paused:
+        return "no primary renews its lock", [read_log]
+    if cluster.is_standby:
+        return "no node leads this standby cluster", _resume_advice(cluster)
+    if primaries := _primaries(cluster):
+        return f"{_join_names(primaries)} is a primary, but does not take the lock", [
+            read_log
+        ]
+    return "no node is the primary, and PostgreSQL takes no writes", _promotion_advice(
+        cluster
+    )
 
 
-def _names(nodes: Iterable[str]) -> str:
+def _join_names(nodes: Iterable[str]) -> str:
     return printable(", ".join(sorted(nodes)))
 
 
-def _resume(now: Postgres) -> list[Reason]:
-    paused = f"{now} is paused, and does not fail over"
-    return [Reason(paused, now.patronictl("resume"))] if now.is_paused else []
+def _resume_advice(cluster: PostgresCluster) -> list[Reason]:
+    paused = f"{cluster} is paused, and does not fail over"
+    return [Reason(paused, cluster.patronictl("resume"))] if cluster.is_paused else []
 
 
-def _promote(now: Postgres) -> list[Reason]:
-    if stopped := without_position(now, ()):
+def _promotion_advice(cluster: PostgresCluster) -> list[Reason]:
+    if stopped := nodes_without_position(cluster, ()):
         start = (
-            f"{now}: {_names(stopped)} may have the newest commits, so start PostgreSQL"
+            f"{cluster}: {_join_names(stopped)} may have the newest commits, so start PostgreSQL"
             " there"
         )
-        command = now.patronictl("restart", *stopped, "--force")
+        command = cluster.patronictl("restart", *stopped, "--force")
         return [Reason(start, command), Reason("then see what follows: `inv doctor`")]
-    name = furthest(now)
+    name = most_advanced_node(cluster)
     promote = (
-        f"{now}: {printable(name)} has the newest commits; promote it, unless there are"
-        f" more nodes than {_names(now.nodes)}"
+        f"{cluster}: {printable(name)} has the newest commits; promote it, unless there are"
+        f" more nodes than {_join_names(cluster.nodes)}"
     )
-    command = now.patronictl("failover", f"--candidate={name}", "--force")
-    return [*_before_promotion(now, name), Reason(promote, command), *_resume(now)]
+    command = cluster.patronictl("failover", f"--candidate={name}", "--force")
+    return [
+        *_pre_promotion_advice(cluster, name),
+        Reason(promote, command),
+        *_resume_advice(cluster),
+    ]
 
 
-def _before_promotion(now: Postgres, candidate: str) -> Iterator[Reason]:
+def _pre_promotion_advice(cluster: PostgresCluster, candidate: str) -> Iterator[Reason]:
     # A replica goes on streaming from a primary that has stepped down. Its key does not
     # tell that from a primary whose Patroni has not reported.
-    if streaming := [name for name, node in now.nodes.items() if _streams(node)]:
+    if streaming := [
+        name for name, node in cluster.nodes.items() if _is_streaming(node)
+    ]:
         yield Reason(
-            f"{now}: check that PostgreSQL on {_names(streaming)} streams from one of"
-            f" {_names(now.nodes)}; if not, promote no node, and start Patroni on the"
+            f"{cluster}: check that PostgreSQL on {_join_names(streaming)} streams from one of"
+            f" {_join_names(cluster.nodes)}; if not, promote no node, and start Patroni on the"
             " host that this query names",
             "select sender_host from pg_stat_wal_receiver",
         )
-    if not _may_lead(now.nodes[candidate]):
+    if not _is_promotable(cluster.nodes[candidate]):
         yield Reason(
-            f"{now}: remove the tags nofailover and failover_priority of"
+            f"{cluster}: remove the tags nofailover and failover_priority of"
             f" {printable(candidate)}, and reload Patroni there"
         )

@@ -15,7 +15,7 @@ from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import MIB, format_duration, spinner
 from etcdops.recovery.project_dir.polling import Poller
-from etcdops.recovery.repository.store_health import patience
+from etcdops.recovery.repository.store_health import max_archive_lag
 from etcdops.recovery.store.archive.file_names import ArchiveFile
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.store import DeletionRefused, Store
@@ -23,18 +23,18 @@ from etcdops.recovery.store.workspace import delete_own_workspaces
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.time_args import show
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.clock import steady
-from etcdops.tasks.backup.archiver.archiver import NO_AGE, Archiver
-from etcdops.tasks.backup.archiver.maintenance import tidy
+from etcdops.remote.ssh.clock import boot_time_seconds
+from etcdops.tasks.backup.archiver.archiver import ENCRYPTION_HINT, Archiver
+from etcdops.tasks.backup.archiver.maintenance import maintain_archive
 from etcdops.tasks.backup.archiver.notifications import Notifications
-from etcdops.tasks.backup.archiver.remote_wal import Look
-from etcdops.tasks.backup.archiver.self_restart import Start
+from etcdops.tasks.backup.archiver.remote_wal import MemberSample
+from etcdops.tasks.backup.archiver.self_restart import StartupState
 
-TIDY_EVERY = 3600.0  # seconds
-TIDY_SIZE = 64 * MIB  # or after so many bytes
-TIDY_AGAIN = 300.0  # seconds after it has failed
+MAINTENANCE_INTERVAL = 3600.0  # seconds
+MAINTENANCE_BYTES = 64 * MIB  # or after so many bytes
+MAINTENANCE_RETRY_INTERVAL = 300.0  # seconds after it has failed
 # seconds until the next try after an error, and between two looks at config.yaml
-LONGEST_PAUSE = 10.0
+MAX_SLEEP = 10.0
 
 
 def follow(run: Run) -> None:
@@ -45,12 +45,12 @@ def follow(run: Run) -> None:
             "continuous backups are not turned on",
             hint="`inv config backup.continuous.keep DURATION`",
         )
-    start = Start.now()
+    start = StartupState.now()
     with suppress(KeyboardInterrupt), spinner.paused():
         while settings := run.config.backup.continuous:
             _warn_without_age(run)
-            Loop(run, settings).until_config_changes(start)
-            run = run.anew(_present_config(run))
+            FollowLoop(run, settings).run_until_config_changes(start)
+            run = run.fresh(_current_config(run))
         run.ui.result("backup.continuous is not set any more, so no WAL is archived")
     delete_own_workspaces()
     if run.interrupts.is_terminated:  # systemd starts it again only after a failure
@@ -66,15 +66,15 @@ def archive_once(run: Run) -> None:
         closing(Archiver(run, store, run.ui.warn)) as archiver,
     ):
         *_, newest = archiver.copy()
-    run.ui.line(_how_far(newest))
-    assert archiver.look
+    run.ui.line(_describe_progress(newest))
+    assert archiver.sample
     try:
-        tidy(run, archiver.look)
+        maintain_archive(run, archiver.sample)
     except DeletionRefused as error:
         run.ui.warn(f"the WAL is archived, but {error}; {error.hint}")
 
 
-def _how_far(newest: ArchiveFile) -> str:
+def _describe_progress(newest: ArchiveFile) -> str:
     end = newest.end
     return f"the store has the writes up to revision {end.revision} ({show(end.time)})"
 
@@ -83,79 +83,81 @@ def _warn_without_age(run: Run) -> None:
     if not run.config.backup.age:
         run.ui.warn(
             "the WAL is stored unencrypted, with every value that a key ever had;"
-            f" {NO_AGE}"
+            f" {ENCRYPTION_HINT}"
         )
 
 
-class Loop:
+class FollowLoop:
     """Stores the WAL with one state of config.yaml."""
 
     def __init__(self, run: Run, settings: ContinuousSection) -> None:
         self._run = run
         self._config = run.config  # a sync reloads that of the run
-        self._every = settings.every
-        self._notifications = Notifications(run, patience(settings))
-        self._tidying = Tidying(run, self._notifications)
+        self._interval = settings.every
+        self._notifications = Notifications(run, max_archive_lag(settings))
+        self._maintenance = MaintenanceRunner(run, self._notifications)
         # It outlasts an error, or each try might begin with another backup.
         self._archiver: Archiver | None = None
-        self._began = 0.0  # the last try
+        self._attempt_started = 0.0  # the last try
         self._poller = Poller(run)
 
-    def until_config_changes(self, start: Start) -> None:
+    def run_until_config_changes(self, start: StartupState) -> None:
         while True:
             try:
                 self._connect_and_store(start)
                 return
             except Exception as error:
-                self._notifications.failed(_as_expected(error))
+                self._notifications.failed(_as_ops_error(error))
             gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
-            if not self._pause(min(self._every.total_seconds(), LONGEST_PAUSE)):
+            if not self._pause(min(self._interval.total_seconds(), MAX_SLEEP)):
                 return
-            if not self._tidying.is_running:  # it may be in the middle of a backup
-                start.repeat_if_outdated(self._run)
+            if not self._maintenance.is_running:  # it may be in the middle of a backup
+                start.restart_if_outdated(self._run)
 
-    def _connect_and_store(self, start: Start) -> None:
+    def _connect_and_store(self, start: StartupState) -> None:
         """Read credentials, keys and known hosts as a new start does. Then store the
         WAL until something fails, or config.yaml changes."""
-        self._began = steady()
+        self._attempt_started = boot_time_seconds()
         config = self._run.config
         with (
-            closing(self._run.anew(config)) as run,
+            closing(self._run.fresh(config)) as run,
             open_store(config) as store,
-            closing(self._archiver_with(run, store)) as archiver,
+            closing(self._start_or_resume_archiver(run, store)) as archiver,
         ):
             while True:
                 if not self._sync(store):
                     return
                 files = archiver.copy()
-                assert archiver.look
-                self._notifications.stored(_how_far(files[-1]))
-                self._tidying.go_on(archiver.look, files)
+                assert archiver.sample
+                self._notifications.stored(_describe_progress(files[-1]))
+                self._maintenance.start_if_due(archiver.sample, files)
                 self._poller.push()
-                if not self._tidying.has_failed:  # else a backup may be missing
+                if not self._maintenance.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 # A failure may mean that an update has moved a script.
-                may_be_updated = self._tidying.has_failed or start.is_file_replaced()
-                if may_be_updated and not self._tidying.is_running:
-                    start.repeat_if_outdated(self._run)
-                if not self._pause(self._every.total_seconds()):
+                may_be_updated = (
+                    self._maintenance.has_failed or start.is_file_replaced()
+                )
+                if may_be_updated and not self._maintenance.is_running:
+                    start.restart_if_outdated(self._run)
+                if not self._pause(self._interval.total_seconds()):
                     return
-                self._began = steady()
+                self._attempt_started = boot_time_seconds()
 
     def _sync(self, store: Store) -> bool:
         """Fetch a newer project directory; return False if config.yaml has changed."""
         self._poller.pull(store)
-        if _present_config(self._run) != self._config:
+        if _current_config(self._run) != self._config:
             return False
         self._notifications.synced(self._run.sync)
         self._run.sync.require_recipients()
         return True
 
-    def _archiver_with(self, run: Run, store: Store) -> Archiver:
+    def _start_or_resume_archiver(self, run: Run, store: Store) -> Archiver:
         if self._archiver:
             self._archiver.resume(run, store)
             return self._archiver
-        every = format_duration(self._every)
+        every = format_duration(self._interval)
         run.ui.step(f"Archive the WAL in {store.where} every {every}, until Ctrl-C")
         self._archiver = Archiver(run, store, self._notifications.gap)
         return self._archiver
@@ -164,24 +166,24 @@ class Loop:
         """Wait until the last try began so long ago, including the time in which this
         machine has slept. False as soon as config.yaml has changed."""
         while True:
-            if self._run.interrupts.was_signalled:  # Python may swallow the exception
+            if self._run.interrupts.was_signaled:  # Python may swallow the exception
                 raise KeyboardInterrupt
-            left = self._began + seconds - steady()
-            time.sleep(min(max(left, 0), LONGEST_PAUSE))
-            if _present_config(self._run) != self._config:
+            remaining = self._attempt_started + seconds - boot_time_seconds()
+            time.sleep(min(max(remaining, 0), MAX_SLEEP))
+            if _current_config(self._run) != self._config:
                 return False
-            if left <= LONGEST_PAUSE:
+            if remaining <= MAX_SLEEP:
                 return True
 
 
-def _present_config(run: Run) -> Config:
+def _current_config(run: Run) -> Config:
     """A file with a mistake does not count: somebody may be editing it."""
     with suppress(OpsError):
         return load_config(run.path)
     return run.config
 
 
-def _as_expected(error: BaseException) -> OpsError:
+def _as_ops_error(error: BaseException) -> OpsError:
     """A bug gets its traceback. But if it ended the process, nobody would be told."""
     if isinstance(error, OpsError):
         return error
@@ -190,8 +192,8 @@ def _as_expected(error: BaseException) -> OpsError:
 
 
 @dataclass
-class Tidying:
-    """Runs ``tidy`` beside the archiver, which must not wait for a backup."""
+class MaintenanceRunner:
+    """Runs ``maintain_archive`` beside the archiver, which must not wait for a backup."""
 
     run: Run
     notifications: Notifications
@@ -205,27 +207,27 @@ class Tidying:
     def is_running(self) -> bool:
         return self._running is not None and not self._running.done()
 
-    def go_on(self, look: Look, stored: list[ArchiveFile]) -> None:
+    def start_if_due(self, sample: MemberSample, stored: list[ArchiveFile]) -> None:
         self._size += sum(file.size for file in stored)
         if self._running and self._running.done():
-            self._note_end(self._running.exception())
-        release = (look.cluster_id, look.status.version)
-        is_due = steady() >= self._due or self._size >= TIDY_SIZE
+            self._handle_result(self._running.exception())
+        release = (sample.cluster_id, sample.status.version)
+        is_due = boot_time_seconds() >= self._due or self._size >= MAINTENANCE_BYTES
         if not self._running and (is_due or release != self._release):
-            self._due = steady() + TIDY_EVERY
+            self._due = boot_time_seconds() + MAINTENANCE_INTERVAL
             self._size = 0
             self._release = release
-            self._running = in_background(lambda: self._tidy(look))
+            self._running = in_background(lambda: self._maintain(sample))
 
-    def _tidy(self, look: Look) -> None:
+    def _maintain(self, sample: MemberSample) -> None:
         """With connections of its own: the archiver closes its own after an error."""
-        with closing(self.run.anew(self.run.config)) as run:
-            tidy(run, look)
+        with closing(self.run.fresh(self.run.config)) as run:
+            maintain_archive(run, sample)
 
-    def _note_end(self, error: BaseException | None) -> None:
+    def _handle_result(self, error: BaseException | None) -> None:
         self._running = None
         gc.collect()
-        self.notifications.tidied(_as_expected(error) if error else None)
+        self.notifications.maintenance_finished(_as_ops_error(error) if error else None)
         self.has_failed = bool(error) and not isinstance(error, DeletionRefused)
         if self.has_failed:
-            self._due = steady() + TIDY_AGAIN
+            self._due = boot_time_seconds() + MAINTENANCE_RETRY_INTERVAL

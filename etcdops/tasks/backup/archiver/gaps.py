@@ -14,7 +14,7 @@ from typing import NamedTuple
 from etcdops.formats.etcd.releases import saves_index_too_early
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
-    End,
+    WalPosition,
     end_of,
     entry_of,
     ranges_of,
@@ -25,7 +25,7 @@ from etcdops.recovery.store.manifest import Manifest
 class ArchiveGap(NamedTuple):
     """The entries after ``end`` and before the file ``later`` are missing."""
 
-    end: End
+    end: WalPosition
     later: ArchiveFile
 
 
@@ -38,7 +38,9 @@ def gaps_in(
     if ranges and not ranges[0].bases:
         first = ranges[0].files[0]
         before = [
-            begin_at(one) for one in backups if 0 <= entry_of(one) < first.first - 1
+            start_position(backup)
+            for backup in backups
+            if 0 <= entry_of(backup) < first.first - 1
         ]
         if before:
             yield ArchiveGap(max(before), first)
@@ -46,7 +48,7 @@ def gaps_in(
         yield ArchiveGap(earlier.end, later.files[0])
 
 
-def begin_at(backup: Manifest) -> End:
+def start_position(backup: Manifest) -> WalPosition:
     """The end of the WAL archive from which it leads on after this backup."""
     end = end_of(backup)
     if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry

@@ -8,55 +8,59 @@ from datetime import timedelta
 from etcdops.config.settings import KeepSection
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
-from etcdops.recovery.repository.expire import expire, retention_here
+from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.recovery.repository.retention import why_backup_is_due
+from etcdops.recovery.repository.retention import backup_due_reason
 from etcdops.recovery.store.archive.bundles import bundle_segments
-from etcdops.recovery.store.archive.file_names import FOLDER, unfinished_in
+from etcdops.recovery.store.archive.file_names import ARCHIVE_DIR, unfinished_paths
 from etcdops.recovery.store.store import DeletionRefused, Store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.archiver import back_up
-from etcdops.tasks.backup.archiver.remote_wal import Look
+from etcdops.tasks.backup.archiver.remote_wal import MemberSample
 
-ABANDONED = timedelta(days=1)
+ABANDONED_AFTER = timedelta(days=1)
 
 
-def tidy(run: Run, look: Look) -> None:
-    """``look`` is what a member has said for the newest segment.
+def maintain_archive(run: Run, sample: MemberSample) -> None:
+    """``sample`` is what a member has said for the newest segment.
 
     ``DeletionRefused`` comes after all else is done.
     """
-    id_ = look.cluster_id
+    id_ = sample.cluster_id
     with open_repository(run, id_) as repository:
         catalog = repository.catalog()
         damage = repository.damage(catalog)
-        if why := why_backup_is_due(catalog, damage, id_, look.status.version):
-            run.ui.line(f"a backup is due: {why}")
-            back_up(repository, look)
+        if reason := backup_due_reason(catalog, damage, id_, sample.status.version):
+            run.ui.line(f"a backup is due: {reason}")
+            back_up(repository, sample)
         try:
             with repository.writing() as store:
-                _bundle(store, catalog, damage, look)
+                _bundle(store, catalog, damage, sample)
         except DeletionRefused:
             _expire(repository)  # the locks of old files may have ended
             raise
         _expire(repository)
 
 
-def _bundle(store: Store, catalog: Catalog, damage: Damage, look: Look) -> None:
+def _bundle(
+    store: Store, catalog: Catalog, damage: Damage, sample: MemberSample
+) -> None:
     wals = [
         wal
         for timeline in reversed(catalog.followed)
         for wal in Coverage(timeline, damage).ranges
     ]
     bundle_segments(store, *wals)
-    for path in unfinished_in(store.files(FOLDER), look.time - ABANDONED):
+    for path in unfinished_paths(
+        store.files(ARCHIVE_DIR), sample.time - ABANDONED_AFTER
+    ):
         store.delete(path)
 
 
 def _expire(repository: Repository) -> None:
     repository.remember_window(repository.catalog())
     # An empty rule keeps all backups: only backup and upkeep delete those.
-    retention = retention_here(
+    retention = effective_retention(
         repository.run.config, repository.health(), KeepSection()
     )
     list(expire(repository, retention))

@@ -9,43 +9,43 @@ from datetime import UTC, datetime, timedelta
 from etcdops.errors import OpsError
 from etcdops.output import error_lines
 from etcdops.recovery.store.store import DeletionRefused
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
 
-SUCCESS_EVERY = 60.0  # seconds between two notifications that all is well
+SUCCESS_INTERVAL = 60.0  # seconds between two notifications that all is well
 
 
 class Notifications:
     """Prints each change of the state once, and tells ``notify`` of a failure that
-    lasts longer than ``patience``. The time in which this machine sleeps does not
+    lasts longer than ``failure_delay``. The time in which this machine sleeps does not
     count."""
 
-    def __init__(self, run: Run, patience: timedelta) -> None:
+    def __init__(self, run: Run, failure_delay: timedelta) -> None:
         self._run = run
-        self._patience = patience.total_seconds()
+        self._failure_delay = failure_delay.total_seconds()
         self._last_good = time.monotonic()
         self._next_success = 0.0
         self._printed: str | None = None  # the last error; '' while all is well
-        self._is_told = False
-        self._failed_tidyings = 0  # in a row
+        self._has_notified = False
+        self._maintenance_failures = 0  # in a row
         self._may_delete = True
         self._stale = ""  # why the project directory is stale, as last reported
 
     def stored(self, state: str) -> None:
         """``state`` says how far the store has come."""
         self._last_good = time.monotonic()
-        self._is_told = False
+        self._has_notified = False
         self._record("")
         if self._printed != "":
             self._printed = ""
             self._next_success = 0.0
             self._run.ui.result(f"{state}, and gets the next ones")
         is_due = self._last_good >= self._next_success
-        if is_due and self._failed_tidyings < 2 and not self._stale:
-            self._next_success = self._last_good + SUCCESS_EVERY
+        if is_due and self._maintenance_failures < 2 and not self._stale:
+            self._next_success = self._last_good + SUCCESS_INTERVAL
             in_background(lambda: notify(self._run, "success", state, job="log"))
 
     def failed(self, error: OpsError) -> None:
@@ -53,25 +53,28 @@ class Notifications:
         if text != self._printed:
             self._printed = text
             self._run.ui.error(error)
-        if not self._is_told and time.monotonic() - self._last_good > self._patience:
-            self._is_told = True
-            self._tell(text)
+        if (
+            not self._has_notified
+            and time.monotonic() - self._last_good > self._failure_delay
+        ):
+            self._has_notified = True
+            self._notify_failure(text)
         self._record(text)
 
-    def tidied(self, error: OpsError | None) -> None:
+    def maintenance_finished(self, error: OpsError | None) -> None:
         """The WAL is stored all the same, so this must not use up the notification of a
         real outage. A store that deletes nothing may be meant so, and is no failure."""
         if not error or isinstance(error, DeletionRefused):
-            self._failed_tidyings = 0
+            self._maintenance_failures = 0
             if error and self._may_delete:
                 self._run.ui.warn(f"the WAL is archived, but {_one_line(error)}")
             self._may_delete = not error
             return
-        self._failed_tidyings += 1
+        self._maintenance_failures += 1
         text = f"the WAL is archived, but its hourly upkeep failed: {_one_line(error)}"
         self._run.ui.warn(text)
-        if self._failed_tidyings == 2:
-            self._tell(text)
+        if self._maintenance_failures == 2:
+            self._notify_failure(text)
 
     def synced(self, sync: SyncState) -> None:
         """Report a stale project directory immediately, because it needs a person."""
@@ -81,19 +84,21 @@ class Notifications:
             text = f"the WAL is {state}, and nothing is deleted: {sync.stale.text}"
         if text and text != self._stale:
             self._run.ui.warn(text)
-            self._tell(text)
+            self._notify_failure(text)
         self._stale = text
 
     def gap(self, text: str) -> None:
         self._run.ui.warn(text)
-        self._tell(text)
+        self._notify_failure(text)
 
     def _record(self, error: str) -> None:
-        last = LastTry(ended=datetime.now(UTC), error=error, has_lasted=self._is_told)
+        last = ArchiverRecord(
+            ended=datetime.now(UTC), error=error, has_lasted=self._has_notified
+        )
         with suppress(OpsError, OSError):  # storing matters more
             last.write(self._run.config)
 
-    def _tell(self, text: str) -> None:
+    def _notify_failure(self, text: str) -> None:
         message = f"{title(self._run, 'the continuous backup')}\n{text}"
         in_background(lambda: notify(self._run, "fail", message, job="log"))
 

@@ -26,17 +26,17 @@ from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 from etcdops.remote.hosts.script_report import Report, decode
-from etcdops.remote.ssh import Completed, Host
-from etcdops.remote.ssh.background import by_line, in_background
+from etcdops.remote.ssh import CommandResult, Host
+from etcdops.remote.ssh.background import in_background, line_splitter
 
 LIFETIME = 24 * 3600  # seconds, after which the host ends the script
 # Seconds. Each of the two calls of etcdctl has four, and another member may be quicker.
-LOOK_TIMEOUT = 12
+SAMPLE_TIMEOUT = 12
 READ_TIMEOUT = 60
 
 
 @dataclass(frozen=True)
-class Look:
+class MemberSample:
     """All that was acknowledged before the member was asked is in ``revision``, and in
     the entries that ``status`` calls applied. ``time`` is right after that."""
 
@@ -66,19 +66,19 @@ class RemoteWal:
         self._host = host
         self._requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-        self._script: Future[Completed] | None = None
+        self._script: Future[CommandResult] | None = None
         self._received = 0  # bytes
         self._auth_revision = ""  # at the end of the last look
 
-    def look(self) -> Look:
-        report = self._ask("look", LOOK_TIMEOUT)
+    def sample(self) -> MemberSample:
+        report = self._query("look", SAMPLE_TIMEOUT)
         header = parse_object(report.get("read", "")).get("header", {})
         status = parse_view({"status": report.get("status", "")}, {}).status
         if not status or "revision" not in header:
             raise HostError("etcdctl has not told its revision", host=self.name)
         time = datetime.fromtimestamp(int(report["time"]), UTC)
         auth = self._auth_witness(status.applied, report.get("auth_revision", ""))
-        return Look(time, header["revision"], status, auth)
+        return MemberSample(time, header["revision"], status, auth)
 
     def _auth_witness(self, entry: int, revision: str) -> AuthWitness | None:
         """It is exact if the member has told the same revision before and after it
@@ -90,49 +90,49 @@ class RemoteWal:
         return AuthWitness(entry, int(revision))
 
     def count_members(self) -> int:
-        report = self._ask("members", LOOK_TIMEOUT)
+        report = self._query("members", SAMPLE_TIMEOUT)
         return len(parse_object(report.get("members", "")).get("members", ()))
 
-    def hash_after(self, look: Look) -> Witness | None:
+    def hash_after(self, sample: MemberSample) -> Witness | None:
         """The member's HashKV; None if it gives none in time. If no key was written
-        since ``look`` began, the entry of that is exact."""
-        report = self._ask("hash", LOOK_TIMEOUT)
-        answer: Any = parse_hashkv(report.get("hash", ""))
-        if "hash" not in answer:
+        since ``sample`` began, the entry of that is exact."""
+        report = self._query("hash", SAMPLE_TIMEOUT)
+        response: Any = parse_hashkv(report.get("hash", ""))
+        if "hash" not in response:
             return None
-        revision = answer["header"]["revision"]
+        revision = response["header"]["revision"]
         return Witness(
-            look.time,
+            sample.time,
             revision,
-            look.record.entry if revision == look.revision else 0,
+            sample.record.entry if revision == sample.revision else 0,
             is_exact=True,
-            hash=answer["hash"],
-            compacted=max(answer.get("compact_revision", 0), 0),
+            hash=response["hash"],
+            compacted=max(response.get("compact_revision", 0), 0),
         )
 
     def file_with(self, entry: int) -> int | None:
         """The number of the file in which to search for an entry; None if the WAL
         begins later."""
-        number = self._ask(f"find {entry}", READ_TIMEOUT).get("file")
+        number = self._query(f"find {entry}", READ_TIMEOUT).get("file")
         return int(number) if number else None
 
     def read(self, file: int, offset: int, size: int) -> tuple[bytes, bool]:
         """Some bytes of a file of the WAL, and whether that file was complete."""
-        report = self._ask(f"read {file} {offset} {size}", READ_TIMEOUT)
+        report = self._query(f"read {file} {offset} {size}", READ_TIMEOUT)
         return gzip.decompress(base64.b64decode(report["bytes"])), "goes_on" in report
 
     def recorded_times(self, cluster_id: str) -> list[RevisionTime]:
         """What the host has recorded each minute."""
-        report = self._ask(f"times {int(cluster_id, 16)}", READ_TIMEOUT)
+        report = self._query(f"times {int(cluster_id, 16)}", READ_TIMEOUT)
         return revision_times.parse_records(decode(report["times"]).splitlines())
 
     def record_recovery_point(self, time: datetime, objective: int) -> None:
-        self._ask(f"stored {int(time.timestamp())} {objective}", LOOK_TIMEOUT)
+        self._query(f"stored {int(time.timestamp())} {objective}", SAMPLE_TIMEOUT)
 
     def close(self) -> None:
         self._requests.put(b"")
 
-    def _ask(self, request: str, timeout: float) -> Report:
+    def _query(self, request: str, timeout: float) -> Report:
         script = self._script or self._start()
         self._requests.put(f"{request}\n".encode())
         lines = []
@@ -159,7 +159,7 @@ class RemoteWal:
                 if self._received == before:
                     raise
 
-    def _start(self) -> Future[Completed]:
+    def _start(self) -> Future[CommandResult]:
         try:
             self._host.open()  # a prompt for a password has no time limit
         except HostError as error:
@@ -168,8 +168,8 @@ class RemoteWal:
         self._script = in_background(self._run)
         return self._script
 
-    def _run(self) -> Completed:
-        split = by_line(self._take)
+    def _run(self) -> CommandResult:
+        split = line_splitter(self._handle_line)
 
         def receive(chunk: bytes) -> None:
             self._received += len(chunk)
@@ -185,7 +185,7 @@ class RemoteWal:
         finally:
             self._lines.put(None)
 
-    def _take(self, line: str) -> None:
+    def _handle_line(self, line: str) -> None:
         if line == "failed":
             self.close()  # or the command would wait for the end of its input
         else:

@@ -21,32 +21,32 @@ TRIAL_TIMEOUT = 300  # seconds; after an update, packages may be installed first
 
 
 @dataclass(frozen=True)
-class Start:
+class StartupState:
     """What a process reads only once. ``variables`` is empty if it is no service."""
 
     program: dict[Path, int]
     variables: dict[str, str] = field(repr=False)
 
     @classmethod
-    def now(cls) -> Start:
+    def now(cls) -> StartupState:
         unit = _own_service()
-        return cls(_change_times(), service_environment(unit) if unit else {})
+        return cls(_modification_times(), service_environment(unit) if unit else {})
 
     def is_file_replaced(self) -> bool:
         """Return whether the single-file executable has changed since the start.
 
         Its old code stays intact, so no error would ever reveal that update.
         """
-        return paths.IS_BUNDLED and _change_times() != self.program
+        return paths.IS_BUNDLED and _modification_times() != self.program
 
-    def repeat_if_outdated(self, run: Run) -> None:
+    def restart_if_outdated(self, run: Run) -> None:
         """Returns only if this process is to go on. It does if somebody would have to
         type a password again, or if the update is not complete yet."""
-        present = Start.now()
+        current = StartupState.now()
         program = [str(paths.program()), "-f", str(run.config.path)]
-        if present == self or run.typed or not _works(program):
+        if current == self or run.entered_passwords or not _passes_trial_run(program):
             return
-        if present.variables != self.variables:
+        if current.variables != self.variables:
             raise OpsError(
                 "the variables of this service have changed",
                 hint="systemd starts it again with the new ones",
@@ -77,7 +77,7 @@ def _program_files() -> list[Path]:
     ]
 
 
-def _change_times() -> dict[Path, int]:
+def _modification_times() -> dict[Path, int]:
     times = {}
     for path in _program_files():
         with suppress(OSError):  # an update is under way
@@ -85,7 +85,7 @@ def _change_times() -> dict[Path, int]:
     return times
 
 
-def _works(program: list[str]) -> bool:
+def _passes_trial_run(program: list[str]) -> bool:
     try:
         # Someone else may have put a file in the program's place in /tmp.
         is_shared = paths.is_program_in_shared_directory()

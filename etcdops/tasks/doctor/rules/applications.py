@@ -6,59 +6,65 @@ from etcdops.output import format_size
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.tasks.applications import api_server
 from etcdops.tasks.applications.api_server import API_SERVER
-from etcdops.tasks.applications.patroni.postgres import judge
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.applications.patroni.postgres import assess
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
-NO_NODE = (
+NO_NODE_HINT = (
     "start Patroni on its nodes, and read its log; if this database is retired, see"
     " docs/applications.md#doctor"
 )
-NO_API_SERVER = "read the log of each API server, and see docs/applications.md#doctor"
+NO_API_SERVER_HINT = (
+    "read the log of each API server, and see docs/applications.md#doctor"
+)
 
 
-def applications(cluster: Checkup) -> FindingsAndSummary:
+def applications(cluster: Inspection) -> FindingsAndSummary:
     """Patroni or Kubernetes that is down, Patroni that is paused or has no primary, and
     certificates of API servers that expire soon."""
-    seen = []
+    summaries = []
     for postgres in cluster.postgres or ():
-        state = judge(postgres, postgres.nodes, is_renewed=True)
-        seen.append(state.words)
+        state = assess(postgres, postgres.nodes, is_renewed=True)
+        summaries.append(state.words)
         if state.to_do and not state.works:
             yield Finding("error", state.words, hint=postgres.patronictl("list"))
         elif not state.works:
-            yield Finding("error", f"{postgres}: no node is running", hint=NO_NODE)
+            yield Finding("error", f"{postgres}: no node is running", hint=NO_NODE_HINT)
         yield from findings(state.to_do, level="warning")
     if kubernetes := cluster.kubernetes:
-        seen.append(str(kubernetes))
+        summaries.append(str(kubernetes))
         if not kubernetes.servers:
             message = "Kubernetes: no API server renews its lease in etcd"
-            yield Finding("warning", message, hint=NO_API_SERVER)
+            yield Finding("warning", message, hint=NO_API_SERVER_HINT)
     for name, host in cluster.hosts.items():
         if not (server := API_SERVER.of(host.view)):
             continue
         if not server.pid:
             yield Finding("note", "its API server is not running", name, "read its log")
         renew = (
-            api_server.RENEW_IN_POD if host.runtime.in_container else api_server.RENEW
+            api_server.RENEW_IN_POD_HINT
+            if host.runtime.in_container
+            else api_server.RENEW_HINT
         )
         what = f"the certificate of its API server, {server.certificate_file},"
         if info := certificates.read(server.certificate.decode(errors="replace")):
-            yield from certificates.wrong_dates(info, what, name, cluster.now, renew)
+            yield from certificates.validity_findings(
+                info, what, name, cluster.now, renew
+            )
             days = info.days_left(cluster.now)
-            seen.append(f"the API server on {name} can log in for {days} days")
+            summaries.append(f"the API server on {name} can log in for {days} days")
         else:
             yield Finding("error", f"{what} cannot be read", name, renew)
     if cluster.postgres is not None and cluster.hosts:
         yield (
-            "; ".join(seen)
+            "; ".join(summaries)
             or "neither Patroni nor Kubernetes found; others are not checked"
         )
 
 
-def watchers(cluster: Checkup) -> FindingsAndSummary:
+def watchers(cluster: Inspection) -> FindingsAndSummary:
     """Members with so many watchers that a client seems to leak them. etcd does not
     tell whose they are."""
     for name, metrics in cluster.metrics.items():

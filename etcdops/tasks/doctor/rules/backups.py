@@ -6,16 +6,19 @@ from dataclasses import replace
 from datetime import timedelta
 
 from etcdops import paths
-from etcdops.config.notify_url import with_real_url
+from etcdops.config.notify_url import resolve_notify_url
 from etcdops.errors import OpsError
 from etcdops.formats.etcd import api_v2
 from etcdops.output import count, format_duration
 from etcdops.recovery.plan.recovery_window import describe_window
 from etcdops.recovery.snapshots import schedule_status
-from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.recovery.store.age_keys import key_mismatch
 from etcdops.remote.hosts import backup_units
-from etcdops.tasks.doctor.inspection import Checkup
-from etcdops.tasks.doctor.rules.certificates import of_applications, of_prometheus
+from etcdops.tasks.doctor.inspection import Inspection
+from etcdops.tasks.doctor.rules.certificates import (
+    application_reasons,
+    prometheus_reasons,
+)
 from etcdops.tasks.doctor.rules.rule import (
     Finding,
     FindingsAndSummary,
@@ -25,16 +28,16 @@ from etcdops.tasks.status.status import backup_line
 
 # without a schedule: one backup a day, and an hour to make it
 MAX_AGE = timedelta(hours=25)
-MAKE_ONE = (
+BACKUP_HINT = (
     "to make one now: `inv backup`; to make them regularly: `inv snapshot.schedule`"
 )
 
 
-def backup_key(cluster: Checkup) -> FindingsAndSummary:
+def backup_key(cluster: Inspection) -> FindingsAndSummary:
     """What can be checked before there is a backup."""
     age = cluster.config.backup.age
-    if misfit := key_misfit(cluster.config):
-        yield from findings([misfit], level="warning")
+    if mismatch := key_mismatch(cluster.config):
+        yield from findings([mismatch], level="warning")
     elif age and age.identity:
         yield "the secret key of age fits"
     elif age:
@@ -43,11 +46,13 @@ def backup_key(cluster: Checkup) -> FindingsAndSummary:
         yield "no key is needed; to encrypt the backups, set backup.age"
 
 
-def backup(cluster: Checkup) -> FindingsAndSummary:
+def backup(cluster: Inspection) -> FindingsAndSummary:
     if cluster.is_new:
-        yield from findings(filter(None, [key_misfit(cluster.config)]), level="warning")
+        yield from findings(
+            filter(None, [key_mismatch(cluster.config)]), level="warning"
+        )
         return
-    if v2 := api_v2.not_in_backups(cluster.config.cluster.settings):
+    if v2 := api_v2.v2_backup_warning(cluster.config.cluster.settings):
         yield from findings([v2], level="warning")
     summary = []
     schedule = schedule_status.summarize(cluster.answers)
@@ -61,14 +66,14 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
         )
     has_url = True
     try:
-        with_real_url(cluster.config)
+        resolve_notify_url(cluster.config)
     except OpsError as unreadable:
         has_url = False
         yield Finding("warning", unreadable.message, "", unreadable.hint)
     script = backup_units.program()
     for name, fact in cluster.hosts.items():
         reports_backups = cluster.config.notify.url and paths.BACKUP in fact.paths
-        if reports_backups and not fact.can_call_urls:
+        if reports_backups and not fact.has_http_client:
             yield Finding(
                 "warning",
                 "its scheduled backups cannot call notify.url",
@@ -106,24 +111,28 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "warning", f"the backup store cannot be read: {error}", hint=error.hint
         )
-    elif health and health.catalog.listing.why_gone:
+    elif health and health.catalog.listing.missing_backup_reason:
         yield from findings(filter(None, [health.shortfall]), level="error")
         health = replace(health, shortfall=None)
     elif not summary:
         yield Finding(
-            "warning", f"there is no backup in {cluster.store}", hint=MAKE_ONE
+            "warning", f"there is no backup in {cluster.store}", hint=BACKUP_HINT
         )
     elif not schedule and age > MAX_AGE:
         yield Finding(
             "warning",
             f"the newest backup in {cluster.store} is {format_duration(age)} old",
-            hint=MAKE_ONE,
+            hint=BACKUP_HINT,
         )
     if health:
         reasons = health.reasons(cluster.config.backup.continuous)
         yield from findings(reasons, level="warning")
         archived = health.catalog.listing.archived
-        if cold := [one for one in health.catalog.own_backups if one.file in archived]:
+        if cold := [
+            manifest
+            for manifest in health.catalog.own_backups
+            if manifest.file in archived
+        ]:
             yield Finding(
                 "note",
                 f"cold storage has {count(len(cold), 'backup')}, up to {cold[0].name}",
@@ -133,10 +142,10 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
     yield "; ".join(summary)
 
 
-def folder(cluster: Checkup) -> FindingsAndSummary:
+def folder(cluster: Inspection) -> FindingsAndSummary:
     """Whether config.yaml and pki.dir would come back with the data."""
     config = cluster.config
-    yield from findings(filter(None, [cluster.folder_warning]), level="warning")
+    yield from findings(filter(None, [cluster.project_dir_warning]), level="warning")
     if not cluster.stored:
         return
     if config.backup.include_folder is None:
@@ -157,11 +166,11 @@ def folder(cluster: Checkup) -> FindingsAndSummary:
     yield "it is in the store" if config.backup.include_folder else "you keep its copy"
 
 
-def upkeep(cluster: Checkup) -> FindingsAndSummary:
+def upkeep(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(filter(None, [cluster.lingering]), level="warning")
     if last := cluster.last_upkeep:
-        shown = [made.reason for made in cluster.by_hand]
-        shown += [*of_applications(cluster), *of_prometheus(cluster)]
+        shown = [file.reason for file in cluster.by_hand]
+        shown += [*application_reasons(cluster), *prometheus_reasons(cluster)]
         if health := cluster.store_health:
             shown += health.reasons(cluster.config.backup.continuous)
             last = last.after_restore(health.switched_at)

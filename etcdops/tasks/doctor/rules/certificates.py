@@ -13,26 +13,26 @@ from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
 from etcdops.pki.renewal import renew_from
 from etcdops.remote.hosts import preflight, tls_stage
-from etcdops.remote.hosts.desired import CLIENTS_LIST, revocation_list
+from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, revocation_list
 from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.hosts.tls_stage import TlsStage
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 if TYPE_CHECKING:
     from etcdops.pki.read_certificate import CertInfo
 
-RENEW = "to issue a new one: `inv distribute`; no restart is needed"
-TRUST = (
-    preflight.trusted_cas.other_cluster,
-    preflight.trusted_cas.older_copy,
-    preflight.trusted_cas.cut_off,
+RENEW_HINT = "to issue a new one: `inv distribute`; no restart is needed"
+TRUST_CHECKS = (
+    preflight.trusted_cas.pki_of_other_cluster,
+    preflight.trusted_cas.stale_pki,
+    preflight.trusted_cas.member_has_stale_cas,
     preflight.trusted_cas.new_ca_not_loaded,
 )
 CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
 
 
-def certificates(cluster: Checkup) -> FindingsAndSummary:
+def certificates(cluster: Inspection) -> FindingsAndSummary:
     """Certificates and CAs on the hosts that end soon, or are for another address."""
     days = []
     for name, host in cluster.hosts.items():
@@ -42,9 +42,9 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
         member = cluster.config.member(name)
         names = [*san_texts(map(general_name, cluster.config.pki.names_for(member)))]
         runtime = host.runtime
-        renew = runtime.way_to_change if runtime.in_container else RENEW
+        renew = runtime.change_hint if runtime.in_container else RENEW_HINT
         # where an adopted member has the certificates of its two ports
-        of_ports = {
+        port_certificates = {
             paths.SERVER: runtime.certificate,
             paths.PEER: runtime.peer_certificate,
         }
@@ -54,20 +54,22 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
                 yield Finding("error", f"{path} holds no certificate", name, renew)
                 continue
             days.append(info.days_left(cluster.now))
-            where = of_ports.get(path) or path
-            yield from wrong_dates(info, where, name, cluster.now, renew)
+            where = port_certificates.get(path) or path
+            yield from validity_findings(info, where, name, cluster.now, renew)
             missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
-            if path in of_ports and missing:  # clients that use it refuse the member
-                present = ", ".join(info.sans) or "no address"
+            if (
+                path in port_certificates and missing
+            ):  # clients that use it refuse the member
+                actual = ", ".join(info.sans) or "no address"
                 yield Finding(
                     "error",
-                    f"{path} is not for {missing}, but for {present}",
+                    f"{path} is not for {missing}, but for {actual}",
                     name,
-                    RENEW,
+                    RENEW_HINT,
                 )
         for path, pem in host.ca_files.items():
             if ca := read(pem):
-                yield from wrong_dates(
+                yield from validity_findings(
                     ca,
                     path,
                     name,
@@ -77,16 +79,18 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
                         " client needs new files: `inv rotate-ca`"
                     ),
                 )
-    yield f"{min(days)} days left or more" if days else _no_tls(cluster)
+    yield f"{min(days)} days left or more" if days else _no_tls_summary(cluster)
 
 
-def served(cluster: Checkup) -> FindingsAndSummary:
+def served(cluster: Inspection) -> FindingsAndSummary:
     """Ports that serve no certificate, or another one than that on the disk."""
     ports = 0
     for name, host in cluster.hosts.items():
         member = cluster.config.member(name)
         for path, shown in host.served.items():
-            port = (member.for_peers if path == paths.PEER else member.for_clients).port
+            port = (
+                member.peer_endpoint if path == paths.PEER else member.client_endpoint
+            ).port
             info = read(shown.certificate)
             disk = read(host.certificates.get(path, ""))
             ports += bool(info)
@@ -117,19 +121,19 @@ def served(cluster: Checkup) -> FindingsAndSummary:
                 )
     if ports:
         yield f"{ports} ports show the certificates that are on the disk"
-    yield _no_tls(cluster)
+    yield _no_tls_summary(cluster)
 
 
-def trust(cluster: Checkup) -> FindingsAndSummary:
+def trust(cluster: Inspection) -> FindingsAndSummary:
     """Members that do not trust the CA in pki.dir, or have not loaded it yet."""
     is_known = False
-    for want in cluster.desired.values():
-        if want.pki:
-            for reasons in TRUST:
-                yield from findings(reasons(want.facts, want.pki))
-        stage = tls_stage.of_host(want.facts)
-        is_known |= bool(want.facts.ca_files) and stage is not TlsStage.PLAIN
-    if cluster.lets_clients_in and not cluster.is_new:
+    for host_state in cluster.desired.values():
+        if host_state.pki:
+            for reasons in TRUST_CHECKS:
+                yield from findings(reasons(host_state.facts, host_state.pki))
+        stage = tls_stage.of_host(host_state.facts)
+        is_known |= bool(host_state.facts.ca_files) and stage is not TlsStage.PLAIN
+    if cluster.peers_accept_client_certificates and not cluster.is_new:
         yield Finding(
             "note",
             "one CA signs for clients and members, so a client's certificate is also"
@@ -139,10 +143,14 @@ def trust(cluster: Checkup) -> FindingsAndSummary:
                 " `inv rotate-ca`"
             ),
         )
-    yield "every member trusts the CAs in pki.dir" if is_known else _no_tls(cluster)
+    yield (
+        "every member trusts the CAs in pki.dir"
+        if is_known
+        else _no_tls_summary(cluster)
+    )
 
 
-def pki(cluster: Checkup) -> FindingsAndSummary:
+def pki(cluster: Inspection) -> FindingsAndSummary:
     """Files in pki.dir that are missing, end soon or can be read by others, and
     unfinished rotations."""
     where = cluster.config.pki.dir
@@ -151,7 +159,7 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
         return
     if rotation := cluster.ca_rotation:
         yield Finding("warning", f"not finished: {rotation}", hint=rotation.hint)
-    if began := cluster.leaf_rotation_began:
+    if began := cluster.leaf_rotation_started:
         yield Finding(
             "warning",
             f"a rotation of all certificates, begun on {began:%Y-%m-%d %H:%M} UTC, is"
@@ -159,28 +167,30 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
             hint="to finish it: `inv rotate-certs`",
         )
     missing = [item for item in cluster.pki_items if item.action == "make"]
-    wrong = [item for item in cluster.pki_items if item.action not in {"make", "keep"}]
+    invalid = [
+        item for item in cluster.pki_items if item.action not in {"make", "keep"}
+    ]
     if missing and not cluster.hosts:  # nobody knows whether there is a cluster
         yield Finding(
             "note",
             f"files that are missing in {where}: {len(missing)}",
             hint=(
                 "if the cluster is new, create them: `inv deploy`; else"
-                f" {preflight.trusted_cas.NEWEST_COPY}"
+                f" {preflight.trusted_cas.NEWEST_PKI_HINT}"
             ),
         )
     elif not cluster.is_new:
-        wrong += missing
+        invalid += missing
         cas = [item for item in missing if item.path in CA_FILES]
         if cas:  # no task can renew the others without them
             names = " and ".join(f"{where}/{item.path}" for item in cas)
             yield Finding(
                 "error",
                 f"without {names} this cluster gets no new certificates",
-                hint=preflight.trusted_cas.NEWEST_COPY,
+                hint=preflight.trusted_cas.NEWEST_PKI_HINT,
             )
             return
-    for item in wrong:
+    for item in invalid:
         yield Finding(
             "warning",
             f"{where}/{item.path}: {item.why}",
@@ -190,10 +200,10 @@ def pki(cluster: Checkup) -> FindingsAndSummary:
         yield f"deploy will make {len(missing)} files"
     if cluster.pki_items:
         yield f"{len(cluster.pki_items)} files in {where} are good"
-    yield _no_tls(cluster)
+    yield _no_tls_summary(cluster)
 
 
-def revoked(cluster: Checkup) -> FindingsAndSummary:
+def revoked(cluster: Inspection) -> FindingsAndSummary:
     """A revocation list that is missing or damaged, so that etcd refuses everybody, and
     certificates that it lacks."""
     for name in cluster.former_members:
@@ -209,16 +219,24 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
     using = [
         name
         for name, host in cluster.running.items()
-        if host.running.get(CLIENTS_LIST) == paths.REVOKED
+        if host.running.get(CLIENT_CRL_VARIABLE) == paths.REVOKED
     ]
     for name in using:
-        want = cluster.desired.get(name)
-        if not want or not want.pki:
+        host_state = cluster.desired.get(name)
+        if not host_state or not host_state.pki:
             continue
-        lost = [*preflight.tls.revocation_list_lost(want.facts, want.pki.revoked)]
+        lost = [
+            *preflight.tls.revocation_list_lost(
+                host_state.facts, host_state.pki.revoked
+            )
+        ]
         yield from findings(lost)
-        listed = revocation_list(want)
-        if listed and not lost and diff([File(paths.REVOKED, listed)], want.facts):
+        listed = revocation_list(host_state)
+        if (
+            listed
+            and not lost
+            and diff([File(paths.REVOKED, listed)], host_state.facts)
+        ):
             yield Finding(
                 "error",
                 f"{paths.REVOKED} is missing or is not that in pki.dir; without it"
@@ -231,10 +249,10 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
     yield "nobody was shut out"
 
 
-def clients(cluster: Checkup) -> FindingsAndSummary:
+def clients(cluster: Inspection) -> FindingsAndSummary:
     """Certificates of applications that end soon, or that the members will not
     accept."""
-    reasons = [*of_applications(cluster), *of_prometheus(cluster)]
+    reasons = [*application_reasons(cluster), *prometheus_reasons(cluster)]
     yield from findings(reasons, level="warning")
     if cluster.client_items:
         yield f"applications with a good certificate: {len(cluster.client_items)}"
@@ -242,7 +260,7 @@ def clients(cluster: Checkup) -> FindingsAndSummary:
         yield "no application has a certificate from here"
 
 
-def of_applications(cluster: Checkup) -> Iterator[Reason]:
+def application_reasons(cluster: Inspection) -> Iterator[Reason]:
     for name, items in cluster.client_items.items():
         for item in items:
             yield Reason(
@@ -251,7 +269,7 @@ def of_applications(cluster: Checkup) -> Iterator[Reason]:
             )
 
 
-def of_prometheus(cluster: Checkup) -> Iterator[Reason]:
+def prometheus_reasons(cluster: Inspection) -> Iterator[Reason]:
     if cluster.prometheus_expiry:
         yield Reason(
             f"{cluster.config.pki.dir}/{cluster.prometheus_expiry}",
@@ -264,7 +282,7 @@ def days_left(pem: str, now: datetime) -> int | None:
     return info.days_left(now) if info else None
 
 
-def wrong_dates(
+def validity_findings(
     info: CertInfo, what: str, name: str, now: datetime, hint: str
 ) -> Iterator[Finding]:
     if info.not_after <= now:
@@ -295,7 +313,7 @@ def read(pem: str) -> CertInfo | None:
         return None
 
 
-def _no_tls(cluster: Checkup) -> str:
+def _no_tls_summary(cluster: Inspection) -> str:
     if cluster.config.cluster.tls:
         return ""
     return "the cluster uses plain http, without certificates"

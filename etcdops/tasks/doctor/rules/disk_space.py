@@ -4,62 +4,62 @@ on them."""
 from __future__ import annotations
 
 from etcdops import paths
-from etcdops.formats.etcd.quota_and_defrag import too_full
+from etcdops.formats.etcd.quota_and_defrag import members_near_quota
 from etcdops.output import MIB, format_size
 from etcdops.remote.hosts import preflight
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.space.defrag import databases
 
 # etcd writes files of 64 MB, and makes the next one before the last is full
 SPACE_FOR_WAL = 256 * MIB
-IN_MEMORY = ("tmpfs", "ramfs")
-REMOTE = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
+MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
+REMOTE_FILESYSTEMS = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
 
 
-def room(cluster: Checkup) -> FindingsAndSummary:
+def room(cluster: Inspection) -> FindingsAndSummary:
     """File systems that are not for a database, and the free space."""
-    rooms = []
+    free_bytes = []
     for name, host in cluster.hosts.items():
-        folder = paths.DATA_DIR
-        if host.filesystem in IN_MEMORY:
+        directory = paths.DATA_DIR
+        if host.filesystem in MEMORY_FILESYSTEMS:
             yield Finding(
                 "error",
-                f"{folder} is in memory ({host.filesystem}): a reboot deletes the"
+                f"{directory} is in memory ({host.filesystem}): a reboot deletes the"
                 " member's data",
                 name,
                 f"mount a disk at {paths.STATE_DIR}",
             )
-        elif host.filesystem in REMOTE:
+        elif host.filesystem in REMOTE_FILESYSTEMS:
             yield Finding(
                 "warning",
-                f"{folder} is on a remote file system ({host.filesystem})",
+                f"{directory} is on a remote file system ({host.filesystem})",
                 name,
                 f"etcd needs a local disk: mount one at {paths.STATE_DIR}",
             )
         space = host.free_space
-        log_folder = host.log_folder
-        if space.get(log_folder, SPACE_FOR_WAL) < SPACE_FOR_WAL:
+        wal_path = host.wal_path
+        if space.get(wal_path, SPACE_FOR_WAL) < SPACE_FOR_WAL:
             yield Finding(
                 "warning",
-                f"{format_size(space[log_folder])} free for its write-ahead log in"
-                f" {log_folder}: a full disk stops the member",
+                f"{format_size(space[wal_path])} free for its write-ahead log in"
+                f" {wal_path}: a full disk stops the member",
                 name,
                 f"free some space there, {format_size(SPACE_FOR_WAL)} or more",
             )
-        if folder in space:
-            rooms.append(space[folder])
-    if rooms:
+        if directory in space:
+            free_bytes.append(space[directory])
+    if free_bytes:
         is_above = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
         named = paths.STATE_DIR if is_above else paths.DATA_DIR
-        yield f"{format_size(min(rooms))} or more free for {named}"
+        yield f"{format_size(min(free_bytes))} or more free for {named}"
 
 
-def database(cluster: Checkup) -> FindingsAndSummary:
+def database(cluster: Inspection) -> FindingsAndSummary:
     """Databases that are nearly full, mostly empty, or too large for their disk."""
     yield from findings(preflight.release.never_compacts(cluster.config))
     by_member = databases(cluster.hosts)
-    for name, text in too_full(by_member).items():
+    for name, text in members_near_quota(by_member).items():
         yield Finding(
             "error",
             text,
@@ -83,7 +83,10 @@ def database(cluster: Checkup) -> FindingsAndSummary:
     if by_member:
         largest = format_size(max(sizes.size for sizes in by_member.values()))
         share = 100 * max(sizes.share for sizes in by_member.values())
-        memory = max((one.memory for one in cluster.metrics.values()), default=0)
+        memory = max(
+            (member_metrics.memory for member_metrics in cluster.metrics.values()),
+            default=0,
+        )
         in_memory = (
             f"; etcd takes up to {format_size(memory)} of memory" if memory else ""
         )

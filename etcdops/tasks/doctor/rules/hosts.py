@@ -8,33 +8,33 @@ from etcdops import paths
 from etcdops.output import count, format_duration
 from etcdops.recovery.store.manifest import CLOCK_SKEW
 from etcdops.remote.hosts import preflight
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 # the oldest systemd that knows every setting of the unit; others ignore what they do
 # not know
-FULL_SANDBOX = 247
-SAFE_RESET = "there, always kubeadm reset --skip-phases=remove-etcd-member"
+FULL_SANDBOX_VERSION = 247
+SAFE_RESET_HINT = "there, always kubeadm reset --skip-phases=remove-etcd-member"
 
 
-def hosts(cluster: Checkup) -> FindingsAndSummary:
+def hosts(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(cluster.hosts.errors.values())
-    if answering := len(cluster.hosts):
-        yield f"{answering} {'host answers' if answering == 1 else 'hosts answer'}"
+    if reachable := len(cluster.hosts):
+        yield f"{reachable} {'host answers' if reachable == 1 else 'hosts answer'}"
 
 
-def machine(cluster: Checkup) -> FindingsAndSummary:
+def machine(cluster: Inspection) -> FindingsAndSummary:
     """Hosts on which etcd cannot run."""
     facts = cluster.hosts
     for name, fact in facts.items():
         yield from findings(preflight.host.unsuitable_host(cluster.config, fact))
         if not fact.runtime.in_container:
             yield from findings(preflight.settings.cannot_listen(cluster.config, fact))
-        if 0 < fact.systemd < FULL_SANDBOX:
+        if 0 < fact.systemd < FULL_SANDBOX_VERSION:
             yield Finding(
                 "note",
                 f"systemd {fact.systemd} ignores some security settings of the unit;"
-                f" {FULL_SANDBOX} knows all",
+                f" {FULL_SANDBOX_VERSION} knows all",
                 name,
                 "etcd runs anyway; on the host, systemd-analyze security etcd.service"
                 " lists them",
@@ -54,15 +54,15 @@ def machine(cluster: Checkup) -> FindingsAndSummary:
         yield f"{', '.join(machines)}, systemd {', '.join(map(str, versions))}"
 
 
-def names(cluster: Checkup) -> FindingsAndSummary:
+def names(cluster: Inspection) -> FindingsAndSummary:
     """A host with the name of another member: the addresses in config.yaml may be mixed
     up."""
     for name, host in cluster.hosts.items():
-        own = host.hostname.partition(".")[0]
-        if own != name and own in cluster.config.names:
+        short_hostname = host.hostname.partition(".")[0]
+        if short_hostname != name and short_hostname in cluster.config.names:
             yield Finding(
                 "warning",
-                f"its hostname is {own}, the name of another member",
+                f"its hostname is {short_hostname}, the name of another member",
                 name,
                 "if the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
                 " else rename the host",
@@ -71,7 +71,7 @@ def names(cluster: Checkup) -> FindingsAndSummary:
         yield "no host has the name of another member"
 
 
-def account(cluster: Checkup) -> FindingsAndSummary:
+def account(cluster: Inspection) -> FindingsAndSummary:
     """The account etcd, as somebody else has made it, and folders for backups."""
     for name, host in cluster.hosts.items():
         shell = host.account.rpartition(":")[2]
@@ -88,7 +88,7 @@ def account(cluster: Checkup) -> FindingsAndSummary:
         yield f"user {paths.USER} exists on {count(len(cluster.hosts), 'host')}"
 
 
-def clock(cluster: Checkup) -> FindingsAndSummary:
+def clock(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(preflight.cross_host.clocks_differ(cluster.hosts))
     offsets = [fact.clock[1] for fact in cluster.hosts.values()]
     least = min(offsets, key=abs, default=0.0)
@@ -112,7 +112,7 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
         yield "there is no other host to compare it with"
 
 
-def data(cluster: Checkup) -> FindingsAndSummary:
+def data(cluster: Inspection) -> FindingsAndSummary:
     """Data that does not belong to its member or to this cluster, and old data that has
     come back."""
     config = cluster.config
@@ -127,10 +127,10 @@ def data(cluster: Checkup) -> FindingsAndSummary:
                 "note",
                 f"kubeadm reset on this host would delete all in {paths.STATE_DIR}",
                 name,
-                SAFE_RESET,
+                SAFE_RESET_HINT,
             )
         yield from findings(preflight.host.differs_from_config(config, fact))
-        yield from findings(preflight.host.data_in_other_folder(config, fact))
+        yield from findings(preflight.host.data_dir_mismatch(config, fact))
     yield from findings(preflight.data.data_of_other_cluster(config, facts))
     yield from findings(preflight.data.member_lost_its_data(config, facts))
     if with_data := sum(fact.has_data for fact in facts.values()):

@@ -9,8 +9,8 @@ from statistics import median_high
 from etcdops import paths
 from etcdops.formats.etcd.releases import minor
 from etcdops.output import count
-from etcdops.tasks.doctor.etcd_metrics import ENOUGH
-from etcdops.tasks.doctor.inspection import WRITE_SECONDS, Checkup, HostCheckup
+from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspection
 from etcdops.tasks.doctor.rules import network
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
@@ -22,17 +22,17 @@ LIMITS = {
     "backend commit": (0.025, 0.250),
     "round trip to its peers": (0.050, 0.150),  # the first is half a heartbeat
 }
-MAX_OPEN_FILES = 0.8  # of those that the process may open
+MAX_OPEN_FILES_RATIO = 0.8  # of those that the process may open
 MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
-FASTER_DISK = (
+FASTER_DISK_HINT = (
     f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check which other"
     " programs use the disk"
 )
 MAX_LOAD = 4  # for each processor; a process that waits for its disk counts, too
-MANY_SLOW = 100  # requests of more than 300 ms in an hour
+SLOW_REQUEST_THRESHOLD = 100  # requests of more than 300 ms in an hour
 
 
-def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
+def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
     """How long a write takes before there is a member; once there is one,
     ``disk`` says it."""
     medians = []
@@ -55,18 +55,18 @@ def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
                 f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of"
                 f" 100 took {1000 * slowest:.1f} ms"
             )
-            yield Finding("warning", text, name, FASTER_DISK)
+            yield Finding("warning", text, name, FASTER_DISK_HINT)
         elif slowest > MAX_WRITE_SECONDS:
             text = (
                 "most writes to its disk are fast enough, but the slowest of 100 took"
                 f" {1000 * slowest:.1f} ms"
             )
-            yield Finding("note", text, name, FASTER_DISK)
+            yield Finding("note", text, name, FASTER_DISK_HINT)
     if medians:
         yield f"a write to the disk takes {1000 * max(medians):.1f} ms or less"
 
 
-def disk(cluster: Checkup) -> FindingsAndSummary:
+def disk(cluster: Inspection) -> FindingsAndSummary:
     """How long the write-ahead log and the database need to reach the disk."""
     for name, host in cluster.running.items():
         if host.metrics is None:
@@ -78,39 +78,39 @@ def disk(cluster: Checkup) -> FindingsAndSummary:
                 " in cluster.settings",
             )
     hint = "use a faster disk, or one that no other busy program uses"
-    yield from _slow(cluster, "wal fsync", hint)
-    yield from _slow(cluster, "backend commit", hint)
+    yield from _latency_findings(cluster, "wal fsync", hint)
+    yield from _latency_findings(cluster, "backend commit", hint)
     if cluster.running:
-        yield _slowest(cluster, "wal fsync", "backend commit")
+        yield _latency_summary(cluster, "wal fsync", "backend commit")
 
 
-def peers(cluster: Checkup) -> FindingsAndSummary:
+def peers(cluster: Inspection) -> FindingsAndSummary:
     """How long messages to the other members take, and how many files (connections) are
     open."""
     slow_host = list(network.slow_host(cluster, LIMITS["round trip to its peers"][0]))
     yield from slow_host
     # a longer heartbeat does not help against these
     if not (slow_host or network.bad_links(cluster)):
-        yield from _slow(
+        yield from _latency_findings(
             cluster,
             "round trip to its peers",
             "raise heartbeat-interval and election-timeout in cluster.settings, then"
             " `inv deploy`",
         )
     for name, metrics in cluster.metrics.items():
-        if metrics.open_files > MAX_OPEN_FILES * metrics.most_files > 0:
+        if metrics.open_files > MAX_OPEN_FILES_RATIO * metrics.max_files > 0:
             yield Finding(
                 "warning",
-                f"has {metrics.open_files} of {metrics.most_files} files open",
+                f"has {metrics.open_files} of {metrics.max_files} files open",
                 name,
                 "check which clients open so many connections; or raise LimitNOFILE in"
                 " cluster.unit, then `inv deploy`",
             )
     if cluster.running:
-        yield _slowest(cluster, "round trip to its peers")
+        yield _latency_summary(cluster, "round trip to its peers")
 
 
-def about_processors(host: HostCheckup) -> str:
+def high_load_hint(host: HostInspection) -> str:
     """The advice for a host on which everything is slow; '' for other hosts."""
     if host.load < MAX_LOAD * host.processors:
         return ""
@@ -121,45 +121,45 @@ def about_processors(host: HostCheckup) -> str:
     )
 
 
-def _slow(cluster: Checkup, what: str, hint: str) -> Iterator[Finding]:
-    good, bad = LIMITS[what]
+def _latency_findings(cluster: Inspection, what: str, hint: str) -> Iterator[Finding]:
+    recommended, alert_threshold = LIMITS[what]
     for name, metrics in cluster.metrics.items():
         p99 = metrics.p99.get(what, 0.0)
-        if round(1000 * p99) > 1000 * good:  # as it is shown
+        if round(1000 * p99) > 1000 * recommended:  # as it is shown
             yield Finding(
-                "warning" if p99 > bad else "note",
+                "warning" if p99 > alert_threshold else "note",
                 f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
-                f" {1000 * good:.0f} ms or less is good",
+                f" {1000 * recommended:.0f} ms or less is good",
                 name,
-                f"{about_processors(cluster.hosts[name]) or hint}; afterwards, to"
+                f"{high_load_hint(cluster.hosts[name]) or hint}; afterwards, to"
                 f" reset this figure: `inv restart {name}`",
             )
 
 
-def _slowest(cluster: Checkup, *kinds: str) -> str:
+def _latency_summary(cluster: Inspection, *kinds: str) -> str:
     shown = []
     for what in kinds:
         known = [metrics.p99.get(what, 0.0) for metrics in cluster.metrics.values()]
         if any(known):
             shown.append(f"p99 of {what} {1000 * max(known):.1f} ms or less")
-    few = f"not known yet: fewer than {ENOUGH} events since the start"
+    few = f"not known yet: fewer than {MIN_SAMPLES} events since the start"
     return ", ".join(shown) or NotKnownYet(few)
 
 
-def requests(cluster: Checkup) -> FindingsAndSummary:
+def requests(cluster: Inspection) -> FindingsAndSummary:
     """A client that sends most of the slow requests."""
     by_address = Counter[str]()
     for name, host in cluster.hosts.items():
-        of_member = SLOW_REQUESTS.of(host.view)
-        if isinstance(of_member, str):
-            yield NotKnownYet(f"not known of {name}: {of_member}")
+        slow_requests = SLOW_REQUESTS.of(host.view)
+        if isinstance(slow_requests, str):
+            yield NotKnownYet(f"not known of {name}: {slow_requests}")
             continue
-        for (address, _), number in of_member.items():
+        for (address, _), number in slow_requests.items():
             by_address[address] += number
     total = by_address.total()
     slow = f"{total:,} requests took more than 300 ms in the last hour"
     for address, number in by_address.items():
-        if total >= MANY_SLOW and number > total / 2:
+        if total >= SLOW_REQUEST_THRESHOLD and number > total / 2:
             yield Finding(
                 "note",
                 f"{slow}, {number:,} of them from {address}",

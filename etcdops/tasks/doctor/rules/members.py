@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from etcdops import paths
 from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealthy
-from etcdops.formats.etcd.why_down import changed_unit
+from etcdops.formats.etcd.why_down import drop_in_reason
 from etcdops.output import count
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.hosts import (
@@ -16,22 +16,22 @@ from etcdops.remote.hosts import (
     unmanaged_files,
 )
 from etcdops.remote.hosts.resources import Enabled, diff
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules import latency
 from etcdops.tasks.doctor.rules.rule import (
     Finding,
     FindingsAndSummary,
     Level,
     findings,
-    first_and_count,
+    summarize_first,
 )
 
 MAX_ELECTIONS = 4  # in a period, as in etcd's own alert
-PERIOD = 900.0  # seconds
+ELECTION_WINDOW = 900.0  # seconds
 MAX_RESTARTS = 3  # by systemd, since somebody has started etcd
 
 
-def service(cluster: Checkup) -> FindingsAndSummary:
+def service(cluster: Inspection) -> FindingsAndSummary:
     """Members that do not run, or are not healthy."""
     denied = [name for name, host in cluster.hosts.items() if host.denied]
     views = cluster.views.without([*denied, *cluster.hosts.errors])
@@ -55,7 +55,7 @@ def service(cluster: Checkup) -> FindingsAndSummary:
         yield f"{count(len(cluster.running), 'member')} healthy"
 
 
-def restart(cluster: Checkup) -> FindingsAndSummary:
+def restart(cluster: Inspection) -> FindingsAndSummary:
     """Members that would not come back from a restart, as the same member with the same
     data."""
     risks = preflight.restart_safety.of_hosts(cluster.hosts, len(cluster.config.names))
@@ -67,7 +67,7 @@ def restart(cluster: Checkup) -> FindingsAndSummary:
         yield f"{count(seen, 'member')} would come back with the same data"
 
 
-def boot(cluster: Checkup) -> FindingsAndSummary:
+def boot(cluster: Inspection) -> FindingsAndSummary:
     """Units that systemd does not start when the host does."""
     for name, fact in cluster.hosts.items():
         state = fact.unit.enabled or fact.unit.adopted_enabled or "missing"
@@ -82,7 +82,7 @@ def boot(cluster: Checkup) -> FindingsAndSummary:
         yield "etcd starts at boot"
 
 
-def membership(cluster: Checkup) -> FindingsAndSummary:
+def membership(cluster: Inspection) -> FindingsAndSummary:
     """Different member lists, members that config.yaml does not have, and members that
     are not voters yet."""
     config = cluster.config
@@ -96,7 +96,7 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
     )
     yield from findings(cluster_health.unfinished_members(config.names, views))
     if lists := [view.members for view in views.values() if view.members]:
-        if even := quorum_and_leader.even_number(len(lists[0])):
+        if even := quorum_and_leader.even_size_warning(len(lists[0])):
             yield Finding("note", even, hint="`inv add-member NAME ADDRESS`")
         yield (
             f"{count(len(lists[0]), 'voter')}, according to"
@@ -104,15 +104,15 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
         )
 
 
-def one_cluster(cluster: Checkup) -> FindingsAndSummary:
+def one_cluster(cluster: Inspection) -> FindingsAndSummary:
     """Hosts that have become separate clusters."""
     yield from findings(preflight.split_brain.separate_clusters(cluster.hosts))
 
 
-def transport(cluster: Checkup) -> FindingsAndSummary:
+def transport(cluster: Inspection) -> FindingsAndSummary:
     """An unfinished change between plain http and TLS."""
     for fact in cluster.hosts.values():
-        yield from findings(preflight.tls.peers_use_other_scheme(fact))
+        yield from findings(preflight.tls.peer_scheme_mismatch(fact))
     stages = {name: tls_stage.of_host(fact) for name, fact in cluster.hosts.items()}
     if unfinished := tls_stage.unfinished_change(stages, cluster.config.cluster.tls):
         level: Level = "note" if unfinished.waits_for_clients else "warning"
@@ -120,25 +120,25 @@ def transport(cluster: Checkup) -> FindingsAndSummary:
     yield " and ".join(sorted({str(stage) for stage in stages.values() if stage}))
 
 
-def leader(cluster: Checkup) -> FindingsAndSummary:
+def leader(cluster: Inspection) -> FindingsAndSummary:
     """No leader, several leaders, or too many elections."""
-    way = "`inv status`"
+    hint = "`inv status`"
     if not quorum_and_leader.has_quorum(cluster.views):
-        way += (
+        hint += (
             "; if most members are lost for good, with any writes that only they had:"
             " `inv recover`"
         )
-    yield from findings(cluster_health.without_one_leader(cluster.views), way)
+    yield from findings(cluster_health.leader_problems(cluster.views), hint)
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes
-        periods = max(1.0, metrics.uptime / PERIOD)
+        periods = max(1.0, metrics.uptime / ELECTION_WINDOW)
         # The first leader is no change.
         if metrics.uptime and leaders - 1 >= MAX_ELECTIONS * periods:
             yield Finding(
                 "warning",
                 f"has seen {leaders} leaders in {metrics.uptime / 60:.0f} min",
                 name,
-                latency.about_processors(cluster.hosts[name])
+                latency.high_load_hint(cluster.hosts[name])
                 or "a slow disk or network; see the rules disk and peers, or raise"
                 " election-timeout in config.yaml",
             )
@@ -148,7 +148,7 @@ def leader(cluster: Checkup) -> FindingsAndSummary:
             yield f"{name}, in term {status.term}"
 
 
-def lag(cluster: Checkup) -> FindingsAndSummary:
+def lag(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(
         cluster_health.lagging_members(cluster.views),
         "its disk is slow, or it has just started; look again with `inv status`",
@@ -158,7 +158,7 @@ def lag(cluster: Checkup) -> FindingsAndSummary:
         yield f"{max(newest - status.applied for status in statuses)} entries at most"
 
 
-def alarms(cluster: Checkup) -> FindingsAndSummary:
+def alarms(cluster: Inspection) -> FindingsAndSummary:
     for alarm in quorum_and_leader.raised_alarms(cluster.answers):
         by = f" by {alarm.member}" if alarm.member else ""
         yield Finding(
@@ -170,37 +170,37 @@ def alarms(cluster: Checkup) -> FindingsAndSummary:
         yield "none"
 
 
-def config(cluster: Checkup) -> FindingsAndSummary:
+def config(cluster: Inspection) -> FindingsAndSummary:
     """What deploy would change on a host, and changes that need a restart."""
     if cluster.is_new:
         return
     for name, fact in cluster.hosts.items():
         yield from findings(
-            (changed_unit(path, name) for path in fact.unit.drop_ins), level="warning"
+            (drop_in_reason(path, name) for path in fact.unit.drop_ins), level="warning"
         )
     # single settings are notes, below
     by_hand = [
-        made for made in cluster.by_hand if made.path not in (paths.CONF, paths.UNIT)
+        file for file in cluster.by_hand if file.path not in (paths.CONF, paths.UNIT)
     ]
     yield from findings(unmanaged_files.reasons(by_hand), level="warning")
-    for name, want in cluster.desired.items():
-        explained = {made.path for made in by_hand if made.reason.host == name}
+    for name, host_state in cluster.desired.items():
+        explained = {file.path for file in by_hand if file.reason.host == name}
         changes = [
             str(change).replace("; ", ", ")
-            for change in diff(desired.resources(want), want.facts)
+            for change in diff(desired.resources(host_state), host_state.facts)
             if change.resource != Enabled() and change.resource.path not in explained
         ]
         if changes:
             yield Finding(
                 "warning",
-                f"differs from config.yaml: {first_and_count(changes)}",
+                f"differs from config.yaml: {summarize_first(changes)}",
                 name,
                 "`inv deploy`; to see all changes first: `inv deploy --dry-run`",
             )
         elif (
-            want.facts.is_running
+            host_state.facts.is_running
             and not explained
-            and (reason := desired.restart_reason(want))
+            and (reason := desired.restart_reason(host_state))
         ):
             yield Finding(
                 "warning",
@@ -208,15 +208,17 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "`inv restart`",
             )
-        yield from findings(config_drift.find(cluster.config, want.facts), level="note")
+        yield from findings(
+            config_drift.find(cluster.config, host_state.facts), level="note"
+        )
     if cluster.desired:
         yield f"{count(len(cluster.desired), 'host')} as in config.yaml"
 
 
-def settings(cluster: Checkup) -> FindingsAndSummary:
+def settings(cluster: Inspection) -> FindingsAndSummary:
     """Settings in config.yaml that have no effect."""
     for unused in cluster.unused_settings:
-        level: Level = "warning" if unused.needs_care else "note"
+        level: Level = "warning" if unused.needs_attention else "note"
         yield from findings([unused.reason], level=level)
     if cluster.hosts:
         yield "none was found to be without effect"

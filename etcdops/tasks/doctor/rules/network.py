@@ -14,16 +14,16 @@ from etcdops import paths
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.remote.firewall import closed_ports
 from etcdops.remote.firewall.host_ports import Connection
-from etcdops.remote.firewall.rules import due_commands
+from etcdops.remote.firewall.rules import pending_commands
 from etcdops.remote.hosts import preflight
-from etcdops.tasks.doctor.inspection import Checkup, HostCheckup
+from etcdops.tasks.doctor.inspection import HostInspection, Inspection
 from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 Link = tuple[str, str]  # two members, in the order of their names
 
 
-def bad_links(cluster: Checkup, *states: str) -> list[Link]:
+def bad_links(cluster: Inspection, *states: str) -> list[Link]:
     """The pairs of hosts between which some connection is blocked or loses packets."""
     return sorted(
         {
@@ -34,30 +34,30 @@ def bad_links(cluster: Checkup, *states: str) -> list[Link]:
     )
 
 
-def lost_packets(cluster: Checkup) -> Iterator[Finding]:
+def lost_packets(cluster: Inspection) -> Iterator[Finding]:
     """Small packets arrive, and large ones do not: writes of large values time out."""
     if links := bad_links(cluster, "lossy"):
-        where = ", ".join(f"{one} and {other}" for one, other in links)
+        where = ", ".join(f"{first} and {other}" for first, other in links)
         yield Finding(
             "error",
             f"large packets get lost between {where}, although they connect",
             hint="set the same MTU on the whole way, and let ICMP through every"
-            f" firewall{until_then(cluster, links)}",
+            f" firewall{move_leader_hint(cluster, links)}",
         )
 
 
-def slow_host(cluster: Checkup, limit: float) -> Iterator[Finding]:
+def slow_host(cluster: Inspection, limit: float) -> Iterator[Finding]:
     """The one host that answers every other one only after ``limit`` seconds, while
     these answer each other sooner."""
-    answers = [
+    latencies = [
         # half of the time is for opening the connection
         (name, other, connection.seconds / 2)
         for name, other, connection in _connections(cluster)
         if connection.seconds is not None
     ]
     for name in cluster.hosts:
-        own = [seconds for _, target, seconds in answers if target == name]
-        others = [seconds for *ends, seconds in answers if name not in ends]
+        own = [seconds for _, target, seconds in latencies if target == name]
+        others = [seconds for *ends, seconds in latencies if name not in ends]
         if own and others and min(own) > limit > max(others):
             yield Finding(
                 "warning",
@@ -65,14 +65,14 @@ def slow_host(cluster: Checkup, limit: float) -> Iterator[Finding]:
                 f" these answer each other within {1000 * max(others):.0f} ms",
                 name,
                 "check the network and the load of this host"
-                f"{until_then(cluster, [[name]])}",
+                f"{move_leader_hint(cluster, [[name]])}",
             )
 
 
-def until_then(cluster: Checkup, trouble: Iterable[Iterable[str]]) -> str:
+def move_leader_hint(cluster: Inspection, problems: Iterable[Iterable[str]]) -> str:
     """What helps until the network is mended: another leader, if that one has less
-    ``trouble``. Each trouble is the names of the members that have it."""
-    count = Counter(chain.from_iterable(trouble))
+    ``problems``. Each trouble is the names of the members that have it."""
+    count = Counter(chain.from_iterable(problems))
     views = cluster.views
     leader = quorum_and_leader.find_leader(views)
     best = min(quorum_and_leader.voters(views), key=count.__getitem__, default=leader)
@@ -81,7 +81,7 @@ def until_then(cluster: Checkup, trouble: Iterable[Iterable[str]]) -> str:
     )
 
 
-def _connections(cluster: Checkup) -> Iterator[tuple[str, str, Connection]]:
+def _connections(cluster: Inspection) -> Iterator[tuple[str, str, Connection]]:
     """From each host to each other one that answers."""
     for name, host in cluster.hosts.items():
         for (other, _), connection in host.connections.items():
@@ -89,7 +89,7 @@ def _connections(cluster: Checkup) -> Iterator[tuple[str, str, Connection]]:
                 yield name, other, connection
 
 
-def reach(cluster: Checkup) -> FindingsAndSummary:
+def reach(cluster: Inspection) -> FindingsAndSummary:
     """Ports that another member cannot reach because of a firewall, now or after a
     boot.
 
@@ -100,7 +100,7 @@ def reach(cluster: Checkup) -> FindingsAndSummary:
     for name, host in cluster.hosts.items():
         yield from _blocked(cluster, host)
         yield from _firewall_rules(cluster, host)
-        yield from _unnamed_sources(cluster, host)
+        yield from _uncertified_sources(cluster, host)
         if len(cluster.hosts.names) > 1 and all(
             connection.state == "unseen" for connection in host.connections.values()
         ):
@@ -118,26 +118,27 @@ def reach(cluster: Checkup) -> FindingsAndSummary:
         yield "there is no other host to reach"
 
 
-def _blocked(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+def _blocked(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
     config = cluster.config
     for (other, port), connection in host.connections.items():
         # the rule "hosts" reports those that do not answer
         if connection.state != "blocked" or other not in cluster.hosts:
             continue
         ports = cluster.hosts[other].ports
-        if cluster.is_new and closed_ports.lacks_rules(config, other, ports):
+        if cluster.is_new and closed_ports.is_missing_rules(config, other, ports):
             continue
-        is_peer = port == config.member(other).for_peers.port
-        way = closed_ports.way_to_open(config, ports, (other, port), [host.name])
+        is_peer = port == config.member(other).peer_endpoint.port
+        hint = closed_ports.open_port_hint(config, ports, (other, port), [host.name])
         yield Finding(
             "error" if is_peer else "warning",
             f"cannot reach {other} on port {port}: {connection.why}",
             host.name,
-            way.replace("that host", other) + until_then(cluster, bad_links(cluster)),
+            hint.replace("that host", other)
+            + move_leader_hint(cluster, bad_links(cluster)),
         )
 
 
-def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+def _firewall_rules(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
     """What only the rules show, and no connection from another member."""
     config = cluster.config
     name = host.name
@@ -146,7 +147,7 @@ def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
         yield Finding("warning", "firewalld does not list its rules", name, hint)
     if host.firewall is None:
         return
-    due = due_commands(config, name, host.firewall, host.resolved)
+    due = pending_commands(config, name, host.firewall, host.resolved)
     if due.add or due.remove:
         yield Finding(
             "note" if cluster.is_new else "warning",
@@ -162,7 +163,9 @@ def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
     yield from findings(closed_ports.after_boot(config, name, host.ports))
 
 
-def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+def _uncertified_sources(
+    cluster: Inspection, host: HostInspection
+) -> Iterator[Finding]:
     """Addresses from which it connects to other members, and which its certificate will
     not name: they reject it."""
     config = cluster.config
@@ -178,10 +181,10 @@ def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
     sources = {
         other: source
         for (other, port), source in host.sources.items()
-        if port == config.member(other).for_peers.port
+        if port == config.member(other).peer_endpoint.port
     }
     yield from findings(
-        preflight.tls.connects_from_unnamed_address(
+        preflight.tls.source_address_not_in_certificate(
             host.name, sources, known, "`inv deploy`"
         )
     )

@@ -7,39 +7,39 @@ from collections.abc import Iterator
 from etcdops import paths
 from etcdops.formats.etcd import cluster_health
 from etcdops.formats.etcd.known_bugs import (
-    ENDED,
+    END_OF_LIFE,
     data_loss_bug,
     known_bugs,
-    lesser_bugs,
+    minor_bugs,
 )
 from etcdops.formats.etcd.releases import architecture, minor, parse_version
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.resources import Release
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 
-def version(cluster: Checkup) -> FindingsAndSummary:
+def version(cluster: Inspection) -> FindingsAndSummary:
     """Members that do not run the installed release, or not all the same, and a
     downgrade that is not finished."""
     running = cluster.versions
-    for name, number in running.items():
+    for name, running_version in running.items():
         fact = cluster.hosts[name]
         for changed in preflight.release.changed_since_adopt(fact):
             yield Finding("warning", changed.message, name, "`inv adopt`")
         current = fact.paths.get(paths.CURRENT)
-        if current and current.target != number:
-            way = (
+        if current and current.target != running_version:
+            hint = (
                 "`inv deploy`"
                 if current.target in fact.overwritten
                 else "`inv restart`"
             )
             yield Finding(
                 "warning",
-                f"runs etcd {number}, but {current.target} is installed",
+                f"runs etcd {running_version}, but {current.target} is installed",
                 name,
-                way,
+                hint,
             )
     if upgrade := cluster_health.unfinished_upgrade(cluster.views):
         yield from findings([upgrade], level="warning")
@@ -48,7 +48,9 @@ def version(cluster: Checkup) -> FindingsAndSummary:
     elif len(set(running.values())) > 1 and not any(
         cluster.hosts[name].overwritten for name in running
     ):
-        shown = ", ".join(f"{name}: {number}" for name, number in running.items())
+        shown = ", ".join(
+            f"{name}: {running_version}" for name, running_version in running.items()
+        )
         newest = max(running.values(), key=parse_version)
         yield Finding(
             "warning",
@@ -64,7 +66,7 @@ def version(cluster: Checkup) -> FindingsAndSummary:
         yield f"{min(running.values())} is installed and runs"
 
 
-def release(cluster: Checkup) -> FindingsAndSummary:
+def release(cluster: Inspection) -> FindingsAndSummary:
     """Known bugs of the releases that run, or of the one in config.yaml if none
     runs."""
     wanted = cluster.config.cluster
@@ -72,18 +74,18 @@ def release(cluster: Checkup) -> FindingsAndSummary:
     yield from findings(
         preflight.release.known_bad_release(cluster.config, cluster.hosts)
     )
-    for number in sorted(running or {wanted.version}, key=parse_version):
-        bugs = known_bugs(number, wanted.settings)
-        lesser = lesser_bugs(number)
-        if data_loss := data_loss_bug(number):
+    for etcd_version in sorted(running or {wanted.version}, key=parse_version):
+        bugs = known_bugs(etcd_version, wanted.settings)
+        lesser = minor_bugs(etcd_version)
+        if data_loss := data_loss_bug(etcd_version):
             bugs = ()
             lesser = []
             if running:
-                way = f"to the newest release of {minor(number)}"
+                advice = f"to the newest release of {minor(etcd_version)}"
                 yield Finding(
                     "error",
-                    f"etcd {number} {data_loss}",
-                    hint=f"{way}: `inv upgrade --to=RELEASE`",
+                    f"etcd {etcd_version} {data_loss}",
+                    hint=f"{advice}: `inv upgrade --to=RELEASE`",
                 )
         # one release that has none of them
         fixes = [bug.fixed_in for bug in (*bugs, *lesser)]
@@ -97,10 +99,10 @@ def release(cluster: Checkup) -> FindingsAndSummary:
         for bug in (*bugs, *lesser):
             yield Finding(
                 "note" if bug in lesser else "warning",
-                f"etcd {number} {bug.what}",
+                f"etcd {etcd_version} {bug.what}",
                 hint=hint,
             )
-        if ended := ENDED.get(minor(number)):
+        if ended := END_OF_LIFE.get(minor(etcd_version)):
             yield Finding(
                 "note",
                 ended,
@@ -111,17 +113,17 @@ def release(cluster: Checkup) -> FindingsAndSummary:
     yield "no known problem"
 
 
-def _download_before_restore(cluster: Checkup) -> Iterator[Finding]:
+def _download_before_restore(cluster: Inspection) -> Iterator[Finding]:
     """Hosts of kubeadm that have etcd's binaries only in its container."""
     release = cluster.config.release
-    number = cluster.config.cluster.version
+    etcd_version = cluster.config.cluster.version
     for name, fact in cluster.hosts.items():
-        wanted = Release(number, release.sha256_for(architecture(fact.machine)))
+        wanted = Release(etcd_version, release.sha256_for(architecture(fact.machine)))
         is_pod = isinstance(fact.runtime, KubeadmPods)
         if is_pod and wanted.why(fact) and not release.archive:
             yield Finding(
                 "note",
-                f"a restore would first download etcd {number}",
+                f"a restore would first download etcd {etcd_version}",
                 name,
                 "to copy it out of the container: `inv adopt`; if that has no etcdutl,"
                 " save the archive here, and name it in release.archive",

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from etcdops.errors import OpsError, Reason
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 
 Level = Literal["error", "warning", "note"]
 # worst first; the exit code is 0 if there are only notes
@@ -41,7 +41,7 @@ class NotKnownYet(str):
 
 
 FindingsAndSummary = Iterator[Finding | str]
-Rule = Callable[[Checkup], FindingsAndSummary]
+Rule = Callable[[Inspection], FindingsAndSummary]
 
 
 def findings(
@@ -53,7 +53,7 @@ def findings(
         yield Finding(level, reason.message, reason.host, reason.hint or hint)
 
 
-def first_and_count(reasons: Sequence[str]) -> str:
+def summarize_first(reasons: Sequence[str]) -> str:
     """The first reason, and how many others there are."""
     more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
     return f"{reasons[0]}{more}" if reasons else ""

@@ -24,13 +24,13 @@ from etcdops.pki.read_certificate import (
     extension,
     inspect,
     read_certificate,
-    wrong_dates,
+    validity_error,
 )
 from etcdops.remote import ssh
 from etcdops.remote.cluster import handshake
-from etcdops.tasks.doctor.inspection import get_by_http
+from etcdops.tasks.doctor.inspection import http_get
 
-Connect = Callable[..., handshake.Served]
+Connect = Callable[..., handshake.HandshakeResult]
 SSL = "/etc/etcd/ssl"
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 # what `find` shows of the folder: mode, owner, name, and what a link leads to
@@ -50,8 +50,8 @@ ROLES = ("server", "peer")
 HEALTH = b"GET /health HTTP/1.0\r\n\r\n"
 
 
-def place(member: Member, role: str) -> HostPort:
-    return member.for_peers if role == "peer" else member.for_clients
+def endpoint(member: Member, role: str) -> HostPort:
+    return member.peer_endpoint if role == "peer" else member.client_endpoint
 
 
 def own_pair(pki: Path, member: Member, role: str) -> Path:
@@ -60,7 +60,7 @@ def own_pair(pki: Path, member: Member, role: str) -> Path:
     return pki / "members" / member.name / "peer" if role == "peer" else pki / "client"
 
 
-def authority(pki: Path, role: str) -> str:
+def ca_pem(pki: Path, role: str) -> str:
     """The CA that has signed the certificate of this port."""
     path = pki / ("peer-ca.pem" if role == "peer" else "ca.pem")
     # the user's own CA signs for both
@@ -71,12 +71,12 @@ def authority(pki: Path, role: str) -> str:
 def connect(shell: ssh.Host, member: Member, pki: Path, role: str) -> Connect:
     """Connect to the port of this role with a certificate and its key."""
 
-    def connect(pair: Path, at: HostPort | None = None) -> handshake.Served:
+    def connect(pair: Path, at: HostPort | None = None) -> handshake.HandshakeResult:
         return handshake.check_access(
             shell,
-            at or place(member, role),
+            at or endpoint(member, role),
             pair,
-            authority(pki, role),
+            ca_pem(pki, role),
             as_peer=role == "peer",
         )
 
@@ -90,10 +90,10 @@ def unknown_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
     day = timedelta(days=1)
     ca = CA.create("etcd client CA", "ecdsa-p256", day, now)
     pair = ca.issue(LeafRequest("client", "root"), "ecdsa-p256", day, now).pem
-    folder = tmp_path_factory.mktemp("unknown_client")
+    directory = tmp_path_factory.mktemp("unknown_client")
     for name in ("client.pem", "client-key.pem"):
-        (folder / name).write_bytes(pair)
-    return folder / "client"
+        (directory / name).write_bytes(pair)
+    return directory / "client"
 
 
 def test_folder(host: Host) -> None:
@@ -120,18 +120,18 @@ def test_served_certificate(
 ) -> None:
     """It is the one on the disk, from the right CA, and for each name and address that
     clients use."""
-    at = member.on_its_host if local else None
+    at = member.loopback_endpoint if local else None
     # checks chain and address
-    answer = connect(own_pair(pki, member, role), at)
-    assert answer == handshake.Served(answer.certificate)
-    served = read_certificate(answer.certificate.encode())
+    response = connect(own_pair(pki, member, role), at)
+    assert response == handshake.HandshakeResult(response.certificate)
+    served = read_certificate(response.certificate.encode())
     issued = pki / "members" / member.name / f"{role}.pem"
     assert served == read_certificate(host.file(f"{SSL}/{role}.pem").content)
     assert served == read_certificate(issued.read_bytes())
-    assert wrong_dates(served, datetime.now(UTC)) == ""
+    assert validity_error(served, datetime.now(UTC)) == ""
     assert served.subject.rfc4514_string() == f"CN={member.name}"
     configured = set(config.pki.names_for(member))
-    names = set(inspect(answer.certificate.encode()).sans)
+    names = set(inspect(response.certificate.encode()).sans)
     assert {member.name.lower(), "localhost", "127.0.0.1", "::1", *configured} <= names
     others = {other.address for other in config.members} - configured
     assert not names & others
@@ -142,16 +142,16 @@ def test_served_certificate(
 
 
 def test_operator_gets_in(shell: ssh.Host, member: Member, pki: Path) -> None:
-    answer = handshake.request(
-        shell, member.for_clients, pki / "client", authority(pki, "server"), HEALTH
+    response = handshake.request(
+        shell, member.client_endpoint, pki / "client", ca_pem(pki, "server"), HEALTH
     )
-    assert answer.startswith(b"HTTP/1.0 200 ")
-    assert b'"health":"true"' in answer
+    assert response.startswith(b"HTTP/1.0 200 ")
+    assert b'"health":"true"' in response
 
 
 # the latter from a Go before 1.21
-UNKNOWN = {"unknown ca", "bad certificate"}
-NONE = {"certificate required", "bad certificate"}
+UNKNOWN_CA_ALERTS = {"unknown ca", "bad certificate"}
+NO_CERTIFICATE_ALERTS = {"certificate required", "bad certificate"}
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -160,17 +160,17 @@ def test_others_are_refused(
 ) -> None:
     """Who has no certificate, or one of an unknown CA; a client is no peer, and a peer
     is no client."""
-    assert connect(pki / "none").refusal in NONE
-    assert connect(unknown_client).refusal in UNKNOWN
+    assert connect(pki / "none").refusal in NO_CERTIFICATE_ALERTS
+    assert connect(unknown_client).refusal in UNKNOWN_CA_ALERTS
     # else one CA that the user brought signs for both
     if (pki / "peer-ca.pem").exists():
         other = "server" if role == "peer" else "peer"
-        assert connect(own_pair(pki, member, other)).refusal in UNKNOWN
+        assert connect(own_pair(pki, member, other)).refusal in UNKNOWN_CA_ALERTS
 
 
 @pytest.mark.parametrize("role", ROLES)
 def test_plain_http_is_refused(shell: ssh.Host, member: Member, role: str) -> None:
-    assert get_by_http(shell, place(member, role).url("http"), "/version") == ""
+    assert http_get(shell, endpoint(member, role).url("http"), "/version") == ""
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
@@ -182,14 +182,14 @@ def test_old_tls_is_refused(
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.minimum_version = ssl.TLSVersion.TLSv1
     context.maximum_version = ssl.TLSVersion.TLSv1_1
-    answer = handshake.try_connection(shell, place(member, role), context)
-    assert answer.refusal == "protocol version"
+    response = handshake.try_connection(shell, endpoint(member, role), context)
+    assert response.refusal == "protocol version"
 
 
 KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.+?-----END \1-----", re.DOTALL)
 
 
-def public(pem: bytes) -> bytes | None:
+def public_key_of(pem: bytes) -> bytes | None:
     """The public key of a private key, to compare keys; None for one with a password or
     of an unknown kind."""
     try:
@@ -230,7 +230,7 @@ def test_host_holds_its_own_keys_and_no_others(
         files = [path for path in files if not Path(path).is_relative_to(pki.resolve())]
     allowed = {pki / "members" / member.name, *(pki / CLIENTS).glob("*")}
     keys = [path for path in pki.rglob("*-key.pem") if path.parent not in allowed]
-    forbidden = {public(path.read_bytes()) for path in keys} - {None}
+    forbidden = {public_key_of(path.read_bytes()) for path in keys} - {None}
     for path in files:
         for key in KEY.finditer(host.file(path).content):
-            assert public(key[0]) not in forbidden, path
+            assert public_key_of(key[0]) not in forbidden, path

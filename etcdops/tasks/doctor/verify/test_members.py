@@ -10,11 +10,11 @@ from testinfra.host import Host
 
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
-from etcdops.formats.etcd.releases import programs
+from etcdops.formats.etcd.releases import binary_names
 from etcdops.remote import ssh
-from etcdops.remote.hosts.facts import different_names
+from etcdops.remote.hosts.facts import differing_keys
 from etcdops.remote.hosts.script_report import parse_conf
-from etcdops.tasks.doctor.inspection import get_by_http
+from etcdops.tasks.doctor.inspection import http_get
 
 # the mode and the owner of each, as `stat` shows them
 FILES = {
@@ -29,7 +29,7 @@ FILES = {
 }
 
 
-def process(host: Host) -> str:
+def main_pid(host: Host) -> str:
     return str(
         host.check_output("systemctl show etcd.service --property=MainPID --value")
     )
@@ -47,12 +47,12 @@ def test_file(host: Host, path: str) -> None:
 def test_release(host: Host, config: Config) -> None:
     version = config.cluster.version
     assert host.file("/opt/etcd/current").linked_to == f"/opt/etcd/{version}"
-    for program in programs(version):
+    for program in binary_names(version):
         unpacked = f"/opt/etcd/{version}/{program}"
         assert host.file(f"/usr/local/bin/{program}").linked_to == unpacked
         assert mode_and_owner(host, unpacked) == "-rwxr-xr-x root:root"
     assert (
-        host.check_output("readlink /proc/%s/exe", process(host))
+        host.check_output("readlink /proc/%s/exe", main_pid(host))
         == f"/opt/etcd/{version}/etcd"
     )
     assert f"etcd Version: {version}" in host.check_output(
@@ -102,7 +102,7 @@ def test_service(host: Host) -> None:
 
 def test_process_has_no_rights(host: Host) -> None:
     """As the kernel reports it, whatever the unit says."""
-    pid = process(host)
+    pid = main_pid(host)
     uid = host.user("etcd").uid
     status = host.file(f"/proc/{pid}/status").content_string.splitlines()
     assert {
@@ -119,9 +119,9 @@ def test_process_has_no_rights(host: Host) -> None:
 
 
 def test_sandbox(host: Host) -> None:
-    said = host.check_output("systemd-analyze security --no-pager etcd.service")
-    match = re.search(r"Overall exposure level for etcd\.service: ([0-9.]+)", said)
-    assert match, said
+    output = host.check_output("systemd-analyze security --no-pager etcd.service")
+    match = re.search(r"Overall exposure level for etcd\.service: ([0-9.]+)", output)
+    assert match, output
     assert float(match[1]) <= 2.5
 
 
@@ -150,8 +150,8 @@ def test_ports(host: Host, config: Config, member: Member) -> None:
 
 
 def test_figures_are_served_on_the_host(shell: ssh.Host, config: Config) -> None:
-    answer = get_by_http(shell, metrics_urls(config, shell.member)[0], "/metrics")
-    assert "etcd_server_has_leader 1" in answer
+    response = http_get(shell, metrics_urls(config, shell.member)[0], "/metrics")
+    assert "etcd_server_has_leader 1" in response
 
 
 def test_every_setting_was_taken(host: Host) -> None:
@@ -159,11 +159,11 @@ def test_every_setting_was_taken(host: Host) -> None:
     invocation = host.check_output(
         "systemctl show etcd.service --property=InvocationID --value"
     )
-    said = host.check_output(
+    output = host.check_output(
         "journalctl --no-pager --output=cat _SYSTEMD_INVOCATION_ID=%s", invocation
     )
-    assert "unrecognized environment variable" not in said
-    environment = host.check_output("tr '\\0' '\\n' </proc/%s/environ", process(host))
+    assert "unrecognized environment variable" not in output
+    environment = host.check_output("tr '\\0' '\\n' </proc/%s/environ", main_pid(host))
     started = dict(
         line.split("=", 1)
         for line in environment.splitlines()
@@ -171,7 +171,7 @@ def test_every_setting_was_taken(host: Host) -> None:
     )
     written = parse_conf(host.file("/etc/etcd/etcd.conf").content_string)
     different = {
-        name for name in different_names(started, written) if name.startswith("ETCD_")
+        name for name in differing_keys(started, written) if name.startswith("ETCD_")
     }
     # etcd reads these only at its first start, and both change later.
     assert different <= {"ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE"}

@@ -12,50 +12,54 @@ from typing import Any
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import (
     as_argument,
-    on_one_line,
     parse_key,
-    that_begins_with,
+    prefix_clause,
+    to_single_line,
     to_text,
 )
-from etcdops.formats.etcd_files.change_groups import Group, Groups, worst
+from etcdops.formats.etcd_files.change_groups import (
+    ChangeGroup,
+    ChangeGroups,
+    most_damaging,
+)
 from etcdops.formats.kubernetes.deletions import (
     Deletion,
-    in_order_of_undo,
-    in_series,
-    link_rows,
+    in_undo_order,
+    link_bursts,
+    merge_series,
     worst_deletion,
 )
 from etcdops.program_name import with_typed_name
-from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, Wanted
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, PointTarget
 from etcdops.recovery.repository import find
-from etcdops.recovery.snapshots.snapshot_ref import parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.recovery.store.revision_times import MAX_GAP, RevisionTime
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history.collect_changes import (
+    ChangeLog,
     KeyFilter,
-    Seen,
-    seen_in_backup,
-    seen_until_now,
+    collect_from_backup,
+    collect_until_now,
 )
 from etcdops.tasks.keys.history.offline_changes import (
-    folder_flags,
-    foreign_file,
-    seen_in_file,
-    seen_in_folder,
-    show_way_back,
+    collect_from_data_dir,
+    collect_from_file,
+    parse_data_dir_flags,
+    show_undo_command,
+    standalone_file,
 )
-from etcdops.tasks.keys.history.writers import UNKNOWN, one_for_each_client
+from etcdops.tasks.keys.history.writers import UNKNOWN, dedupe_by_client
 
-ROWS = 20
-LATE_RECORD = timedelta(seconds=15)
-MOST_WRITERS = 2  # of a change that are shown by name
-OF_KUBERNETES = (
+MAX_ROWS = 20
+RECORD_DELAY = timedelta(seconds=15)
+MAX_NAMED_WRITERS = 2  # of a change that are shown by name
+KUBERNETES_AUDIT_NOTE = (
     "etcd sees only the API server; who has asked that is in Kubernetes' audit log"
 )
-UNDO_A_CHANGE = (
+UNDO_CHANGE_COMMAND = (
     "inv restore-keys --namespace=NS --object=KIND/NAME --at=TIME --overwrite"
 )
 
@@ -79,85 +83,85 @@ def changes(
     ``with_noise``: also what Kubernetes writes all the time. ``base`` and ``etcd`` are
     for a data folder.
     """
-    named = which is not None
-    folder = folder_flags(which, base, etcd)
-    stored = None if which is None or folder else parse_stored(which, raw=raw)
-    file = stored and foreign_file(run, stored)
+    is_named = which is not None
+    dir_flags = parse_data_dir_flags(which, base, etcd)
+    stored = None if which is None or dir_flags else parse_snapshot_ref(which, raw=raw)
+    file = stored and standalone_file(run, stored)
     start = parse_key(prefix, in_hex)
-    wanted = _parse_since(run, since, asks_hosts=not (folder or file))
+    since_target = _parse_since(run, since, query_hosts=not (dir_flags or file))
     keys = KeyFilter(start, with_noise)
     manifests: Sequence[Manifest] = ()
-    if folder:
-        seen = seen_in_folder(run, folder, wanted, keys)
+    if dir_flags:
+        change_log = collect_from_data_dir(run, dir_flags, since_target, keys)
     elif file:
-        seen = seen_in_file(run, file, wanted, keys)
+        change_log = collect_from_file(run, file, since_target, keys)
     else:
         with find.open_backups(run) as backups:
             if stored:
-                seen = seen_in_backup(backups, stored, wanted, keys)
+                change_log = collect_from_backup(backups, stored, since_target, keys)
             else:
-                seen = seen_until_now(backups, wanted, keys)
+                change_log = collect_until_now(backups, since_target, keys)
             manifests = backups.repository.manifests()
-    has_cluster = not folder and (not file or run.has_config)
-    _refuse_unreached(wanted, seen)
-    groups = seen.groups
-    known = seen.known
-    after = seen.after
-    largest = largest_changes(groups, seen.deletions, start, after)
-    mistake = find_mistake(largest)
-    deletions = _of_keys(seen.deletions, start, after)
+    has_cluster = not dir_flags and (not file or run.has_config)
+    _require_target_reached(since_target, change_log)
+    groups = change_log.groups
+    known = change_log.known
+    after = change_log.after
+    largest = largest_changes(groups, change_log.deletions, start, after)
+    suspect = find_suspect_change(largest)
+    deletions = _filter_deletions(change_log.deletions, start, after)
     total = groups.count + sum(deletion.count for deletion in deletions)
-    left_out = total - sum(group.count for group in largest)
+    omitted = total - sum(group.count for group in largest)
     document = {
-        "name": seen.name,
+        "name": change_log.name,
         "after_revision": after,
-        "revision": seen.revision,
+        "revision": change_log.revision,
         "changes": [
             {
                 **_fields(group, known, in_hex),
                 "by": [writer._asdict() for writer in sorted(group.writers)]
-                if seen.has_writers
+                if change_log.has_writers
                 else None,
             }
             for group in largest
         ],
-        "left_out": left_out,
-        "revision_before": mistake and _revision_before(mistake),
+        "left_out": omitted,
+        "revision_before": suspect and _revision_before(suspect),
     }
 
     def show() -> None:
-        further = older_backup(seen, manifests)
-        if not wanted and not named and seen.after:
-            further = _hour_further(seen, run.now())
-        run.ui.line(describe_span(seen, wanted, further))
+        older_hint = older_backup_hint(change_log, manifests)
+        if not since_target and not is_named and change_log.after:
+            older_hint = _longer_span_hint(change_log, run.now())
+        run.ui.line(describe_span(change_log, since_target, older_hint))
         if not largest:
-            what = f"no key{that_begins_with(start, in_hex)}"
+            what = f"no key{prefix_clause(start, in_hex)}"
             run.ui.result(f"{what} was changed after revision {after}")
         run.ui.rows(_rows(largest, known, in_hex))
-        if left_out:
+        if omitted:
             run.ui.line(
-                f"{left_out:,} smaller changes are left out; --prefix and --since show"
+                f"{omitted:,} smaller changes are left out; --prefix and --since show"
                 " more"
             )
         if deletions:
-            run.ui.line(OF_KUBERNETES)
-        if named:
-            what = "WAL" if folder else "backup"
-            run.ui.line(f"this {what} ends with revision {seen.revision}")
+            run.ui.line(KUBERNETES_AUDIT_NOTE)
+        if is_named:
+            what = "WAL" if dir_flags else "backup"
+            run.ui.line(f"this {what} ends with revision {change_log.revision}")
         if not has_cluster:
-            before = _revision_before(mistake) if mistake else None
-            show_way_back(run, folder or which or "", mistake, before)
+            before = _revision_before(suspect) if suspect else None
+            show_undo_command(run, dir_flags or which or "", suspect, before)
             return
-        if mistake and mistake.is_single and mistake.kind == "changed":
-            key = as_argument(mistake.prefix)
+        if suspect and suspect.is_single and suspect.kind == "changed":
+            key = as_argument(suspect.prefix)
             run.ui.result(
-                f"its value before: `inv get {key} --revision={mistake.first - 1}`"
+                f"its value before: `inv get {key} --revision={suspect.first - 1}`"
             )
-        if mistake:
-            before = _revision_before(mistake)
+        if suspect:
+            before = _revision_before(suspect)
             begin = f"revision {before + 1}" if before else "that"
             run.ui.result(f"to go back to before {begin}:")
-            for command in ways_back(mistake, which or seen.stored):
+            for command in undo_commands(suspect, which or change_log.stored):
                 run.ui.command(command)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
@@ -168,114 +172,138 @@ def changes(
                 "etcd cannot tell a person's change of an object from a controller's;"
                 " to undo one, name a TIME before it, or a --revision:"
             )
-            run.ui.command(with_typed_name(UNDO_A_CHANGE))
+            run.ui.command(with_typed_name(UNDO_CHANGE_COMMAND))
 
     run.emit(document, show)
 
 
 def largest_changes(
-    groups: Groups, deletions: Iterable[Deletion], prefix: bytes, after: int
-) -> list[Group]:
+    groups: ChangeGroups, deletions: Iterable[Deletion], prefix: bytes, after: int
+) -> list[ChangeGroup]:
     """The rows to show, the newest first."""
-    series = in_series(_of_keys(deletions, prefix, after))
-    link_rows(series)
-    shown = sorted(series, key=attrgetter("count", "first"))[-ROWS * 3 // 4 :]
-    rows = [*shown, *groups.largest(ROWS - len(shown))]
+    series = merge_series(_filter_deletions(deletions, prefix, after))
+    link_bursts(series)
+    shown = sorted(series, key=attrgetter("count", "first"))[-MAX_ROWS * 3 // 4 :]
+    rows = [*shown, *groups.largest(MAX_ROWS - len(shown))]
     return sorted(rows, key=attrgetter("last"), reverse=True)
 
 
-def _of_keys(
+def _filter_deletions(
     deletions: Iterable[Deletion], prefix: bytes, after: int
 ) -> list[Deletion]:
     return [
         deletion
         for deletion in deletions
         if deletion.last > after
-        and any(one.key.startswith(prefix) for one in deletion.objects)
+        and any(
+            deleted_object.key.startswith(prefix) for deleted_object in deletion.objects
+        )
     ]
 
 
-def find_mistake(rows: Sequence[Group]) -> Group | None:
+def find_suspect_change(rows: Sequence[ChangeGroup]) -> ChangeGroup | None:
     """Controllers change objects all the time, so that is never taken for it. A
     deletion of Kubernetes comes before all but a larger deletion of keys."""
     deletions = [row for row in rows if isinstance(row, Deletion)]
     if not deletions:
-        return worst(row for row in rows if not row.changes_objects)
+        return most_damaging(row for row in rows if not row.changes_objects)
     deletion = worst_deletion(deletions)
     size = deletion.count if deletion else 0
     others = (row for row in rows if row not in deletions and row.kind == "deleted")
-    return worst(row for row in others if row.weight > size) or deletion
+    return most_damaging(row for row in others if row.weight > size) or deletion
 
 
-def _parts(mistake: Group) -> Sequence[Group]:
+def _undo_parts(suspect: ChangeGroup) -> Sequence[ChangeGroup]:
     """What has to be undone, in that order."""
-    return in_order_of_undo(mistake.row) if isinstance(mistake, Deletion) else [mistake]
+    return in_undo_order(suspect.burst) if isinstance(suspect, Deletion) else [suspect]
 
 
-def _has_begin(part: Group) -> bool:
-    return not isinstance(part, Deletion) or part.has_begin
+def _has_known_start(part: ChangeGroup) -> bool:
+    return not isinstance(part, Deletion) or part.is_start_known
 
 
-def _revision_before(mistake: Group) -> int | None:
-    parts = _parts(mistake)
+def _revision_before(suspect: ChangeGroup) -> int | None:
+    parts = _undo_parts(suspect)
     first = min(part.first for part in parts)
-    return first - 1 if all(map(_has_begin, parts)) else None
+    return first - 1 if all(map(_has_known_start, parts)) else None
 
 
-def _parse_since(run: Run, since: str, *, asks_hosts: bool = True) -> Wanted | None:
+def _parse_since(
+    run: Run, since: str, *, query_hosts: bool = True
+) -> PointTarget | None:
     """None for '' and for revision 0, which leave nothing out."""
     if since.isdecimal():
         return AtRevision(int(since)) if int(since) else None
-    if since and not asks_hosts:
-        return AtTime(time_args.take_time(run, since, "--since"))
-    return AtTime(time_args.parse_by_hosts(run, since, "--since")) if since else None
+    if since and not query_hosts:
+        return AtTime(time_args.parse_and_report(run, since, "--since"))
+    return (
+        AtTime(time_args.parse_with_host_clocks(run, since, "--since"))
+        if since
+        else None
+    )
 
 
-def _refuse_unreached(wanted: Wanted | None, seen: Seen) -> None:
-    """``UsageError`` if what was ``seen`` ends before the ``wanted`` time, so that it
+def _require_target_reached(
+    since_target: PointTarget | None, change_log: ChangeLog
+) -> None:
+    """``UsageError`` if what was ``change_log`` ends before the ``since_target`` time, so that it
     cannot tell what happened since."""
-    end = seen.known[-1].time if seen.known and not seen.is_current else None
-    match wanted:
+    end = (
+        change_log.known[-1].time
+        if change_log.known and not change_log.is_current
+        else None
+    )
+    match since_target:
         # the next revision is what a script asks for that has seen the newest one
-        case AtRevision(revision) if revision > seen.revision + 1:
+        case AtRevision(revision) if revision > change_log.revision + 1:
             is_time = time_args.is_time(f"@{revision}")
             raise UsageError(
-                f"{'the cluster' if seen.is_current else seen.name} has not reached"
-                f" revision {revision}, only {seen.revision}",
+                f"{'the cluster' if change_log.is_current else change_log.name} has not reached"
+                f" revision {revision}, only {change_log.revision}",
                 hint=f"for a time, write --since={f'@{revision}' if is_time else '1h'}",
             )
         case AtTime(time) if end and end < time:
             raise UsageError(
-                f"{seen.name} ends at {time_args.show(end)}, before that time",
+                f"{change_log.name} ends at {time_args.show(end)}, before that time",
                 hint="choose an earlier time, or a later backup: `inv snapshot.list`",
             )
 
 
-def describe_span(seen: Seen, wanted: Wanted | None, further: str) -> str:
-    """From when on the changes were looked at; and how to look ``further``, if that is
-    not as far as was ``wanted``."""
-    text = f"looked at all changes after revision {seen.after}"
-    if not seen.known:
+def describe_span(
+    change_log: ChangeLog, since_target: PointTarget | None, older_hint: str
+) -> str:
+    """From when on the changes were looked at; and how to look ``older_hint``, if that is
+    not as far as was ``since_target``."""
+    text = f"looked at all changes after revision {change_log.after}"
+    if not change_log.known:
         return f"{text}; no times are known"
-    if seen.after and wanted and wanted.revision_before(seen.known) == seen.after:
+    if (
+        change_log.after
+        and since_target
+        and since_target.revision_before(change_log.known) == change_log.after
+    ):
         return text
-    if begin := revision_times.time_of(seen.after, seen.known):
-        text += f", since {time_args.show(begin)}"
-    return f"{text}; {further or 'nothing older is known'}"
+    if start_time := revision_times.time_of(change_log.after, change_log.known):
+        text += f", since {time_args.show(start_time)}"
+    return f"{text}; {older_hint or 'nothing older is known'}"
 
 
-def _hour_further(seen: Seen, now: datetime) -> str:
-    begin = revision_times.time_of(seen.after, seen.known) or now
-    hours = max(round((now - begin) / timedelta(hours=1)), 0) + 1
+def _longer_span_hint(change_log: ChangeLog, now: datetime) -> str:
+    start_time = revision_times.time_of(change_log.after, change_log.known) or now
+    hours = max(round((now - start_time) / timedelta(hours=1)), 0) + 1
     return f"to look further back, add --since={hours}h"
 
 
-def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
-    begin = seen.after and revision_times.time_of(seen.after, seen.known)
+def older_backup_hint(change_log: ChangeLog, backups: Sequence[Manifest]) -> str:
+    start_time = change_log.after and revision_times.time_of(
+        change_log.after, change_log.known
+    )
     older = [
         backup
         for backup in backups
-        if begin and backup.taken < begin and backup.revision != seen.after
+        if start_time
+        and backup.taken < start_time
+        and backup.revision != change_log.after
     ]
     if not older:
         return ""
@@ -283,14 +311,14 @@ def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
 
 
 def _rows(
-    groups: Sequence[Group], known: Sequence[RevisionTime], in_hex: bool
+    groups: Sequence[ChangeGroup], known: Sequence[RevisionTime], in_hex: bool
 ) -> list[tuple[str, ...]]:
     """Such as '2026-12-20 14:32  revision 81240  by shop through etcd02  deleted 10,412
     keys below /registry/', in columns; without 'by' if nothing is known of anybody."""
     columns = [
-        [time_of_change(group, known) for group in groups],
-        [_revisions(group) for group in groups],
-        [_by(group) for group in groups],
+        [format_change_time(group, known) for group in groups],
+        [_describe_revisions(group) for group in groups],
+        [_describe_writers(group) for group in groups],
         [describe(group, in_hex) for group in groups],
     ]
     if all(group.writers == {UNKNOWN} for group in groups):
@@ -298,19 +326,19 @@ def _rows(
     return list(zip(*columns, strict=True))
 
 
-def _by(group: Group) -> str:
+def _describe_writers(group: ChangeGroup) -> str:
     """Such as 'by shop through etcd02' or 'by 3 clients'."""
-    writers = one_for_each_client(group.writers)
-    if len(writers) > MOST_WRITERS:
+    writers = dedupe_by_client(group.writers)
+    if len(writers) > MAX_NAMED_WRITERS:
         return f"by {len(writers)} clients"
     return f"by {' and '.join(sorted(map(str, writers)))}"
 
 
-def describe(group: Group, in_hex: bool) -> str:
+def describe(group: ChangeGroup, in_hex: bool) -> str:
     """Such as 'deleted 10,412 keys below /registry/'."""
     if isinstance(group, Deletion):
         return str(group)
-    name = on_one_line(group.prefix, in_hex)
+    name = to_single_line(group.prefix, in_hex)
     if group.is_single:
         what = f"{name}{', which had a lease' if group.leased else ''}"
     else:
@@ -321,22 +349,22 @@ def describe(group: Group, in_hex: bool) -> str:
     return f"{group.kind} {what}{times}"
 
 
-def ways_back(mistake: Group, backup: str) -> Iterator[str]:
-    """The commands that bring back what was there before the ``mistake``: only these
+def undo_commands(suspect: ChangeGroup, backup: str) -> Iterator[str]:
+    """The commands that bring back what was there before the ``suspect``: only these
     keys, or everything."""
     name = f"{shlex.quote(backup)} " if backup else ""
-    yield from ways_back_of_keys(mistake, backup)
-    if (before := _revision_before(mistake)) is not None:
+    yield from restore_keys_commands(suspect, backup)
+    if (before := _revision_before(suspect)) is not None:
         yield f"{with_typed_name('inv restore ')}{name}--revision={before}"
 
 
-def ways_back_of_keys(mistake: Group, backup: str) -> list[str]:
-    """A command for each part of the ``mistake``, in the order to type them."""
+def restore_keys_commands(suspect: ChangeGroup, backup: str) -> list[str]:
+    """A command for each part of the ``suspect``, in the order to type them."""
     snapshot = f"--snapshot={shlex.quote(backup)} " if backup else ""
-    return [_restore_keys(part, snapshot) for part in _parts(mistake)]
+    return [_restore_keys_command(part, snapshot) for part in _undo_parts(suspect)]
 
 
-def _restore_keys(part: Group, snapshot: str) -> str:
+def _restore_keys_command(part: ChangeGroup, snapshot: str) -> str:
     keys = as_argument(part.prefix)
     flags = " --exact" if part.is_single else ""
     if part.kind == "changed":
@@ -345,17 +373,17 @@ def _restore_keys(part: Group, snapshot: str) -> str:
         keys = target.flags
         flags = ""
     command = f"{with_typed_name('inv restore-keys ')}{keys}"
-    if not _has_begin(part):  # it looks further back by itself
+    if not _has_known_start(part):  # it looks further back by itself
         return command
     return f"{command} {snapshot}--revision={part.first - 1}{flags}"
 
 
-def _revisions(group: Group) -> str:
+def _describe_revisions(group: ChangeGroup) -> str:
     until = f" to {group.last}" if group.last > group.first else ""
     return f"revision {group.first}{until}"
 
 
-def time_of_change(group: Group, known: Sequence[RevisionTime]) -> str:
+def format_change_time(group: ChangeGroup, known: Sequence[RevisionTime]) -> str:
     """Such as '2026-12-20 14:30 to 14:32'; 'by' that time, if nobody knows the
     minute."""
     first = revision_times.time_of(group.first, known)
@@ -367,17 +395,17 @@ def time_of_change(group: Group, known: Sequence[RevisionTime]) -> str:
     by = "" if since else "by "
     if since:
         # a host records the revision at the end of each minute; a busy one a bit later
-        first, last = (max(time - LATE_RECORD, since) for time in (first, last))
-    begin = f"{first.astimezone():%Y-%m-%d %H:%M}"
+        first, last = (max(time - RECORD_DELAY, since) for time in (first, last))
+    start_time = f"{first.astimezone():%Y-%m-%d %H:%M}"
     end = f"{last.astimezone():%Y-%m-%d %H:%M}"
-    if end <= begin:
-        return f"{by}{begin}"
-    same_day = end[:10] == begin[:10]
-    return f"{by}{begin} to {end[11:] if same_day else end}"
+    if end <= start_time:
+        return f"{by}{start_time}"
+    same_day = end[:10] == start_time[:10]
+    return f"{by}{start_time} to {end[11:] if same_day else end}"
 
 
 def _fields(
-    group: Group, known: Sequence[RevisionTime], in_hex: bool
+    group: ChangeGroup, known: Sequence[RevisionTime], in_hex: bool
 ) -> dict[str, Any]:
     first = revision_times.time_of(group.first, known)
     last = revision_times.time_of(group.last, known)

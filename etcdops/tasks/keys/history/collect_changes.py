@@ -13,22 +13,22 @@ from typing import NamedTuple
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd_files.change_groups import Groups, group
+from etcdops.formats.etcd_files.change_groups import ChangeGroups, group
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.kubernetes.deletions import Deletion, Deletions
-from etcdops.formats.kubernetes.objects import names_routine
+from etcdops.formats.kubernetes.objects import selects_routine_objects
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.recovery_target import END, AtTime, ChangesSince, Wanted
+from etcdops.recovery.plan.recovery_target import END, AtTime, ChangesSince, PointTarget
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay.python_replayer import PythonReplayer
 from etcdops.recovery.replay.replay import Replayer, WalReplay
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_ref import Latest, Stored
+from etcdops.recovery.snapshots.snapshot_ref import Latest, SnapshotRef
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.tasks.keys.history.writers import (
@@ -39,14 +39,14 @@ from etcdops.tasks.keys.history.writers import (
     member_names,
 )
 
-NO_WRITERS = (
+NO_WRITERS_WARNING = (
     "it is not shown who has made the changes, because etcd's own replay does not tell"
     " that; a --since after the next backup may show it"
 )
 
 
 @dataclass(frozen=True)
-class Seen:
+class ChangeLog:
     """The changes after the revision ``after``, up to ``revision``.
 
     ``name``: of the snapshot or backup that they come from. ``stored``: that name, if
@@ -59,14 +59,14 @@ class Seen:
     stored: str
     after: int
     revision: int
-    groups: Groups
+    groups: ChangeGroups
     known: Sequence[RevisionTime]
     has_writers: bool
     is_current: bool = False
     deletions: Sequence[Deletion] = ()
 
-    def after_those_of(self, earlier: Seen) -> Seen:
-        groups = Groups(
+    def preceded_by(self, earlier: ChangeLog) -> ChangeLog:
+        groups = ChangeGroups(
             [*earlier.groups.all, *self.groups.all],
             earlier.groups.count + self.groups.count,
             earlier.groups.joined or self.groups.joined,
@@ -90,57 +90,69 @@ class KeyFilter(NamedTuple):
     with_noise: bool = False
 
 
-def sort_out(
+def classify_changes(
     changes: Iterable[KeyValue],
     keys: KeyFilter,
     after: int,
     writer_of: Callable[[int], Writer] = lambda revision: UNKNOWN,
-) -> tuple[Groups, list[Deletion]]:
+) -> tuple[ChangeGroups, list[Deletion]]:
     """The deletions of Kubernetes, and the groups of all other changes."""
-    deletions = Deletions(with_noise=keys.with_noise or names_routine(keys.prefix))
-    others = deletions.sift(changes, writer_of)
+    deletions = Deletions(
+        with_noise=keys.with_noise or selects_routine_objects(keys.prefix)
+    )
+    others = deletions.filter_changes(changes, writer_of)
     groups = group(others, keys.prefix, after, writer_of)
     deletions.mark_objects(groups.all)
     return groups, deletions.all
 
 
-def seen_in_backup(
-    backups: Backups, stored: Stored, since: Wanted | None, keys: KeyFilter
-) -> Seen:
+def collect_from_backup(
+    backups: Backups, stored: SnapshotRef, since: PointTarget | None, keys: KeyFilter
+) -> ChangeLog:
     """All that one backup has in its own history."""
     snapshot = find_snapshot(backups, stored)
-    known = revision_times.recorded(snapshot.manifest, backups.repository.manifests())
+    known = revision_times.from_backup(
+        snapshot.manifest, backups.repository.manifests()
+    )
     after = since.revision_before(known) if since else 0
-    return _in_snapshot(backups, snapshot, known, after, keys)
+    return _collect_from_snapshot(backups, snapshot, known, after, keys)
 
 
-def seen_until_now(backups: Backups, since: Wanted | None, keys: KeyFilter) -> Seen:
+def collect_until_now(
+    backups: Backups, since: PointTarget | None, keys: KeyFilter
+) -> ChangeLog:
     """From ``since`` on, or as far back as backups and WALs allow; also from before a
     restore. Without ``since``, what etcd's own history has."""
     executor = Executor.with_hosts(backups)
     timelines = executor.catalog.unchosen_running[:1] or executor.catalog.followed
-    timelines = [one for one in timelines if one.running or one.backups or one.wals]
+    timelines = [
+        timeline
+        for timeline in timelines
+        if timeline.running or timeline.backups or timeline.wals
+    ]
     if not timelines:
-        return seen_in_backup(backups, Latest(), since, keys)  # which says why not
+        return collect_from_backup(backups, Latest(), since, keys)  # which says why not
     if isinstance(since, AtTime):
         executor.read_times_around(since)
-    seen = _in_timeline(executor, timelines[0], since, keys)
+    change_log = _collect_from_timeline(executor, timelines[0], since, keys)
     for later, timeline in pairwise(timelines):
-        if not since or since.revision_before(seen.known) >= seen.after:
+        if not since or since.revision_before(change_log.known) >= change_log.after:
             break
         revisions = (record.revision for record in later.times_near(later.began))
-        has_gap = seen.after > min(revisions, default=0)
+        has_gap = change_log.after > min(revisions, default=0)
         # Before 3.4.27 and 3.5.10, a restore makes etcd count the same revisions again.
-        if has_gap or timeline.revision > seen.after:
+        if has_gap or timeline.revision > change_log.after:
             break
         backups.run.ui.step(f"Look before the restore, on timeline {timeline.id}")
-        seen = seen.after_those_of(_in_timeline(executor, timeline, since, keys))
-    return seen
+        change_log = change_log.preceded_by(
+            _collect_from_timeline(executor, timeline, since, keys)
+        )
+    return change_log
 
 
-def _in_timeline(
-    executor: Executor, timeline: Timeline, since: Wanted | None, keys: KeyFilter
-) -> Seen:
+def _collect_from_timeline(
+    executor: Executor, timeline: Timeline, since: PointTarget | None, keys: KeyFilter
+) -> ChangeLog:
     backups = executor.backups
     last = executor.snapshot_after(timeline, timeline.revision)
     before = (last.info.compact_revision or 0) if last else timeline.revision
@@ -150,37 +162,43 @@ def _in_timeline(
     if last and not timeline.ends_in_wal:
         target = ChangesSince(timeline, after, before, last.info.revision)
 
-    def in_wal() -> Seen:
+    def collect_from_wal() -> ChangeLog:
         while True:
             with executor.attempt():
-                return _in_wal(executor, last, after, keys, executor.plan(target))
+                return _collect_from_wal(
+                    executor, last, after, keys, executor.plan(target)
+                )
 
     if not last:
-        return in_wal()
+        return collect_from_wal()
     if after < target.before:
         try:
-            return in_wal()
-        except Refused as why:
-            if why.kind != "no-earlier-backup" or executor.damage.files:
-                backups.run.ui.warn(f"{why}; this is all that {last.name} has")
-    seen = _in_snapshot(backups, last, _times_since(timeline, after), after, keys)
-    return replace(seen, is_current=bool(timeline.running))
+            return collect_from_wal()
+        except Refused as refusal:
+            if refusal.kind != "no-earlier-backup" or executor.damage.files:
+                backups.run.ui.warn(f"{refusal}; this is all that {last.name} has")
+    change_log = _collect_from_snapshot(
+        backups, last, _times_since(timeline, after), after, keys
+    )
+    return replace(change_log, is_current=bool(timeline.running))
 
 
 def _times_since(timeline: Timeline, revision: int) -> list[RevisionTime]:
-    return timeline.times([one for one in timeline.backups if one.revision >= revision])
+    return timeline.times(
+        [backup for backup in timeline.backups if backup.revision >= revision]
+    )
 
 
-def _in_snapshot(
+def _collect_from_snapshot(
     backups: Backups,
     snapshot: Snapshot,
     known: Sequence[RevisionTime],
     after: int,
     keys: KeyFilter,
-) -> Seen:
+) -> ChangeLog:
     after = max(after, snapshot.info.compact_revision or 0)
     writers = find_writers(backups.run, snapshot, after, backups.work)
-    groups, deletions = sort_out(
+    groups, deletions = classify_changes(
         read_changes(snapshot.path),
         keys,
         after,
@@ -190,13 +208,15 @@ def _in_snapshot(
         snapshot.name if snapshot.manifest in backups.repository.manifests() else ""
     )
     revision = snapshot.info.revision
-    seen = Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
-    return replace(seen, deletions=deletions)
+    change_log = ChangeLog(
+        snapshot.name, stored, after, revision, groups, known, bool(writers)
+    )
+    return replace(change_log, deletions=deletions)
 
 
-def _in_wal(
+def _collect_from_wal(
     executor: Executor, last: Snapshot | None, after: int, keys: KeyFilter, plan: Plan
-) -> Seen:
+) -> ChangeLog:
     """The changes along a plan, which are checked against the ``last`` snapshot."""
     run = executor.backups.run
     timeline = plan.timeline
@@ -204,30 +224,30 @@ def _in_wal(
     end = plan.end.revision
     replay = PlanReplay(executor, plan, last)
 
-    def work(wal: WalReplay[Replayer]) -> Seen:
-        seen = seen_in_replay(wal, end, after, keys, members, run.config)
-        replay.go_to_end(wal)
+    def work(wal: WalReplay[Replayer]) -> ChangeLog:
+        change_log = collect_from_replay(wal, end, after, keys, members, run.config)
+        replay.advance_to_end(wal)
         if last:
             wal.compare(last)
         if trouble := end == END and replay.trouble:
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else wal.origin
-        known = _times_since(timeline, seen.after)
-        if not seen.has_writers:
-            run.ui.warn(NO_WRITERS)
-        return replace(seen, name=name, revision=wal.revision, known=known)
+        known = _times_since(timeline, change_log.after)
+        if not change_log.has_writers:
+            run.ui.warn(NO_WRITERS_WARNING)
+        return replace(change_log, name=name, revision=wal.revision, known=known)
 
-    return replay.to_look(work)
+    return replay.replay_for_inspection(work)
 
 
-def seen_in_replay(
+def collect_from_replay(
     wal: WalReplay[Replayer],
     end: int,
     after: int,
     keys: KeyFilter,
     members: Mapping[int, str],
     config: Config | None,
-) -> Seen:
+) -> ChangeLog:
     """The changes in the history of the replay's base, and those in the WAL up to the
     revision ``end``."""
 
@@ -259,8 +279,8 @@ def seen_in_replay(
             )
             yield from written
 
-    groups, deletions = sort_out(changes(), keys, first, writer_of)
+    groups, deletions = classify_changes(changes(), keys, first, writer_of)
     has_writers = isinstance(wal.replayer, PythonReplayer)
-    return Seen(
+    return ChangeLog(
         wal.origin, "", first, wal.revision, groups, (), has_writers, True, deletions
     )

@@ -26,11 +26,11 @@ from etcdops.formats.etcd_files.wal_entries import (
     read_entries,
 )
 from etcdops.formats.etcd_files.wal_revisions import find_revisions
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
@@ -63,7 +63,7 @@ class Writer(NamedTuple):
 UNKNOWN = Writer("unknown", "", "")
 
 
-def kind_of(client: str, config: Config | None) -> str:
+def client_kind(client: str, config: Config | None) -> str:
     """What a client is that has this name in the WAL."""
     if not client:
         return "unknown"
@@ -86,15 +86,15 @@ def member_names(
     }
     for view in views.values():
         members |= {member.id: member.name for member in view.members or ()}
-    ends = [id_ & 0xFFFF for id_ in members]
+    low_bits = [id_ & 0xFFFF for id_ in members]
     return {
         id_ & 0xFFFF: name
         for id_, name in members.items()
-        if ends.count(id_ & 0xFFFF) == 1
+        if low_bits.count(id_ & 0xFFFF) == 1
     }
 
 
-def followers_first(views: Answers[View]) -> list[str]:
+def followers_first(views: HostResults[View]) -> list[str]:
     """The members that belong to the quorum, those with less to do first.
 
     The WAL of one that is cut off may end with requests that no other member has.
@@ -113,34 +113,34 @@ def find_writers(
     manifest = snapshot.manifest
     if not manifest or not manifest.cluster_id or snapshot.info.revision <= after:
         return {}
-    views = ask_members(run)
+    views = query_members(run)
     members = member_names(views)
     oldest = max(snapshot.info.compact_revision or 0, 1)
     newest = snapshot.info.revision
-    words = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
+    script_args = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
     # What comes later in the WAL is not in the backup. But a rescue may be
     # from another etcd, which counts the entries in another way.
     is_stored = manifest.purpose == "backup"
     last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
-    why: object = "this backup is from before a restore, or of another cluster"
+    reason: object = "this backup is from before a restore, or of another cluster"
     for name in followers_first(views):
         status = views[name].status
         if not status or f"{status.cluster_id:x}" != manifest.cluster_id:
             continue
         run.ui.step(f"Read the WAL of {name} to see who has written what")
-        read = partial(_read_wal, run, words, last, work / f"{name}.requests")
-        answers = run.fleet.try_all(read, [name])
-        if not answers:
-            why = answers.errors[name]
+        read = partial(_read_wal, run, script_args, last, work / f"{name}.requests")
+        results = run.fleet.try_all(read, [name])
+        if not results:
+            reason = results.errors[name]
             continue
-        start, logged = answers[name]
-        if possible := find_revisions(logged, snapshot.path, start):
+        start, logged = results[name]
+        if candidates := find_revisions(logged, snapshot.path, start):
             return {
                 revision: find_writer(requests, members, run.config)
-                for revision, requests in possible.items()
+                for revision, requests in candidates.items()
             }
-        why = f"{name}: its WAL does not lead to the data in the backup"
-    run.ui.line(f"who has written it is not known: {why}")
+        reason = f"{name}: its WAL does not lead to the data in the backup"
+    run.ui.line(f"who has written it is not known: {reason}")
     return {}
 
 
@@ -151,32 +151,32 @@ def find_writer(
     clients."""
     writers = set()
     for request in requests:
-        kind = kind_of(request.client, config)
+        kind = client_kind(request.client, config)
         # with authentication on, etcd ends a lease as root
         if request.kind == "lease revoke" and request.client in ("", ROOT):
             kind = "lease"
         member = members.get(request.member, "")
         writers.add(Writer(kind, request.client, member))
-    clients = one_for_each_client(writers)
+    clients = dedupe_by_client(writers)
     return clients.pop() if len(clients) == 1 else UNKNOWN
 
 
-def one_for_each_client(writers: set[Writer]) -> set[Writer]:
+def dedupe_by_client(writers: set[Writer]) -> set[Writer]:
     """``writers``; without the members, if one client has used several."""
     clients = {writer._replace(member="") for writer in writers}
     return clients if len(clients) < len(writers) else writers
 
 
 def _read_wal(
-    run: Run, words: tuple[int, ...], last: int, path: Path, host: Host
+    run: Run, script_args: tuple[int, ...], last: int, path: Path, host: Host
 ) -> tuple[int, list[Request]]:
     """The requests in the WAL of the member on ``host``, from shortly before a revision
     to the entry ``last``; and the revision before the first of them.
 
-    ``words`` are those of wal-since.sh. ``path`` is for the WAL, until it is
+    ``script_args`` are those of wal-since.sh. ``path`` is for the WAL, until it is
     read.
     """
-    script = partial(host.run, host_scripts.WAL_SINCE, *map(str, words))
+    script = partial(host.run, host_scripts.WAL_SINCE, *map(str, script_args))
     with run.ui.transfer("fetch the WAL from") as progress:
         report = fetch_file(host, script, path, progress)
     revision, before = map(int, report["start"].split())

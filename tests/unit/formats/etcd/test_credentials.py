@@ -21,18 +21,18 @@ from etcdops.config.load import parse_config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import (
-    PASSWORD,
+    PASSWORD_ENV_VAR,
     ROOT,
     Credentials,
     Denied,
     get_credentials,
 )
-from etcdops.pki.layout import PkiFolder
+from etcdops.pki.layout import PkiDir
 from etcdops.recovery.snapshots import temporary_certificates
 from etcdops.remote.cluster import auth_state
-from etcdops.remote.cluster.query_members import ask_member
-from etcdops.remote.runs.steps import lines_of
-from etcdops.remote.ssh import Completed, Fleet
+from etcdops.remote.cluster.query_members import query_member
+from etcdops.remote.runs.steps import plan_lines
+from etcdops.remote.ssh import CommandResult, Fleet
 from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import restore_preflight
@@ -47,7 +47,7 @@ SECRET = 'a "b" \\ $HOME `id`'
 
 @pytest.fixture(autouse=True)
 def no_password(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv(PASSWORD, raising=False)
+    monkeypatch.delenv(PASSWORD_ENV_VAR, raising=False)
 
 
 def test_without_a_user_there_is_no_prompt() -> None:
@@ -67,14 +67,14 @@ def test_password_from_the_environment_else_from_a_prompt(
         return "typed"
 
     assert get_credentials("ops", ask) == Credentials("ops", "typed")
-    monkeypatch.setenv(PASSWORD, SECRET)
+    monkeypatch.setenv(PASSWORD_ENV_VAR, SECRET)
     assert get_credentials("ops", ask) == Credentials("ops", SECRET)
     assert prompts == ["[etcd] password for ops: "]
     assert SECRET not in repr(get_credentials("ops", ask))
 
 
 def test_password_from_a_windows_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(PASSWORD, f"\ufeff{SECRET}\r")
+    monkeypatch.setenv(PASSWORD_ENV_VAR, f"\ufeff{SECRET}\r")
     assert get_credentials("ops", None).password == SECRET
 
 
@@ -82,10 +82,10 @@ def test_password_from_a_windows_file(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_missing_password_is_refused(
     password: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv(PASSWORD, password)
+    monkeypatch.setenv(PASSWORD_ENV_VAR, password)
     with pytest.raises(UsageError) as caught:
         get_credentials("ops", None)
-    assert PASSWORD in caught.value.hint
+    assert PASSWORD_ENV_VAR in caught.value.hint
     assert password == "" or password not in str(caught.value)
 
 
@@ -95,7 +95,7 @@ def test_a_new_password_is_typed_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     credentials.confirm_password(Credentials(), lambda prompt: "anything")
     with pytest.raises(UsageError, match="the two passwords for ops differ"):
         credentials.confirm_password(who, lambda prompt: "mistyped")
-    monkeypatch.setenv(PASSWORD, "typed")
+    monkeypatch.setenv(PASSWORD_ENV_VAR, "typed")
     credentials.confirm_password(who, lambda prompt: "not asked")
 
 
@@ -163,16 +163,16 @@ class Member:
         ]
         self.said = f"answer\thealth\t{base64.b64encode(json.dumps(health).encode()).decode()}\n"
 
-    def run_with_credentials(self, script: str, **_: Any) -> Completed:
-        return Completed(0, self.said, "", 0.0)
+    def run_with_credentials(self, script: str, **_: Any) -> CommandResult:
+        return CommandResult(0, self.said, "", 0.0)
 
 
 def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
     with pytest.raises(Denied, match="etcd does not accept the password of ops"):
-        ask_member(
+        query_member(
             cast(Any, Member("authentication failed, invalid user ID or password"))
         )
-    assert not ask_member(cast(Any, Member("no leader"))).healthy
+    assert not query_member(cast(Any, Member("no leader"))).healthy
 
 
 def test_denied_login_ends_the_run_for_all_hosts() -> None:
@@ -193,7 +193,7 @@ def test_denied_login_ends_the_run_for_all_hosts() -> None:
 
 def words(who: Credentials, *users: str) -> list[str]:
     run: Any = SimpleNamespace(names=["etcd01"], credentials=who)
-    lines = lines_of(auth._steps(run, users))
+    lines = plan_lines(auth._enable_steps(run, users))
     return [line.removeprefix("etcd01  ") for line in lines]
 
 
@@ -280,29 +280,29 @@ class Etcd:
         check: bool = True,
         user: Credentials | None = None,
         **_: Any,
-    ) -> Completed:
+    ) -> CommandResult:
         stdin = (user or self.credentials).prepend_to(stdin)
         return self.run(script, *words, stdin=stdin, check=check)
 
     def run(
         self, script: str, *words: str, stdin: bytes = b"", check: bool = True
-    ) -> Completed:
+    ) -> CommandResult:
         user, password, *rest = stdin.decode().split("\n") if stdin else ("", "")
         if self.on and (not user or self.users.get(user) != password):
             if check:
                 raise HostError("not let in", host="etcd01")
-            return Completed(1, "", "etcdserver: permission denied", 0.0)
-        if script.endswith(auth.TURN_OFF):
+            return CommandResult(1, "", "etcdserver: permission denied", 0.0)
+        if script.endswith(auth.DISABLE_AUTH_SCRIPT):
             self.on = False
             self.users.pop(auth.RESCUE_USER, None)
-            return Completed(0, "", "", 0.0)
+            return CommandResult(0, "", "", 0.0)
         if words[0] == "auth":
             self.on = words[1] == "enable"
         elif words[1] in {"add", "passwd"}:
             self.users[words[2]] = rest[0]
         elif words[1] == "delete":
             self.users.pop(words[2], None)
-        return Completed(
+        return CommandResult(
             0, "\n".join(self.users) if words[1] == "list" else "", "", 0.0
         )
 
@@ -320,15 +320,15 @@ TEXT = (
 )
 
 
-def one(etcd: Etcd, folder: Path) -> Any:
+def one(etcd: Etcd, directory: Path) -> Any:
     """A run on a cluster of one, with this folder for its configuration."""
     return SimpleNamespace(
         names=["etcd01"],
         credentials=Credentials(),
         dry_run=False,
         fleet=Hosts(etcd01=etcd),
-        config=parse_config(TEXT, folder / "config.yaml"),
-        keystore=PkiFolder(folder / "pki"),
+        config=parse_config(TEXT, directory / "config.yaml"),
+        keystore=PkiDir(directory / "pki"),
         record_plan=lambda lines, document: None,
         announce=lambda *effects: None,
         confirm=lambda words: None,
@@ -344,7 +344,7 @@ def permit(
     """auth-enable finds a healthy cluster with these ``applications``, and nothing
     against it."""
     used = auth.auth_refusals.InUse(applications=applications)
-    monkeypatch.setattr(auth, "_look", lambda run: {})
+    monkeypatch.setattr(auth, "_inspect_healthy_cluster", lambda run: {})
     monkeypatch.setattr(
         auth_state,
         "read_states",
@@ -373,7 +373,7 @@ def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
     permit(monkeypatch, etcd)
     with monkeypatch.context() as patch, pytest.raises(SystemExit):
         # as with a kill: it does nothing more
-        patch.setattr(auth, "_turn_off_again", lambda *known: sys.exit(9))
+        patch.setattr(auth, "_roll_back_auth", lambda *known: sys.exit(9))
         auth.auth_enable(run)
     assert etcd.on
     assert kept.stat().st_mode & 0o777 == 0o600
@@ -449,7 +449,7 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
     )
     messages = [
         reason.message
-        for reason in restore_preflight.snapshot_does_not_fit(
+        for reason in restore_preflight.incompatible_snapshot(
             config, snapshot, snapshots.manifest(cluster="etcd-cluster"), ""
         )
     ]

@@ -19,7 +19,7 @@ from etcdops.formats.etcd.etcdctl_output import (
     reason,
 )
 from etcdops.formats.etcd.known_bugs import data_loss_bug
-from etcdops.formats.etcd.quorum_and_leader import may_stop_one, quorum
+from etcdops.formats.etcd.quorum_and_leader import can_stop_one, quorum
 from etcdops.formats.etcd.releases import parse_version
 from tests.unit.build import status
 from tests.unit.golden import GOLDEN
@@ -411,7 +411,7 @@ def test_quorum(voters: int, expected: int) -> None:
     ],
 )
 def test_may_stop_one(voters: int, healthy: int, may: bool) -> None:
-    assert may_stop_one(voters, healthy) is may
+    assert can_stop_one(voters, healthy) is may
 
 
 def test_releases_compare_as_numbers() -> None:

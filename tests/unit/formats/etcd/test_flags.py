@@ -12,7 +12,7 @@ from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import MANAGED_SETTINGS
 from etcdops.formats.etcd import flag_values, flags, releases
 from etcdops.formats.etcd.default_settings import default_settings
-from etcdops.formats.etcd.flag_values import DURATIONS, wrong_value
+from etcdops.formats.etcd.flag_values import DURATION_FLAGS, invalid_value_hint
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS
 from etcdops.formats.etcd.translate_settings import translate_flags
 from tests.unit.golden import GOLDEN
@@ -232,8 +232,8 @@ def test_a_setting_that_the_release_does_not_have(
 )
 def test_times_that_etcd_reads(value: str) -> None:
     assert (
-        wrong_value(RETENTION, value)
-        == wrong_value("grpc-keepalive-timeout", value)
+        invalid_value_hint(RETENTION, value)
+        == invalid_value_hint("grpc-keepalive-timeout", value)
         == ""
     )
 
@@ -301,7 +301,7 @@ def test_times_that_etcd_reads(value: str) -> None:
     ],
 )
 def test_values_that_etcd_refuses(name: str, value: object, said: str) -> None:
-    advice = wrong_value(name, value)
+    advice = invalid_value_hint(name, value)
     assert advice.startswith(said)
     assert bool(advice) == bool(said)
 
@@ -315,7 +315,7 @@ def test_every_flag_that_takes_a_time_is_known() -> None:
     ends = ("-interval", "-time", "-timeout", "-duration", "-retention")
     numbers = {"election-timeout", "heartbeat-interval"}  # of milliseconds
     assert {name for name in names if name.endswith(ends)} - numbers == set(
-        filter(DURATIONS.fullmatch, names)
+        filter(DURATION_FLAGS.fullmatch, names)
     )
 
 
@@ -383,4 +383,4 @@ def test_translation_is_described() -> None:
 def test_a_size_or_a_time_may_have_a_unit(
     name: str, written: object, number: object
 ) -> None:
-    assert flag_values.with_unit(name, written) == number
+    assert flag_values.convert_units(name, written) == number

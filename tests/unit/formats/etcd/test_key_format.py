@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from etcdops.formats.etcd.key_format import (
-    on_one_line,
     parse_key,
     quote,
     request,
+    to_single_line,
     unchanged_since,
 )
 
@@ -41,6 +41,6 @@ def test_parse_key_in_hexadecimal(text: str, expected: bytes) -> None:
 
 def test_control_characters_in_a_key_are_escaped() -> None:
     assert (
-        on_one_line("/a\n\x1b[2J\0ü".encode() + b"\xff", in_hex=False)
+        to_single_line("/a\n\x1b[2J\0ü".encode() + b"\xff", in_hex=False)
         == r"/a\n\x1b[2J\x00ü\xff"
     )

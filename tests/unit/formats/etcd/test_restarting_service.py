@@ -9,7 +9,7 @@ import pytest
 
 from etcdops import host_scripts
 from etcdops.formats.etcd import messages
-from etcdops.remote.hosts.facts import parse_answers
+from etcdops.remote.hosts.facts import parse_member_view
 from etcdops.remote.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
@@ -30,20 +30,20 @@ journalctl() { printf '%s\n' 'Starting etcd' 'panic: invalid database' 'Starting
 """
 
 
-def look(folder, life=NEVER, ready=NEVER, restarts=10, age=0):
+def look(directory, life=NEVER, ready=NEVER, restarts=10, age=0):
     """What is known about the member, and how often the script has paused."""
-    (folder / "uptime").write_text("100.00 0\n")
+    (directory / "uptime").write_text("100.00 0\n")
     script = host_scripts.SERVICE_STATUS.text.replace("/proc/uptime", "uptime")
     values = f"LIFE={life} READY={ready} RESTARTS={restarts} AGE={age}"
     output = subprocess.check_output(
         ["sh", "-c", f"{values}{HOST}{script}\necho $pauses >pauses"],
-        cwd=folder,
+        cwd=directory,
         env={"PATH": "/usr/bin:/bin"},
         text=True,
         timeout=60,
     )
-    view = parse_answers(Report(output))
-    return view, int((folder / "pauses").read_text())
+    view = parse_member_view(Report(output))
+    return view, int((directory / "pauses").read_text())
 
 
 @pytest.mark.parametrize("life", [0, 3])

@@ -4,7 +4,7 @@ import pytest
 
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.why_down import ServiceFacts, find_cause
-from etcdops.remote.hosts.facts import parse_answers
+from etcdops.remote.hosts.facts import parse_member_view
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status import verdict
 from tests.unit.build import view
@@ -12,7 +12,7 @@ from tests.unit.build import view
 
 def parse(*facts: str) -> RestoreState:
     lines = ["\t".join(["restore", *fact.split()]) for fact in facts]
-    return parse_answers(Report("\n".join(lines))).restore
+    return parse_member_view(Report("\n".join(lines))).restore
 
 
 def test_no_output_means_no_restores() -> None:

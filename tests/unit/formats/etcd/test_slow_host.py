@@ -10,7 +10,7 @@ import pytest
 from etcdops import host_scripts
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.hosts.facts import parse_answers
+from etcdops.remote.hosts.facts import parse_member_view
 from etcdops.remote.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
@@ -30,18 +30,18 @@ echo '[{{"Status": {{"version": "3.6.16"}}}}]'
 """
 
 
-def ask(folder: Path, start: int, answer: int, killed: str = "") -> tuple[View, int]:
+def ask(directory: Path, start: int, answer: int, killed: str = "") -> tuple[View, int]:
     """What the script reports, and after how many seconds."""
-    (folder / "etcdctl").write_text(ETCDCTL)
-    (folder / "etcdctl").chmod(0o755)
-    (folder / "uptime").write_text("100.00 0\n")
+    (directory / "etcdctl").write_text(ETCDCTL)
+    (directory / "etcdctl").chmod(0o755)
+    (directory / "uptime").write_text("100.00 0\n")
     script = host_scripts.SERVICE_STATUS.text
     script = script.replace("/proc/uptime", "uptime").replace("/run/", "./")
     done = subprocess.run(
         ["sh", "-c", f"pid=$$ QUERIES=status WAIT=4\n{script}"],
-        cwd=folder,
+        cwd=directory,
         env={
-            "PATH": f"{folder}:/usr/bin:/bin",
+            "PATH": f"{directory}:/usr/bin:/bin",
             "START": str(start),
             "ANSWER": str(answer),
             "KILLED": killed,
@@ -51,8 +51,8 @@ def ask(folder: Path, start: int, answer: int, killed: str = "") -> tuple[View, 
         timeout=60,
         check=True,
     )
-    now = float((folder / "uptime").read_text().split()[0])
-    return parse_answers(Report(done.stdout)), int(now) - 100
+    now = float((directory / "uptime").read_text().split()[0])
+    return parse_member_view(Report(done.stdout)), int(now) - 100
 
 
 @pytest.mark.parametrize(

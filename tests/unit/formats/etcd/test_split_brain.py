@@ -9,8 +9,8 @@ import pytest
 
 from etcdops.errors import Refused, Unreachable, refusal_kinds
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.split_brain import parts_of
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.split_brain import find_subclusters
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts import preflight
 from tests.unit.build import NAMES, config, member, serving, status, three, view
 
@@ -48,7 +48,7 @@ CASES = {
 
 @pytest.mark.parametrize(("views", "parts"), CASES.values(), ids=CASES)
 def test_parts(views: list[View], parts: int) -> None:
-    assert len(parts_of(dict(zip(NAMES, views, strict=True)))) == parts
+    assert len(find_subclusters(dict(zip(NAMES, views, strict=True)))) == parts
 
 
 SPLIT = three(
@@ -65,11 +65,11 @@ def test_it_is_the_only_reason_and_its_cure_is_not_refused() -> None:
     assert "etcd01 at revision 41, etcd02 at revision 50" in reason.message
     assert reason.hint.startswith("a restore saves the data of each")
     assert "`inv restore etcd02`" in reason.hint
-    assert not [*preflight.member_list.members_at_other_addresses(config(), SPLIT)]
+    assert not [*preflight.member_list.member_address_mismatches(config(), SPLIT)]
 
 
 def test_without_all_hosts_the_cure_is_recover() -> None:
-    facts = Answers({**SPLIT, "etcd03": Unreachable("no answer")})
+    facts = HostResults({**SPLIT, "etcd03": Unreachable("no answer")})
     (reason,) = preflight.split_brain.separate_clusters(facts)
     assert "inv recover" in reason.hint
     assert "inv restore" not in reason.hint

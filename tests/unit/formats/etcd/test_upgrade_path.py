@@ -106,4 +106,4 @@ def test_how_a_step_changes_the_wal_and_is_undone(
     ends: tuple[str, str], expected: tuple[bool, str]
 ) -> None:
     hop = VersionStep(*ends)
-    assert (hop.needs_new_wal, hop.how_to_return) == expected
+    assert (hop.needs_new_wal, hop.rollback_hint) == expected

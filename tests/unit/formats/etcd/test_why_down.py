@@ -368,7 +368,7 @@ def test_a_denial_in_the_audit_log(
         "case $* in *AssertTimestamp*) echo Thu 2026-01-01 00:00:00 UTC ;;"
         " *) echo ActiveState=failed Result=exit-code MainPID=0 ;; esac",
     )
-    asking = host_scripts.SERVICE_STATUS.given(QUERIES="", WAIT=1)
+    asking = host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
     service = parse(Report(fake_hosts.run().fleet["etcd01"].run(asking).stdout).rows)
     assert service
     assert service.denial == (denial if is_named else "")

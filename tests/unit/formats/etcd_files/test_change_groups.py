@@ -10,7 +10,12 @@ import pytest
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files import change_groups
-from etcdops.formats.etcd_files.change_groups import MANY, Group, group, worst
+from etcdops.formats.etcd_files.change_groups import (
+    MAX_GROUPS,
+    ChangeGroup,
+    group,
+    most_damaging,
+)
 
 # the revision of the first change by a mistake, which begins at step 4000
 FIRST = 2 + 1500 + 4001
@@ -30,8 +35,8 @@ def history(mistake: Mistake, steps: int = 6000) -> Iterator[KeyValue]:
     """Applications that renew their keys, add some and delete some; and the
     ``mistake``, in its own revisions."""
     keys = {
-        f"/{folder}/{number}".encode()
-        for folder in ("config", "school/a", "school/b")
+        f"/{directory}/{number}".encode()
+        for directory in ("config", "school/a", "school/b")
         for number in range(500)
     }
     revisions = count(2)
@@ -84,7 +89,7 @@ def changed(step: int, keys: set[bytes]) -> list[KeyValue]:
 def test_a_mistake_stands_out_and_begins_at_its_first_revision(
     mistake: Mistake, kind: str, keys: int, prefix: bytes
 ) -> None:
-    worst_group = worst(group(history(mistake)).largest(20))
+    worst_group = most_damaging(group(history(mistake)).largest(20))
     assert worst_group
     assert (
         worst_group.kind,
@@ -101,7 +106,7 @@ def test_keys_that_are_there_again_are_not_lost() -> None:
         + [KeyValue(key, b"", 6) for key in keys]
         + [delete(b"/b/1", 7)]
     )
-    worst_group = worst(group(changes).largest(20))
+    worst_group = most_damaging(group(changes).largest(20))
     assert worst_group
     assert worst_group.first == 7
 
@@ -123,7 +128,7 @@ def test_few_changes_have_a_line_each() -> None:
         (6, "changed", b"/a"),
         (5, "changed", b"/a"),
     ]
-    newest = worst(groups[2:])
+    newest = most_damaging(groups[2:])
     assert newest
     assert newest.first == 6
 
@@ -140,7 +145,7 @@ def test_keys_that_went_with_their_lease_are_nobodys_mistake() -> None:
     assert [
         (entry.first, entry.leased) for entry in groups if entry.kind == "deleted"
     ] == [(4, True), (6, False)]
-    assert worst(groups[:4]) is None
+    assert most_damaging(groups[:4]) is None
 
 
 def test_only_the_wanted_keys_after_a_revision() -> None:
@@ -163,20 +168,23 @@ def test_folders_that_are_keys_of_one_kind_are_one_group() -> None:
 
 def test_number_of_groups_is_limited() -> None:
     changes = [
-        put("/x" if number % 2 else "/y", number * 200) for number in range(1, 2 * MANY)
+        put("/x" if number % 2 else "/y", number * 200)
+        for number in range(1, 2 * MAX_GROUPS)
     ]
     changes.append(delete(b"/x", 10**9))
     groups = group(changes)
-    assert len(groups.all) <= MANY
+    assert len(groups.all) <= MAX_GROUPS
     assert groups.count == len(changes)
-    worst_group = worst(groups.largest(20))
-    assert isinstance(worst_group, Group)
+    worst_group = most_damaging(groups.largest(20))
+    assert isinstance(worst_group, ChangeGroup)
     assert worst_group.first == 10**9
 
 
 def test_many_folders_at_the_top_are_one_group() -> None:
-    (users,) = group(put(f"{name}/x", 2 + name, 2) for name in range(2 * MANY)).all
-    assert (users.prefix, users.keys) == (b"", 2 * MANY)
+    (users,) = group(
+        put(f"{name}/x", 2 + name, 2) for name in range(2 * MAX_GROUPS)
+    ).all
+    assert (users.prefix, users.keys) == (b"", 2 * MAX_GROUPS)
 
 
 def test_a_key_may_look_like_a_folder() -> None:
@@ -188,14 +196,14 @@ def test_a_key_may_look_like_a_folder() -> None:
 
 def test_large_transactions_hold_each_key_once(monkeypatch) -> None:
     held = []
-    join = change_groups._joined
+    join = change_groups._merge_groups
 
     def count_and_join(groups, start, gap):
         held.append(sum(len(one.changed) for one in groups))
         return join(groups, start, gap)
 
-    monkeypatch.setattr(change_groups, "MANY_KEYS", 1000)
-    monkeypatch.setattr(change_groups, "_joined", count_and_join)
+    monkeypatch.setattr(change_groups, "MAX_NEW_KEYS", 1000)
+    monkeypatch.setattr(change_groups, "_merge_groups", count_and_join)
     change_groups.group(
         KeyValue(b"/a/%d" % key, b"", revision, version=2)
         for revision in range(1, 100)

@@ -21,7 +21,7 @@ def test_the_log_ends_at_the_new_index():
     ):
         checksum = crc32c(checksum, content)
         log += wal.encode_record(kind, content, checksum)
-    end, records = raft_index.end_of_log(log + bytes(4096), INDEX)
+    end, records = raft_index.wal_records_for_index(log + bytes(4096), INDEX)
     raised = wal.read(io.BytesIO(log[:end] + records))
     assert end == len(log) and not raised.is_damaged
     assert (raised.position, raised.vote) == (wal.Position(1, INDEX, INDEX), 77)
@@ -31,7 +31,7 @@ def test_the_place_of_a_value_in_the_database(tmp_path):
     path = snapshots.put(tmp_path / "db", snapshots.content("3.6.16"))
     with Database(path) as db, path.open("r+b") as file:
         before = dict(db.bucket(b"meta"))
-        file.seek(db.place_of(b"meta", b"consistent_index"))
+        file.seek(db.value_offset(b"meta", b"consistent_index"))
         file.write(INDEX.to_bytes(8))
     with Database(path) as db:
         assert dict(db.bucket(b"meta")) == before | {

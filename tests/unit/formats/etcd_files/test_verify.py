@@ -393,7 +393,10 @@ def test_a_bbolt_file_without_etcds_buckets_is_refused(
 @given(st.binary(min_size=1, max_size=200), st.integers(1, 100), st.booleans())
 def test_sha256_is_read_in_chunks(data: bytes, chunk: int, ended: bool) -> None:
     data += hashlib.sha256(data).digest() if ended else bytes(32)
-    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        pytest.MonkeyPatch.context() as patch,
+    ):
         patch.setattr(verify, "CHUNK", chunk)
-        read = verify._read_sha256(put(Path(folder) / "db", data), len(data))
+        read = verify._read_sha256(put(Path(directory) / "db", data), len(data))
     assert read == (hashlib.sha256(data).hexdigest(), ended)

@@ -43,13 +43,13 @@ def test_the_request_that_has_written_each_revision(name: str, tmp_path: Path) -
     } == expected
 
 
-def written(folder: Path) -> tuple[Path, int, list[Request]]:
+def written(directory: Path) -> tuple[Path, int, list[Request]]:
     """A snapshot, a revision in it, and the requests that have written the later
     ones."""
     name = CLIENTS[0]
-    after = snapshot(folder, f"{name}-after")
-    revision = verify_snapshot(snapshot(folder, f"{name}-before")).revision
-    requests = requests_between(folder / f"{name}-before.db", after, name)
+    after = snapshot(directory, f"{name}-after")
+    revision = verify_snapshot(snapshot(directory, f"{name}-before")).revision
+    requests = requests_between(directory / f"{name}-before.db", after, name)
     found = find_revisions(requests, after, revision)
     return after, revision, [found[number][0] for number in sorted(found)]
 
@@ -114,7 +114,7 @@ def test_a_log_that_does_not_lead_to_the_snapshot(tmp_path: Path) -> None:
 def test_too_many_requests_to_compare(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(wal_revisions, "MOST_COMPARED", 10)
+    monkeypatch.setattr(wal_revisions, "MAX_COMPARED", 10)
     after, revision, requests = written(tmp_path)
     log = [requests[0]] * 12 + requests[1:]
     assert clients(find_revisions(log, after, revision))[0] == ""

@@ -16,9 +16,9 @@ from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_requ
 from etcdops.formats.etcd_state import keys
 from etcdops.formats.etcd_state import snapshots as states
 from etcdops.formats.etcd_state.state import DISARM, NOSPACE, RAISE, State
-from etcdops.formats.etcd_state.users import Doubt, Users
+from etcdops.formats.etcd_state.users import UnsupportedRequest, Users
 from etcdops.recovery.replay.python_replayer import PythonReplayer
-from etcdops.recovery.replay.replay_input import Logged
+from etcdops.recovery.replay.replay_input import LoggedRequest
 from tests.unit import snapshots
 from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
 
@@ -44,14 +44,14 @@ def test_a_log_leads_to_what_etcd_holds(version, has_backup, tmp_path):
         state_in(end) as expected,
     ):
         assert whole(state) == whole(expected)
-        assert states.has_keys_of(state, end)
+        assert states.keys_match(state, end)
 
 
 @pytest.mark.parametrize("size", [0, 1000])
 def test_it_does_not_matter_how_many_keys_wait(size, tmp_path, monkeypatch):
-    monkeypatch.setattr(keys, "MOST_WAITING", size)
+    monkeypatch.setattr(keys, "MAX_PENDING_BYTES", size)
     with repeated(content(f"{VERSIONS[-1]}.wal"), None, tmp_path) as state:
-        assert states.has_keys_of(state, put(f"{VERSIONS[-1]}.end.db", tmp_path))
+        assert states.keys_match(state, put(f"{VERSIONS[-1]}.end.db", tmp_path))
 
 
 def test_releases_are_covered():
@@ -78,7 +78,7 @@ def test_any_other_key_is_noticed(fault, tmp_path):
     loaded = {"stale": 34, "deleted": 35}.get(fault, 36)
     with states.empty_state(tmp_path) as state:
         states.load(state, source, loaded)
-        assert states.has_keys_of(state, source)
+        assert states.keys_match(state, source)
         state.revision = 35 if fault == "stale" else 36
         changed = state.keys.get(b"/registry/pods/default/pod-30")
         if fault == "missing":
@@ -88,13 +88,13 @@ def test_any_other_key_is_noticed(fault, tmp_path):
         elif fault == "value":
             other = KeyValue(changed.key, b"other", 35, 0, changed.version)
             state.keys.put(other, changed.created, 0)
-        assert not states.has_keys_of(state, source)
+        assert not states.keys_match(state, source)
 
 
 def test_a_request_while_the_alarm_corrupt_is_on(state):
     send(state, "put", (1, b"a"))
     send(state, "alarm", (1, RAISE), (2, 5), (3, 2))
-    with pytest.raises(Doubt, match="CORRUPT"):
+    with pytest.raises(UnsupportedRequest, match="CORRUPT"):
         send(state, "delete", (1, b"a"))
     send(state, "alarm", (1, DISARM), (2, 5), (3, 2))
     assert send(state, "delete", (1, b"a")) == 1
@@ -108,7 +108,7 @@ def test_while_the_quota_is_full_keys_are_only_deleted(state):
     assert send(state, "txn", (3, step), (2, message((3, message((1, b"a")))))) == 0
     send(state, "lease grant", (1, 60), (2, 7))
     assert state.leases == set()
-    with pytest.raises(Doubt, match="nested put"):
+    with pytest.raises(UnsupportedRequest, match="nested put"):
         send(state, "txn", (2, message((4, message((2, step))))))
     assert send(state, "delete", (1, b"a")) == 1
 
@@ -122,7 +122,9 @@ def test_a_transaction_from_before_a_change_of_users_is_rejected(state):
     step = message((2, message((1, b"a"))))
     assert transaction(step, auth_revision=4) == 0
     assert transaction(step, auth_revision=5) == 1
-    with pytest.raises(Doubt, match="lacks a right"):  # older releases overlook it
+    with pytest.raises(
+        UnsupportedRequest, match="lacks a right"
+    ):  # older releases overlook it
         transaction(message((4, message((2, step)))), auth_revision=4)
 
 
@@ -143,8 +145,8 @@ UNKNOWN = message((50, 1))
     ],
 )
 def test_an_unknown_field_is_not_passed_over(state, entry):
-    logged = Logged(entry, parse_request(WalEntry(1, 1, entry)))
-    with pytest.raises(Doubt, match="unknown"):
+    logged = LoggedRequest(entry, parse_request(WalEntry(1, 1, entry)))
+    with pytest.raises(UnsupportedRequest, match="unknown"):
         PythonReplayer(state).apply([logged])
 
 
@@ -177,5 +179,5 @@ def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
 
 
 def test_a_request_of_a_newer_etcd_is_not_passed_over(state):
-    with pytest.raises(Doubt, match="unknown kind 77"):
+    with pytest.raises(UnsupportedRequest, match="unknown kind 77"):
         send(state, "77")

@@ -9,12 +9,12 @@ import pytest
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes import restore_order
-from etcdops.formats.kubernetes.conflicts import Living, Overwrite, harmful
+from etcdops.formats.kubernetes.conflicts import LiveObjects, Overwrite, harmful
 from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
 from etcdops.remote.runs.time_args import parse_time
-from etcdops.tasks.restore.hints import Commands
+from etcdops.tasks.restore.hints import RestoreHints
 from tests.unit import registry
 from tests.unit.registry import made_up, one_by_one
 
@@ -31,7 +31,7 @@ def why_not(old: Sequence[KeyValue], present: Sequence[KeyValue]) -> str:
     now = read_objects(entries)[one.key]
     replacement = Overwrite(one, now, now.revision)
     assert not replacement.is_harmless
-    living = Living(entries, {now.uid})
+    living = LiveObjects(entries, {now.uid})
     return harmful([replacement], relations, [one], living).get(one, "")
 
 
@@ -84,8 +84,8 @@ def test_a_volume_is_not_taken_from_its_claim() -> None:
 
 
 def test_a_definition_keeps_the_versions_of_its_objects() -> None:
-    folder = b"/registry/apiextensions.k8s.io/customresourcedefinitions/"
-    old = registry.keys_at(522)[folder + b"widgets.example.com"]
+    directory = b"/registry/apiextensions.k8s.io/customresourcedefinitions/"
+    old = registry.keys_at(522)[directory + b"widgets.example.com"]
     upgraded = old._replace(value=old.value.replace(b'["v1"]', b'["v1","v2"]'))
     assert "version v2" in why_not([old], [upgraded])
 
@@ -109,12 +109,12 @@ def test_a_password_belongs_to_the_topmost_custom_object_of_its_name() -> None:
         made_up("x.io/probes/a/db", "db", uid="2"),
     ]
     old = registry.relations([*others, DATABASE, PASSWORD])
-    assert old.seeming_owners(old.objects[PASSWORD.key]) == old.in_keys([DATABASE])
+    assert old.inferred_owners(old.objects[PASSWORD.key]) == old.in_keys([DATABASE])
 
 
 def test_a_command_names_the_time_that_was_meant() -> None:
     time = datetime(2026, 12, 20, 14, 31, 2, tzinfo=UTC)
-    command = Commands("/app/", "my backup", AtTime(time, typed="10m")).again
+    command = RestoreHints("/app/", "my backup", AtTime(time, typed="10m")).again
     start, _, typed = plain(command).partition(" --at=")
     assert start == "inv restore-keys /app/ '--snapshot=my backup'"
     assert parse_time(typed, None, "--at") == time

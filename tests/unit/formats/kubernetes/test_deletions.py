@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd_files.change_groups import Group
+from etcdops.formats.etcd_files.change_groups import ChangeGroup
 from etcdops.tasks.keys.history.changes import (
     describe,
-    find_mistake,
+    find_suspect_change,
     largest_changes,
-    ways_back,
+    undo_commands,
 )
-from etcdops.tasks.keys.history.collect_changes import KeyFilter, sort_out
+from etcdops.tasks.keys.history.collect_changes import KeyFilter, classify_changes
 from tests.unit import registry
 from tests.unit.registry import gone, made_up, one_by_one
 
@@ -21,16 +21,16 @@ ALL_KEYS = KeyFilter(b"")
 
 def rows(
     changes: Iterable[KeyValue], after: int = 0, keys: KeyFilter = ALL_KEYS
-) -> list[Group]:
-    return largest_changes(*sort_out(changes, keys, after), keys.prefix, after)
+) -> list[ChangeGroup]:
+    return largest_changes(*classify_changes(changes, keys, after), keys.prefix, after)
 
 
-def lines(groups: Iterable[Group]) -> list[str]:
+def lines(groups: Iterable[ChangeGroup]) -> list[str]:
     return [describe(group, in_hex=False) for group in groups]
 
 
-def commands(groups: list[Group]) -> list[str]:
-    return list(ways_back(find_mistake(groups), ""))
+def commands(groups: list[ChangeGroup]) -> list[str]:
+    return list(undo_commands(find_suspect_change(groups), ""))
 
 
 def until(revision: int) -> list[KeyValue]:
@@ -69,7 +69,7 @@ def test_what_was_restored_is_not_offered_again() -> None:
     deleted = [line for line in lines(shown) if line.startswith("deleted")]
     assert len(deleted) == 5
     assert all(line.endswith("(restored since)") for line in deleted)
-    assert find_mistake(shown) is None
+    assert find_suspect_change(shown) is None
 
 
 def test_noise_is_shown_only_if_asked_for() -> None:
@@ -94,11 +94,11 @@ def test_no_revision_is_named_if_the_request_was_compacted() -> None:
 
 
 def test_many_deletions_in_a_row_are_one() -> None:
-    for folder, words in (
+    for directory, words in (
         ("configmaps/shop", "--namespace=shop"),
         ("clusterroles", "/registry/clusterroles/"),
     ):
-        paths = [f"{folder}/{number}" for number in range(30)]
+        paths = [f"{directory}/{number}" for number in range(30)]
         shown = rows(one_by_one(*map(made_up, paths), *map(gone, paths)), after=30)
         assert [group.count for group in shown] == [30]
         assert commands(shown)[0] == f"inv restore-keys {words} --revision=30"
@@ -131,8 +131,8 @@ def test_each_deletion_of_a_row_has_a_command_and_data_comes_first() -> None:
 
 
 def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
-    def mistake(entry: KeyValue) -> Group | None:
-        return find_mistake(rows(one_by_one(entry, entry._replace(version=2))))
+    def mistake(entry: KeyValue) -> ChangeGroup | None:
+        return find_suspect_change(rows(one_by_one(entry, entry._replace(version=2))))
 
     assert not mistake(made_up("deployments/a/web"))
     assert mistake(KeyValue(b"/registry/shop/address", b"10.0.0.1", 0))

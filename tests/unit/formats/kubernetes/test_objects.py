@@ -17,8 +17,8 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.encryption import EncryptionKey, decrypt
 from etcdops.formats.kubernetes.export_manifest import to_document
-from etcdops.formats.kubernetes.keys import place_of
-from etcdops.formats.kubernetes.object_selector import parse_target
+from etcdops.formats.kubernetes.keys import parse_object_key
+from etcdops.formats.kubernetes.object_selector import parse_selector
 from etcdops.formats.kubernetes.objects import count_of_kind, describe, read_object
 from etcdops.tasks.backup.sizes import sizes
 from etcdops.tasks.keys.key_tasks import show_all, show_value
@@ -40,7 +40,7 @@ POD = b"/registry/pods/shop/db-0"
     ],
 )
 def test_the_place_in_a_key(key: str, place: object) -> None:
-    assert place_of(key.encode()) == place
+    assert parse_object_key(key.encode()) == place
 
 
 @pytest.mark.parametrize(
@@ -118,27 +118,27 @@ def test_plurals() -> None:
 )
 def test_the_names_of_a_kind(typed: str) -> None:
     objects = registry.relations(registry.keys_at(522).values()).objects.values()
-    assert str(parse_target("shop", typed).choose(objects)) == "Deployment shop/web"
+    assert str(parse_selector("shop", typed).choose(objects)) == "Deployment shop/web"
 
 
 def test_the_name_that_kubectl_prints_for_a_role() -> None:
     objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
-    assert parse_target("a", "role.rbac.authorization.k8s.io/b").choose(objects)
-    assert not parse_target("a", "role.iam.example.com/b").choose(objects)
+    assert parse_selector("a", "role.rbac.authorization.k8s.io/b").choose(objects)
+    assert not parse_selector("a", "role.iam.example.com/b").choose(objects)
 
 
 def test_a_short_group_of_a_custom_kind_is_not_built_in() -> None:
     objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
-    assert not parse_target("a", "role.iam/b").choose(objects)
+    assert not parse_selector("a", "role.iam/b").choose(objects)
 
 
 def test_a_kind_of_two_groups_needs_its_group() -> None:
     paths = ("a.io/gateways/shop/web", "b.io/gateways/shop/web")
     objects = registry.relations(map(registry.made_up, paths)).objects.values()
     with pytest.raises(UsageError, match="more than one") as raised:
-        parse_target("shop", "gateways/web").choose(objects)
+        parse_selector("shop", "gateways/web").choose(objects)
     assert "--object=gateways.b.io/web" in raised.value.hint
-    assert parse_target("shop", "gateways.b.io/web").choose(objects)
+    assert parse_selector("shop", "gateways.b.io/web").choose(objects)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_a_kind_of_two_groups_needs_its_group() -> None:
 )
 def test_wrong_targets(namespace: str | None, object_: str | None) -> None:
     with pytest.raises(UsageError):
-        parse_target(namespace, object_)
+        parse_selector(namespace, object_)
 
 
 def test_a_pipe_gets_the_bytes_and_a_terminal_what_it_is(

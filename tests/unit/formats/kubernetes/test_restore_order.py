@@ -15,7 +15,7 @@ from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.kubernetes import restore_order
-from etcdops.formats.kubernetes.object_selector import parse_target
+from etcdops.formats.kubernetes.object_selector import parse_selector
 from etcdops.output.markup import plain
 from etcdops.output.text import error_lines
 from etcdops.recovery.execution import executor
@@ -28,7 +28,7 @@ from etcdops.tasks.restore.plan_objects import (
     WritePlan,
     make_plan,
     objects_among,
-    with_present_owners,
+    with_current_owners,
 )
 from tests.unit import registry, snapshots
 from tests.unit.build import status, view
@@ -81,7 +81,7 @@ class Cluster:
         self, namespace: str | None, object_: str | None = None, **given: Any
     ) -> None:
         flags = {"at": None, "revision": None, "overwrite": False} | given
-        target = parse_target(namespace, object_)
+        target = parse_selector(namespace, object_)
         restore_objects.restore_objects(self.run, target, None, **flags)
 
     def restore_prefix(self, prefix: str, revision: str) -> None:
@@ -91,7 +91,7 @@ class Cluster:
         )
 
     def plan(self, *wanted: KeyValue) -> WritePlan:
-        old = with_present_owners(self, registry.relations(wanted).objects)
+        old = with_current_owners(self, registry.relations(wanted).objects)
         return make_plan(self, old, wanted, b"")
 
 
@@ -105,7 +105,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
         data = snapshots.put(target, registry.content()).read_bytes()
         return snapshots.manifest(data, revision=875)
 
-    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(executor.create, "snapshot_best_effort", take)
     monkeypatch.setattr(collect_changes, "find_writers", lambda *words: {})
     member = view(status=status(cluster_id=0xB, revision=875), probed={TIMES: []})
     set_members(monkeypatch, member)
@@ -132,8 +132,10 @@ def test_a_namespace_comes_back_and_nothing_else(cluster: Cluster, capsys: Any) 
 
 def test_each_generation_after_the_second_has_a_transaction(cluster: Cluster) -> None:
     cluster.restore("blog", "deployment/web")
-    folders = [[key.split(b"/")[2] for key in keys] for keys in cluster.transactions]
-    assert folders == [[b"deployments", b"replicasets"], [b"pods"]]
+    directories = [
+        [key.split(b"/")[2] for key in keys] for keys in cluster.transactions
+    ]
+    assert directories == [[b"deployments", b"replicasets"], [b"pods"]]
 
 
 def test_an_encrypted_object_comes_with_the_owner_of_its_name(cluster: Cluster) -> None:
@@ -213,7 +215,7 @@ def test_it_waits_for_a_deletion_that_is_under_way(cluster: Cluster) -> None:
 
 def test_it_fails_if_the_objects_do_not_stay(cluster: Cluster) -> None:
     def collect_garbage(seconds: float) -> None:
-        if seconds == write_objects.STAY_SECONDS:
+        if seconds == write_objects.SETTLE_SECONDS:
             del cluster.keys[b"/registry/configmaps/blog/setting-0"]
             del cluster.keys[b"/registry/example.com/widgets/blog/till"]
 
@@ -351,8 +353,8 @@ def test_what_kubernetes_would_delete_again_is_left_out() -> None:
         made_up("configmaps/a/fine", "stayed"),
     ]
     old = registry.relations([*owners, *missing])
-    anew = made_up("deployments/a/anew", uid="2")
-    present = registry.relations([made_up("namespaces/a"), anew, owners[1]])
+    fresh = made_up("deployments/a/anew", uid="2")
+    present = registry.relations([made_up("namespaces/a"), fresh, owners[1]])
     wanted = [old.objects[entry.key] for entry in missing]
     assert {*restore_order.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
 

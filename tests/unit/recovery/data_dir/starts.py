@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from etcdops.formats.etcd_files.verify import SnapshotInfo
-from etcdops.recovery.data_dir.start_points import ReplayStart
+from etcdops.recovery.data_dir.start_points import StartPoint
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
 def start_at(
     name: str, revision: int, entry: int, compacted: int | None = None
-) -> ReplayStart:
+) -> StartPoint:
     info = SnapshotInfo(
         size=4096,
         sha256="0" * 64,
@@ -24,4 +24,4 @@ def start_at(
         storage_version="3.6.0",
         auth_enabled=False,
     )
-    return ReplayStart(Snapshot(name, Path(name), info, None), entry)
+    return StartPoint(Snapshot(name, Path(name), info, None), entry)

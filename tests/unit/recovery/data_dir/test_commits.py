@@ -11,10 +11,10 @@ import pytest
 from etcdops.formats.etcd_files import bbolt
 from etcdops.formats.etcd_files.bbolt_writer import PAGE_SIZE, write_database
 from etcdops.formats.etcd_files.wal_entries import WalEntry
-from etcdops.formats.etcd_state.keys import Stored, place_of
+from etcdops.formats.etcd_state.keys import MvccRecord, encode_revision
 from etcdops.recovery.data_dir import commits
-from etcdops.recovery.data_dir.wal_scan import FolderWal
-from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.etcd_requests import root_request
 
 LARGE = b"large " * 2000
 TAR = b"name" + bytes(10_000)
@@ -23,8 +23,8 @@ FOREIGN = b"other " * 600
 
 def database(path: Path, value: bytes, *, has_copy: bool = False) -> Path:
     """The value is in the pages 2 to 4. A different bucket stands in for free pages."""
-    record = Stored(key=b"/k", created=2, changed=2, version=1, value=value)
-    items = [(place_of(2), record.SerializeToString())]
+    record = MvccRecord(key=b"/k", created=2, changed=2, version=1, value=value)
+    items = [(encode_revision(2), record.SerializeToString())]
     write_database(path, {b"key": items, b"unused": items if has_copy else []})
     return path
 
@@ -34,7 +34,7 @@ def verdict(path: Path, page: bytes = b"", **options: bool) -> tuple[str, bool] 
         file.seek(3 * PAGE_SIZE)
         file.write(page)
     with bbolt.Database(path) as db:
-        suspects = commits.unverified_values(path, db.meta, FolderWal([]), **options)
+        suspects = commits.unverified_values(path, db.meta, ScannedWal([]), **options)
     return commits.describe(suspects) if suspects else None
 
 
@@ -69,7 +69,7 @@ def test_a_large_value_cannot_be_confirmed_after_a_compaction(tmp_path: Path) ->
 
 @pytest.mark.parametrize(("entry", "expected"), [(0, True), (1, False), (2, False)])
 def test_writes_that_a_restart_has_applied_are_detected(entry, expected) -> None:
-    put = own_request("put", (1, b"/k"))
+    put = root_request("put", (1, b"/k"))
     entries = [WalEntry(1, 1, put), WalEntry(2, 2, b""), WalEntry(3, 2, put)]
     wal: Any = SimpleNamespace(entries_from=lambda first: entries[first - 1 :])
     assert commits.is_before_restart(entry, wal) == expected

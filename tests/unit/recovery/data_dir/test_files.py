@@ -9,13 +9,13 @@ import pytest
 
 from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.bbolt_writer import write_database
-from etcdops.recovery.data_dir.files import MemberFiles, open_data_folder
+from etcdops.recovery.data_dir.files import MemberFiles, open_data_dir
 
 WAL = f"member/wal/{0:016x}-{0:016x}.wal"
 
 
 def opened(path: Path) -> MemberFiles:
-    with open_data_folder(path, path.parent) as files:
+    with open_data_dir(path, path.parent) as files:
         return files
 
 

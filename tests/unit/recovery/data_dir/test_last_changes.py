@@ -6,9 +6,9 @@ import pytest
 
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import WalEntry
-from etcdops.formats.etcd_state.keys import Stored, place_of
-from etcdops.recovery.data_dir.last_changes import Context, find_last_changes
-from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.formats.etcd_state.keys import MvccRecord, encode_revision
+from etcdops.recovery.data_dir.last_changes import DatabaseContext, find_last_changes
+from etcdops.recovery.replay.etcd_requests import root_request
 
 LARGE = b"large " * 200
 DAMAGED = LARGE[:700] + b"x" * 500
@@ -16,29 +16,29 @@ CERTAIN, ASSUMED = True, False
 
 
 def put(value: bytes, key: bytes = b"k", lease: int = 0) -> bytes:
-    return own_request("put", (1, key), (2, value), (3, lease))
+    return root_request("put", (1, key), (2, value), (3, lease))
 
 
 def delete(key: bytes = b"k", end: bytes = b"") -> bytes:
-    return own_request("delete", (1, key), (2, end))
+    return root_request("delete", (1, key), (2, end))
 
 
 def if_unchanged(revision: int, value: bytes | None) -> bytes:
     condition = message((2, 2), (3, b"k"), (6, revision))
     write = (2, message((1, b"k"), (2, value))) if value else (3, message((1, b"k")))
-    return own_request("txn", (1, condition), (2, message(write)))
+    return root_request("txn", (1, condition), (2, message(write)))
 
 
 def record(revision: int, value: bytes, lease: int = 0, key: bytes = b"k"):
-    stored = Stored(
+    stored = MvccRecord(
         key=key, created=2, changed=revision, version=1, value=value, lease=lease
     )
-    return place_of(revision), stored.SerializeToString()
+    return encode_revision(revision), stored.SerializeToString()
 
 
-GRANT = own_request("lease grant", (1, 60), (2, 7))
-REVOKE = own_request("lease revoke", (1, 7))
-ALARM = own_request("alarm", (1, 1), (2, 1), (3, 1))
+GRANT = root_request("lease grant", (1, 60), (2, 7))
+REVOKE = root_request("lease revoke", (1, 7))
+ALARM = root_request("alarm", (1, 1), (2, 1), (3, 1))
 GAP = None
 
 # the records, the requests, and the resulting change of `k`: its value and certainty
@@ -87,7 +87,9 @@ def test_last_change(name: str) -> None:
     entries = [
         WalEntry(index, 1, data) for index, data in enumerate(requests, 1) if data
     ]
-    found = find_last_changes(records, lambda: iter(entries), Context(leases=set()))
+    found = find_last_changes(
+        records, lambda: iter(entries), DatabaseContext(leases=set())
+    )
     if not expected:
         assert found.keys == {}
         return
@@ -102,6 +104,9 @@ def test_last_change(name: str) -> None:
 def test_a_record_from_after_the_end_of_the_wal_is_kept(ends_early: bool) -> None:
     entries = [WalEntry(1, 1, put(b"old"))]
     found = find_last_changes(
-        [record(9, b"new")], lambda: iter(entries), Context(), ends_early=ends_early
+        [record(9, b"new")],
+        lambda: iter(entries),
+        DatabaseContext(),
+        ends_early=ends_early,
     )
     assert bool(found.keys) != ends_early

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.recovery.data_dir import repeat_restore
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, ReplaySite
 from tests.unit.recovery.data_dir.starts import start_at
 
 
@@ -25,7 +25,7 @@ def test_etcdutl_fails(tmp_path: Path, monkeypatch, script: str, why: str) -> No
     tool = tmp_path / "etcdutl"
     tool.write_text(f"#!/bin/sh\n{script}\n")
     tool.chmod(0o755)
-    site = Site("3.6.16", str(tmp_path), str(tmp_path))
+    site = ReplaySite("3.6.16", str(tmp_path), str(tmp_path))
     snapshot = start_at("a.db", revision=5, entry=8).snapshot
     with pytest.raises(EtcdFailed, match=f"cannot restore a.db: {why}$"):
         repeat_restore.restore_again(site, snapshot, "restored.db", bump=0)

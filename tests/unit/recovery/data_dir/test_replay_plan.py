@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops.formats.etcd_files.wal import Beginning
-from etcdops.recovery.data_dir.replay_plan import FolderPlan, plan_folder
-from etcdops.recovery.data_dir.start_points import ReplayStart
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.formats.etcd_files.wal import WalBeginning
+from etcdops.recovery.data_dir.replay_plan import DataDirPlan, plan_data_dir
+from etcdops.recovery.data_dir.start_points import StartPoint
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.plan.recovery_target import END
 from tests.unit.recovery.data_dir.starts import start_at
 
 OWN = start_at("own", revision=100, entry=110, compacted=40)
 BASE = start_at("base", revision=50, entry=60)
-EMPTY = ReplayStart(None)
-WHOLE_WAL = FolderWal([], Beginning(7, True, True), [range(1, 120)])
+EMPTY = StartPoint(None)
+WHOLE_WAL = ScannedWal([], WalBeginning(7, True, True), [range(1, 120)])
 
 
 @pytest.mark.parametrize(
@@ -28,14 +28,14 @@ WHOLE_WAL = FolderWal([], Beginning(7, True, True), [range(1, 120)])
     ],
 )
 def test_each_start_is_replayed_or_rewound(revision, to_replay, to_rewind) -> None:
-    plan = plan_folder([OWN, BASE, EMPTY], WHOLE_WAL, revision)
-    assert plan == FolderPlan(to_replay, to_rewind)
+    plan = plan_data_dir([OWN, BASE, EMPTY], WHOLE_WAL, revision)
+    assert plan == DataDirPlan(to_replay, to_rewind)
 
 
 def test_the_empty_cluster_counts_only_if_it_is_a_start() -> None:
-    assert plan_folder([OWN], WHOLE_WAL, 39) == FolderPlan()
+    assert plan_data_dir([OWN], WHOLE_WAL, 39) == DataDirPlan()
 
 
 @pytest.mark.parametrize("revision", [END, 100, 101])
 def test_a_database_needs_no_wal(revision: int) -> None:
-    assert plan_folder([OWN], FolderWal([]), revision) == FolderPlan([OWN])
+    assert plan_data_dir([OWN], ScannedWal([]), revision) == DataDirPlan([OWN])

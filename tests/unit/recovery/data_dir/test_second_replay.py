@@ -10,21 +10,21 @@ from typing import Any
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.output import Reporter
 from etcdops.recovery.data_dir import rebuild
 from etcdops.recovery.data_dir.audit import Mismatch
 from etcdops.recovery.data_dir.comparison import RecordComparison
-from etcdops.recovery.data_dir.rebuild import Rebuilt, choose
-from etcdops.recovery.data_dir.source import FolderSource
+from etcdops.recovery.data_dir.rebuild import RebuildResult, choose
+from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.start_points import (
     LATEST,
     PREVIOUS,
-    ReplayStart,
-    Starts,
-    no_start,
+    StartPoint,
+    StartPoints,
+    no_start_point_error,
 )
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
 from tests.unit.recovery.data_dir.starts import start_at
 
@@ -35,18 +35,20 @@ SAVED: Any = SimpleNamespace(info=NEW.snapshot.info)
 REPRODUCED = RecordComparison(equal=4, last_equal=5)
 
 
-def result(start: ReplayStart, **evidence: Any) -> Rebuilt:
-    return Rebuilt(SAVED, start, 5, **evidence)
+def result(start: StartPoint, **evidence: Any) -> RebuildResult:
+    return RebuildResult(SAVED, start, 5, **evidence)
 
 
-def source_with(*starts: ReplayStart) -> FolderSource:
-    sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
-    wal = FolderWal([], Beginning(), [range(1, 10)])
-    return FolderSource(None, wal, Starts([*starts], no_start()), sites)
+def source_with(*starts: StartPoint) -> DataDirSource:
+    locator: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
+    wal = ScannedWal([], WalBeginning(), [range(1, 10)])
+    return DataDirSource(
+        None, wal, StartPoints([*starts], no_start_point_error()), locator
+    )
 
 
-def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
-    def replay(wanted: int, source: FolderSource, start: ReplayStart) -> Rebuilt:
+def rebuild_with(monkeypatch, errors: dict[StartPoint, Exception]) -> RebuildResult:
+    def replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildResult:
         if start in errors:
             raise errors[start]
         return result(start)
@@ -58,7 +60,7 @@ def rebuild_with(monkeypatch, errors: dict[ReplayStart, Exception]) -> Rebuilt:
 @pytest.mark.parametrize(("fails", "used"), [(NEW, OLD), (OLD, NEW)])
 def test_the_start_with_which_etcd_works_is_used(monkeypatch, capsys, fails, used):
     found = rebuild_with(monkeypatch, {fails: EtcdFailed("etcd has stopped")})
-    assert (found.start, found.same_from) == (used, None)
+    assert (found.start, found.confirming_start) == (used, None)
     assert "etcd has stopped" in capsys.readouterr().err
 
 
@@ -100,22 +102,31 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
     ("found", "doubt"),
     [
         (result(BASE), ""),
-        (result(ReplayStart(None)), ""),
+        (result(StartPoint(None)), ""),
         (result(OLD, comparison=REPRODUCED), ""),
         (result(NEW), "no independent starting point"),
         # no key was written between the commits, so they share all pages of the keys
         (
-            result(OLD, comparison=RecordComparison(3, 4), same_from=NEW),
+            result(OLD, comparison=RecordComparison(3, 4), confirming_start=NEW),
             "no independent starting point",
         ),
         (result(OLD, comparison=REPRODUCED, findings=("a lease",)), "a lease"),
         (result(replace(OLD, doubt="zeros"), comparison=REPRODUCED), "zeros"),
         (result(OLD, comparison=replace(REPRODUCED, different=1)), "differ"),
-        (result(replace(BASE, unproven="that it fits")), "nothing verifies that it"),
-        (result(replace(BASE, unproven="that it fits"), comparison=REPRODUCED), ""),
+        (
+            result(replace(BASE, unverified_assumption="that it fits")),
+            "nothing verifies that it",
+        ),
+        (
+            result(
+                replace(BASE, unverified_assumption="that it fits"),
+                comparison=REPRODUCED,
+            ),
+            "",
+        ),
     ],
 )
-def test_only_a_verified_result_is_confirmed(found: Rebuilt, doubt: str) -> None:
+def test_only_a_verified_result_is_confirmed(found: RebuildResult, doubt: str) -> None:
     assert len(found.doubts) == bool(doubt)
     assert doubt in "".join(found.doubts)
 
@@ -149,7 +160,7 @@ def test_a_base_is_refused_if_too_many_records_differ(
 def test_history_is_read_from_the_previous_commit_only_if_the_latest_is_damaged(
     monkeypatch, capsys, starts, mismatch, used, warning
 ) -> None:
-    def audit(snapshot: Path, wal: FolderWal, last_entry: int) -> list[Mismatch]:
+    def audit(snapshot: Path, wal: ScannedWal, last_entry: int) -> list[Mismatch]:
         return [mismatch] if mismatch and snapshot.name == LATEST else []
 
     monkeypatch.setattr(rebuild, "audit", audit)

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
-from etcdops.recovery.data_dir.wal_scan import FolderWal
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from tests.unit import wal_files
 from tests.unit.wal_files import ZEROS
 
@@ -24,10 +24,10 @@ ENDS = {
 }
 
 
-def read(folder: Path, content: bytes) -> FolderWal:
-    file = folder / f"{0:016x}-{0:016x}.wal"
+def read(directory: Path, content: bytes) -> ScannedWal:
+    file = directory / f"{0:016x}-{0:016x}.wal"
     file.write_bytes(content)
-    return FolderWal.read([file])
+    return ScannedWal.read([file])
 
 
 def with_other_byte(entry: int) -> bytes:
@@ -40,22 +40,22 @@ def test_a_whole_wal(tmp_path: Path) -> None:
     assert [entry.index for entry in log.entries_from(MIDDLE)] == [
         *range(MIDDLE, LAST + 1)
     ]
-    assert (log.trouble_after(LAST), log.is_torn) == ("", False)
-    assert "before the database's" in log.trouble_after(LAST + 1)
+    assert (log.problem_after(LAST), log.is_torn) == ("", False)
+    assert "before the database's" in log.problem_after(LAST + 1)
 
 
 def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None:
     log = read(tmp_path, with_other_byte(MIDDLE))
-    end = log.reach_from(FIRST - 1)
+    end = log.last_reachable_from(FIRST - 1)
     assert [entry.index for entry in log.entries_from(FIRST)] == [
         *range(FIRST, end + 1)
     ]
     assert end < MIDDLE
     assert (
         f"its entries {MIDDLE + 1} to {LAST} cannot be replayed"
-        in log.trouble_after(end)
+        in log.problem_after(end)
     )
-    assert (log.reach_from(MIDDLE), log.trouble_after(LAST)) == (LAST, "")
+    assert (log.last_reachable_from(MIDDLE), log.problem_after(LAST)) == (LAST, "")
 
 
 @pytest.mark.parametrize(
@@ -73,12 +73,12 @@ def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None
 def test_a_bad_end_is_said(tmp_path: Path, content: bytes, said: str) -> None:
     log = read(tmp_path, content)
     assert log.last < LAST
-    assert said in log.trouble_after(log.last)
+    assert said in log.problem_after(log.last)
 
 
 def test_a_torn_record_at_the_end_is_no_damage(tmp_path: Path) -> None:
     log = read(tmp_path, LOG[: ENDS[MIDDLE] - 20] + ZEROS)
-    assert (log.last, log.is_torn, log.trouble_after(log.last)) == (
+    assert (log.last, log.is_torn, log.problem_after(log.last)) == (
         MIDDLE - 1,
         True,
         "",
@@ -92,18 +92,18 @@ def test_entries_after_a_damaged_region_are_read(
 ) -> None:
     end = start + 512
     log = read(tmp_path, LOG[:start] + bytes([filler]) * 512 + LOG[end:])
-    first = log.stretches[-1].start
+    first = log.ranges[-1].start
     # The region costs the records that it touches, and the next one.
     assert first <= min(index for index in ENDS if ENDS[index] > end) + 2
     expected = [
         entry for entry in wal_files.read("clients-3.6") if entry.index >= first
     ]
     assert list(log.entries_from(first)) == expected
-    assert log.trouble_after(LAST) == ""
+    assert log.problem_after(LAST) == ""
     assert "it is damaged in 0000" in str(log)
     if start:
-        assert log.reach_from(FIRST - 1) in (MIDDLE - 1, MIDDLE)
-        assert f"{first} to {LAST} cannot be replayed" in log.trouble_after(MIDDLE)
+        assert log.last_reachable_from(FIRST - 1) in (MIDDLE - 1, MIDDLE)
+        assert f"{first} to {LAST} cannot be replayed" in log.problem_after(MIDDLE)
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_etcds_own_repair_is_a_loss_only_if_it_removed_more_than_a_torn_record(
 ) -> None:
     (tmp_path / f"{0:016x}-{0:016x}.wal.broken").write_bytes(original)
     log = read(tmp_path, LOG[: ENDS[MIDDLE]])
-    assert bool(log.trouble_after(log.last)) == is_loss
+    assert bool(log.problem_after(log.last)) == is_loss
 
 
 @pytest.mark.parametrize("is_torn", [False, True])
@@ -131,11 +131,11 @@ def test_the_uncommitted_tail_of_a_torn_earlier_file_is_dropped(
     first, second = (tmp_path / f"{n:016x}-{0:016x}.wal" for n in range(2))
     first.write_bytes(LOG[: ENDS[MIDDLE] + 12 * is_torn] + ZEROS)
     second.write_bytes(ZEROS)
-    committed = FolderWal.read([first]).committed
+    committed = ScannedWal.read([first]).committed
     assert committed < MIDDLE
-    log = FolderWal.read([first, second])
-    assert log.reach_from(FIRST - 1) == (committed if is_torn else MIDDLE)
+    log = ScannedWal.read([first, second])
+    assert log.last_reachable_from(FIRST - 1) == (committed if is_torn else MIDDLE)
 
 
 def test_no_wal() -> None:
-    assert FolderWal.read([]).trouble_after(7) == "the data directory has no WAL"
+    assert ScannedWal.read([]).problem_after(7) == "the data directory has no WAL"

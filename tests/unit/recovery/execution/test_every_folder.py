@@ -11,15 +11,15 @@ from hypothesis import strategies as st
 
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.latest import plan_latest
-from etcdops.recovery.plan.high_water_mark import Reached
-from etcdops.recovery.plan.planner import Refusal
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
+from etcdops.recovery.plan.planner import PlanRefused
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.last_seen import (
     FellBehind,
     KnownWindow,
     LastBackup,
-    Scrubbed,
+    ScrubRecord,
 )
 from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import Repository
@@ -39,27 +39,27 @@ def local_records(world: World, number: int) -> list:
         record(id_, "backup", world.now + STEP),
         record("ff", "deploy", world.now + STEP),
     ]
-    loss = Reached(int(id_, 16), backup.revision, "", behind_since=world.now)
+    loss = HighWaterMark(int(id_, 16), backup.revision, "", behind_since=world.now)
     return [
         UnsentRecords(records=(unsent[number % 3],)),
         LastBackup(store=STORE.where, manifest=backup),
-        Scrubbed(store=STORE.where, damaged={backup.name: "is damaged"}),
+        ScrubRecord(store=STORE.where, damaged={backup.name: "is damaged"}),
         KnownWindow(store=STORE.where, spans=stored_window(world.catalog())),
         FellBehind(furthest=loss),
     ]
 
 
 def latest(world: World, records: list, id_: str = ""):
-    with tempfile.TemporaryDirectory() as folder:
-        run = SimpleNamespace(config=config(Path(folder)), now=lambda: world.now)
+    with tempfile.TemporaryDirectory() as directory:
+        run = SimpleNamespace(config=config(Path(directory)), now=lambda: world.now)
         for one in records:
             one.write(run.config)
         repository = Repository(run, id_, STORE)
         repository._listing = world.catalog().listing
-        executor = Executor.of_store(Backups(repository, Path(folder)))
+        executor = Executor.of_store(Backups(repository, Path(directory)))
         try:
             plan = plan_latest(executor, Latest())
-        except Refusal as why:
+        except PlanRefused as why:
             return why.message
         return plan.timeline.id, plan.base, plan.segments, plan.end
 

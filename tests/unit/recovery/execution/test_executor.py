@@ -21,13 +21,13 @@ from etcdops.errors import (
     Unreachable,
     exit_code,
 )
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor as module
-from etcdops.recovery.execution.executor import Executor, PlanFailed, has_keys_of
+from etcdops.recovery.execution.executor import Executor, PlanFailed, history_includes
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
 from etcdops.recovery.plan.coverage import Damage, Gap
-from etcdops.recovery.plan.high_water_mark import Reached
-from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
+from etcdops.recovery.plan.planner import Plan, PlanRefused
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, RecoveryPoint
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import Backups, open_backups
@@ -36,7 +36,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.recovery.store.archive.wal_archive import add_segment
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
 from tests.unit import build, snapshots
@@ -62,14 +62,14 @@ def test_an_outage_of_the_store_is_no_reason_to_take_an_older_backup(
     archive = Archive(tmp_path, {"age": age(tmp_path).model_dump()})
     archive.back_up(2)
     newest = archive.back_up(1)
-    read = FolderStore.read
+    read = LocalStore.read
 
-    def fail_for_the_newest(store: FolderStore, name: str):
+    def fail_for_the_newest(store: LocalStore, name: str):
         if name == newest.file:
             raise HostError("no answer within 10 s")
         return read(store, name)
 
-    monkeypatch.setattr(FolderStore, "read", fail_for_the_newest)
+    monkeypatch.setattr(LocalStore, "read", fail_for_the_newest)
     with open_backups(archive.run) as backups, pytest.raises(HostError) as failure:
         latest_in_store(backups, Latest())
     assert exit_code(failure.value) == 4
@@ -127,7 +127,7 @@ def fail_to_read(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> Non
 def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, part):
     name = getattr(store(backups, 1), part)
     fail_to_read(monkeypatch, name, errno.EACCES)
-    with pytest.raises(Refusal) as refusal:
+    with pytest.raises(PlanRefused) as refusal:
         latest_in_store(backups, Latest())
     why = f"{backups.store.where}/{name}: cannot be read: Permission denied"
     assert refusal.value.message == f"{why}; that does not mean that any data is lost"
@@ -139,7 +139,7 @@ def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, par
 def test_a_denial_is_remembered_beside_damage(backups, monkeypatch) -> None:
     store(backups, 2, is_damaged=True)
     fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
-    with pytest.raises(Refusal, match="Permission denied; that does not mean"):
+    with pytest.raises(PlanRefused, match="Permission denied; that does not mean"):
         latest_in_store(backups, Latest())
 
 
@@ -157,9 +157,9 @@ def test_a_full_disk_is_no_damage(backups, monkeypatch) -> None:
 
 
 def test_a_store_that_is_away_is_the_cause_of_a_refusal(backups, monkeypatch) -> None:
-    monkeypatch.setattr(FolderStore, "files", Mock(side_effect=HostError("is off")))
+    monkeypatch.setattr(LocalStore, "files", Mock(side_effect=HostError("is off")))
     with open_backups(backups.run) as optional:
-        with pytest.raises(Refusal, match="is off") as refusal:
+        with pytest.raises(PlanRefused, match="is off") as refusal:
             Executor.of_store(optional).plan(AtRevision(5))
         with pytest.raises(HostError, match="is off"):
             optional.find(Backup("a-name"))
@@ -218,7 +218,7 @@ def test_a_named_backup_has_the_times_of_the_others_too(backups: Backups) -> Non
 
 
 def test_without_a_named_snapshot_a_refusal_stays(backups: Backups) -> None:
-    with pytest.raises(Refusal):
+    with pytest.raises(PlanRefused):
         Executor.of_store(backups).plan(module.AtPoint(Timeline(ID), RecoveryPoint(5)))
 
 
@@ -255,7 +255,7 @@ def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> N
         snapshots.put(path, WHOLE)
         return manifest
 
-    monkeypatch.setattr(module.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(module.create, "snapshot_best_effort", take)
     executor = Executor.of_store(backups)
     timeline = Timeline(ID, running=RUNNING)
     snapshot = executor.later(Plan(timeline, RecoveryPoint(5)))
@@ -271,7 +271,7 @@ def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> N
     [(HostError("a"), "a"), (HostsFailed([HostError("a"), HostError("b")]), "a; b")],
 )
 def test_a_plan_goes_on_without_that_snapshot(backups, monkeypatch, capsys, error, why):
-    monkeypatch.setattr(module.create, "snapshot_as_it_is", Mock(side_effect=error))
+    monkeypatch.setattr(module.create, "snapshot_best_effort", Mock(side_effect=error))
     plan = Plan(Timeline(ID, running=RUNNING), RecoveryPoint(5))
     assert Executor.of_store(backups).later(plan) is None
     assert capsys.readouterr().err.endswith(f"warning: no snapshot: {why}\n")
@@ -281,29 +281,29 @@ def test_the_hosts_add_their_members_and_backups(backups, monkeypatch, capsys) -
     stored = store(backups, 3)
     on_host = base(38, 2)
     lost = base(90, 1)
-    backups.on_hosts = Answers({"etcd01": [on_host, lost]})
-    loss = Reached(int(ID, 16), 90, "", behind_since=NOW, fell_to=40)
+    backups.on_hosts = HostResults({"etcd01": [on_host, lost]})
+    loss = HighWaterMark(int(ID, 16), 90, "", behind_since=NOW, fell_to=40)
     FellBehind(furthest=loss).write(backups.run.config)
 
     def ask(run, also):
         assert run is backups.run
         away = Unreachable("is off", host="etcd02")
-        return Answers({"etcd01": asked(RUNNING["etcd01"], *also), "etcd02": away})
+        return HostResults({"etcd01": asked(RUNNING["etcd01"], *also), "etcd02": away})
 
     def find(repository, views, known):
         assert (repository, [*views]) == (backups.repository, ["etcd01"])
         assert known == [on_host, lost, stored]
         return SimpleNamespace(reason=Reason("writes are missing"))
 
-    monkeypatch.setattr(module, "ask_members", ask)
+    monkeypatch.setattr(module, "query_members", ask)
     monkeypatch.setattr(module.rollback, "find", find)
     executor = Executor.with_hosts(backups)
     timeline = executor.catalog.timeline(ID)
     assert (timeline.backups, [*timeline.running]) == ([stored, on_host], ["etcd01"])
     assert timeline.member_times[-1].time == NOW
-    assert executor.catalog.silent == ["etcd02"]
+    assert executor.catalog.unresponsive == ["etcd02"]
     assert executor.stored.timeline(ID).backups == [stored]
-    assert (executor.sites.run, executor.sites.work) == (backups.run, backups.work)
+    assert (executor.locator.run, executor.locator.work) == (backups.run, backups.work)
     assert capsys.readouterr().err.splitlines()[1:] == [
         "warning: the WAL and the backups of a host cannot be used: etcd02: is off",
         "warning: writes are missing; a backup with those writes is used only if you name it",
@@ -317,7 +317,7 @@ def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
     restore = record("c2", "restore", NOW - 2 * HOUR, parent=ID)
     both = catalog([], [base(5, 3), base(9, 1, cluster_id="c2")], [restore])
     executor = Executor(backups, both, both, named=named)
-    executor.warn_of_old_timeline(Plan(Timeline(id_), RecoveryPoint(5)))
+    executor.warn_if_old_timeline(Plan(Timeline(id_), RecoveryPoint(5)))
     warning = (
         f"warning: that is on timeline {ID}, which is not the present one: a restore, a"
         " recovery or a deploy lies in between\n"
@@ -327,7 +327,9 @@ def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
 
 def test_the_history_of_a_snapshot_begins_with_its_compaction() -> None:
     snapshot = SimpleNamespace(info=snapshots.info())
-    inside = [revision for revision in range(40) if has_keys_of(snapshot, revision)]
+    inside = [
+        revision for revision in range(40) if history_includes(snapshot, revision)
+    ]
     assert inside == [*range(COMPACTED, 37)]
 
 
@@ -336,7 +338,7 @@ def test_a_running_or_named_timeline_is_ours(backups, monkeypatch, is_named) -> 
     store(backups, 1, cluster_id="a")
     ours = base(5, 2, members=at(THERE))
     backups.repository._manifests = [*backups.repository.manifests(), ours]
-    backups.on_hosts = Answers({})
+    backups.on_hosts = HostResults({})
     set_members(monkeypatch, *([] if is_named else RUNNING.values()))
     executor = Executor.with_hosts(backups, ID if is_named else "")
     assert executor.stored.own_backups == [ours]

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.recovery.plan.omitted_writes import backups_passed_over
+from etcdops.recovery.plan.omitted_writes import skipped_backup_warnings
 from etcdops.recovery.plan.planner import plan
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot_ref import Latest
@@ -78,7 +78,7 @@ def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
     """This machine is two hours behind, and knows it once a host has answered."""
     run = Run(Path("config.yaml"))
     run.config = config()
-    run._clock.compare("etcd01", 3600 * hours)
+    run._clock.record_offset("etcd01", 3600 * hours)
     there = datetime.now(UTC) + timedelta(hours=2)
     backup = manifest(cluster=run.config.cluster.name, taken=there)
     store = SimpleNamespace(
@@ -87,7 +87,9 @@ def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
         denied={},
         archived={},
         manifests=lambda: [backup],
-        files=lambda folder: {},
+        files=lambda directory: {},
     )
-    warnings = list(backups_passed_over(Repository(run, store=store).catalog(), backup))
+    warnings = list(
+        skipped_backup_warnings(Repository(run, store=store).catalog(), backup)
+    )
     assert len(warnings) == (not hours)

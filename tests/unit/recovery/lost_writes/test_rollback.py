@@ -13,7 +13,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import RecordedMember
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output.markup import plain
 from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.lost_writes.rollback import (
@@ -21,17 +21,17 @@ from etcdops.recovery.lost_writes.rollback import (
     ClusterRollback,
     compare,
     find,
-    of_backup,
-    of_members_ahead,
-    of_records,
+    mark_from_backup,
+    marks_from_records,
+    members_ahead,
 )
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.repository.expire import effective_retention
 from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import backup as backup_task
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
 from tests.unit.fake_host import FakeHosts
@@ -67,9 +67,9 @@ def found(views: dict[str, View], *backups: str) -> ClusterRollback | None:
         age = timedelta(hours=int(hours))
         manifests.append(manifest(revision=int(revision), cluster_id=cluster, age=age))
     known = [
-        *map(of_backup, manifests),
-        *of_records(views),
-        *of_members_ahead(views).values(),
+        *map(mark_from_backup, manifests),
+        *marks_from_records(views),
+        *members_ahead(views).values(),
     ]
     return compare(views, known)
 
@@ -130,19 +130,19 @@ def test_writes_are_missing(
 def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
     """One write came between its two figures; a moment later, all have that."""
     first, later = at((101, 500), (100, 500), (100, 500)), at(*[(105, 505)] * 3)
-    assert compare(later, [*of_members_ahead(first).values()]) is None
+    assert compare(later, [*members_ahead(first).values()]) is None
 
 
-def run_with(folder: Path, views: dict[str, View]) -> Run:
-    run = Run(folder / "config.yaml")
-    run.config = config(folder)
+def run_with(directory: Path, views: dict[str, View]) -> Run:
+    run = Run(directory / "config.yaml")
+    run.config = config(directory)
     run._fleet = Answering(views)
     return run
 
 
 def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     newer = [manifest(revision=200, cluster_id=f"{CLUSTER_ID:x}")]
-    behind, further = Answers(at(*SAME)), Answers(at(*[(250, 900)] * 3))
+    behind, further = HostResults(at(*SAME)), HostResults(at(*[(250, 900)] * 3))
     assert find(Repository(run_with(tmp_path, further)), further, newer) is None
     assert find(Repository(run_with(tmp_path, behind)), behind, newer)
     missing = find(Repository(run_with(tmp_path, further)), further, newer)
@@ -165,13 +165,15 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
             (400, datetime.now(UTC) + timedelta(minutes=1)),
         )
     )
-    behind, further = Answers(at(*SAME)), Answers(at(*[(450, 900)] * 3))
+    behind, further = HostResults(at(*SAME)), HostResults(at(*[(450, 900)] * 3))
     assert find(Repository(run_with(tmp_path, behind)), behind, [older, good])
     backups = [older, good, later]
     keep = KeepSection(last=1)
     store = catalog([], backups, ids=[later.cluster_id])
     health = StoreHealth(store, NO_DAMAGE, {}, later.taken)
-    assert retention_here(config(tmp_path), health, keep).expired_backups == [older]
+    assert effective_retention(config(tmp_path), health, keep).expired_backups == [
+        older
+    ]
     missing = find(Repository(run_with(tmp_path, further)), further, [older, later])
     assert missing
     assert missing.reason.hint.endswith("`inv snapshot.list`")
@@ -193,7 +195,7 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
         age=timedelta(hours=hours),
         members=[RecordedMember("1", "etcd01", (f"https://{address}:2380",))],
     )
-    empty = Answers(at(*[(12, 20)] * 3))
+    empty = HostResults(at(*[(12, 20)] * 3))
     for _ in ("seen first", "remembered"):
         missing = find(Repository(run_with(tmp_path, empty)), empty, [first, other])
         assert missing
@@ -206,7 +208,7 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
 def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
     views = at((200, 501), (100, 500), (100, 500))
     earlier_cluster = manifest(revision=900, cluster_id="b")
-    missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
+    missing = compare(views, [*members_ahead(views).values()], [earlier_cluster])
     assert missing
     assert missing.command == f"{COST}: `inv restore etcd01`"
 
@@ -221,12 +223,12 @@ def test_data_that_nobody_can_read_is_not_set_aside(
     run = run_with(tmp_path, views)
     run._fleet = FakeFleet()
     monkeypatch.setattr(
-        "etcdops.remote.cluster.query_members.ask_member",
+        "etcdops.remote.cluster.query_members.query_member",
         lambda host, *_: views[host.name],
     )
-    monkeypatch.setattr(rollback, "data_of", lambda *_: None)
+    monkeypatch.setattr(rollback, "read_data_mark", lambda *_: None)
     with pytest.raises(Refused, match="its data may be all that is left"):
-        last_copy.refuse_to_set_aside(run, "etcd03")
+        last_copy.refuse_if_last_copy(run, "etcd03")
 
 
 @pytest.mark.parametrize("needs", [400, 9000])
@@ -236,20 +238,22 @@ def test_a_large_database_gets_time_or_is_called_unknown(
     """Only the 2 GiB of the stopped member show that writes are missing."""
     views = {**at(*SAME), "etcd03": asked(View(), *PROBES)}
 
-    def read(script: object, seconds: str, **_: object) -> Completed:
+    def read(script: object, seconds: str, **_: object) -> CommandResult:
         revision = 200 if needs < int(seconds) else ""
         said = f"cluster\t{CLUSTER_ID:x}\nrevision\t{revision}\n"
-        return Completed(0, said, "", min(needs, int(seconds)))
+        return CommandResult(0, said, "", min(needs, int(seconds)))
 
     host = SimpleNamespace(
         name="etcd03",
-        run=lambda script: Completed(0, str(2 << 30), "", 0),
+        run=lambda script: CommandResult(0, str(2 << 30), "", 0),
         run_with_credentials=read,
     )
-    data_of = rollback.data_of
-    monkeypatch.setattr(rollback, "data_of", lambda _, limit: data_of(host, limit))
+    read_data_mark = rollback.read_data_mark
     monkeypatch.setattr(
-        "etcdops.remote.cluster.query_members.ask_member",
+        rollback, "read_data_mark", lambda _, limit: read_data_mark(host, limit)
+    )
+    monkeypatch.setattr(
+        "etcdops.remote.cluster.query_members.query_member",
         lambda host, *_: views[host.name],
     )
     run = run_with(tmp_path, views)
@@ -258,7 +262,7 @@ def test_a_large_database_gets_time_or_is_called_unknown(
     monkeypatch.setattr(run.ui, "warn", warnings.append)
     if needs == 400:
         with pytest.raises(Refused, match="its data may be all that is left"):
-            last_copy.refuse_to_set_aside(run, "etcd03")
+            last_copy.refuse_if_last_copy(run, "etcd03")
         assert not warnings
     else:
         assert not last_copy._after_rollback(Repository(run), "etcd03")
@@ -267,7 +271,7 @@ def test_a_large_database_gets_time_or_is_called_unknown(
 
 
 def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
-    views = Answers({name: view(name) for name in NAMES})
+    views = HostResults({name: view(name) for name in NAMES})
     with pytest.raises(KeyError):
         find(Repository(run_with(tmp_path, views)), views)
 

@@ -8,12 +8,12 @@ from datetime import datetime, timedelta
 
 from hypothesis import strategies as st
 
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.timeline_record import TimelineRecord
-from etcdops.recovery.store.archive.file_names import ArchiveFile, End
+from etcdops.recovery.store.archive.file_names import ArchiveFile, WalPosition
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, base, catalog, record
@@ -92,7 +92,7 @@ class World:
         one = self.running
         if one is not self.chosen and one.was_chosen and not self.is_unaware:
             return  # the archiver has seen the record that has replaced it
-        end = End(len(one.entries), self._tick(), one.revision)
+        end = WalPosition(len(one.entries), self._tick(), one.revision)
         self.segments.append(ArchiveFile(one.id, one.archived + 1, end, "gz", 100))
         one.archived = end.entry
 
@@ -100,7 +100,7 @@ class World:
         parent = self.chosen
         revision = max(parent.first_revision, parent.revision - number % 3)
         new = self._begin("restore", parent=parent.id, fork_revision=revision)
-        new.first_revision = RAISED * len(self.clusters)
+        new.first_revision = MIN_BUMPED_REVISION * len(self.clusters)
         new.keys = parent.keys_at(revision)
         self.chosen = self.running = new
         self.back_up(0)

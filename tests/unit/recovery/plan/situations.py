@@ -7,7 +7,7 @@ from datetime import datetime
 from types import SimpleNamespace
 
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage, Gap
 from etcdops.recovery.plan.member_wal import FOREVER, MemberWal, WalFile
@@ -34,7 +34,7 @@ def gap_after(entry: int, hours_ago: float, id_: str = ID) -> Damage:
 def wal_from(entry: int, hours_ago: float = 10) -> list[tuple[str, MemberWal]]:
     """The WAL on one host. With entry 0 it begins with the empty cluster."""
     files = (WalFile(entry, entry, NOW),)
-    beginning = Beginning(0xC1, has_first_entry=not entry, is_empty=not entry)
+    beginning = WalBeginning(0xC1, has_first_entry=not entry, is_empty=not entry)
     wal = MemberWal("", "", files, beginning, ago(hours_ago), FOREVER, None, None)
     return [("etcd01", wal)]
 

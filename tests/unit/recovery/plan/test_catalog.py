@@ -10,10 +10,10 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS, MemberWal, WalFile
 from etcdops.recovery.plan.planner import backup_after, plan
 from etcdops.recovery.plan.recovery_target import (
@@ -22,7 +22,7 @@ from etcdops.recovery.plan.recovery_target import (
     AtTime,
     RecoveryPoint,
 )
-from etcdops.recovery.plan.recovery_window import how_far_back, stored_window
+from etcdops.recovery.plan.recovery_window import earliest_restore_time, stored_window
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
@@ -52,9 +52,9 @@ def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
     """Complete since this hour; set aside at ``until``."""
     return MemberWal(
         aside="aside-1" if until else "",
-        folder="",
+        directory="",
         files=(WalFile(3, 70, hour(until or 23)),),
-        beginning=Beginning(id_),
+        beginning=WalBeginning(id_),
         since=hour(since),
         until=hour(until) if until else FOREVER,
         history_since=history and hour(history),
@@ -88,7 +88,7 @@ def look(views, backups, loss=None, records=()):
 EMPTY = replace(
     log(2),
     files=(WalFile(0, 0, hour(23)),),
-    beginning=Beginning(0xA, has_first_entry=True, is_empty=True),
+    beginning=WalBeginning(0xA, has_first_entry=True, is_empty=True),
     recorded_since=hour(2),
 )
 CASES = {
@@ -130,12 +130,12 @@ CASES = {
 @pytest.mark.parametrize(("views", "backups", "expected"), CASES.values(), ids=CASES)
 def test_how_far_back(views, backups, expected):
     views = dict(enumerate(views))
-    begin = how_far_back(look(views, backups), views)
+    begin = earliest_restore_time(look(views, backups), views)
     assert begin == (expected and hour(expected))
 
 
 def test_what_has_lost_writes_is_left_out():
-    loss = Reached(0xA, 60, "", behind_since=hour(8), fell_to=20)
+    loss = HighWaterMark(0xA, 60, "", behind_since=hour(8), fell_to=20)
     before, lost, later = [
         backup(taken, revision=revision)
         for taken, revision in ((3, 10), (5, 60), (9, 70))
@@ -146,7 +146,7 @@ def test_what_has_lost_writes_is_left_out():
     assert [one.aside for _, one in timeline.wals] == [""]
     # it may have had other writes than those that the cluster has gone on with
     assert backup_after(Coverage(timeline, NO_DAMAGE), 5) == later
-    assert how_far_back(look(views, [lost], loss), views) == hour(10)
+    assert earliest_restore_time(look(views, [lost], loss), views) == hour(10)
 
 
 def after_a_restore():

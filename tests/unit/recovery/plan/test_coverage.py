@@ -75,7 +75,9 @@ WAYS = {
 @pytest.mark.parametrize("case", WAYS.values(), ids=WAYS)
 def test_whether_the_wal_leads_to_a_revision(case):
     revision, backup, wals, damage, expected = case
-    assert coverage(ARCHIVE, damage, wals).leads_to(revision, backup) == expected
+    assert (
+        coverage(ARCHIVE, damage, wals).reaches_revision(revision, backup) == expected
+    )
 
 
 def test_whether_there_is_wal_of_the_time_of_a_backup():

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.omitted_writes import (
-    backups_passed_over,
-    command_to_undo,
-    writes_left_out,
+    omitted_write_reasons,
+    skipped_backup_warnings,
+    undo_command,
 )
-from etcdops.recovery.plan.planner import OTHERS
+from etcdops.recovery.plan.planner import OTHER_BACKUPS_HINT
 from etcdops.recovery.plan.recovery_target import END
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
@@ -33,11 +33,14 @@ OF_C2 = (
     " `inv restore latest --timeline=c2`"
 )
 RESTORE = record("c2", "restore", ago(5), parent=ID)
-FIRST, LAST = base(RAISED, 5, cluster_id="c2"), base(RAISED + 7, 1, cluster_id="c2")
+FIRST, LAST = (
+    base(MIN_BUMPED_REVISION, 5, cluster_id="c2"),
+    base(MIN_BUMPED_REVISION + 7, 1, cluster_id="c2"),
+)
 
 
 def left_out(store, id_, revision, damage=NO_DAMAGE) -> list[str]:
-    reasons = writes_left_out(store, id_, revision, damage)
+    reasons = omitted_write_reasons(store, id_, revision, damage)
     return [one.text.removeprefix("this leaves out ") for one in reasons]
 
 
@@ -51,7 +54,7 @@ def test_later_writes_are_counted():
     ("files", "way"),
     [
         ([TO_40], "the furthest is: `inv restore --revision=30 --timeline=c1`"),
-        (BACKUPS, OTHERS),
+        (BACKUPS, OTHER_BACKUPS_HINT),
     ],
 )
 def test_only_a_command_that_works_is_named(files, way):
@@ -117,7 +120,9 @@ def test_why_a_newer_backup_is_not_the_latest(backup, words):
         base(50, 1, cluster="test"),
         base(30, 2, purpose="rescue", cluster_id="c3"),
     ]
-    (text,) = backups_passed_over(catalog(ARCHIVE, [backup, *others, *BACKUPS]), NEW)
+    (text,) = skipped_backup_warnings(
+        catalog(ARCHIVE, [backup, *others, *BACKUPS]), NEW
+    )
     assert text.startswith(f"{backup.name} {words}")
 
 
@@ -130,13 +135,15 @@ def test_a_restore_is_undone_by_its_own_rescue_or_else_by_the_old_timeline(
 ):
     rescue = base(45, hours, purpose="rescue")
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
-    assert command_to_undo(store, "c2") == f"`inv restore {command}`"
-    assert command_to_undo(store, ID) == ""
+    assert undo_command(store, "c2") == f"`inv restore {command}`"
+    assert undo_command(store, ID) == ""
 
 
 def test_a_restore_under_a_clock_that_is_behind_has_left_nothing_out():
     fork = record("c2", "restore", ago(8), parent=ID, fork_revision=40)
-    store = catalog(ARCHIVE, [*BACKUPS, base(RAISED, 8, cluster_id="c2")], [fork])
+    store = catalog(
+        ARCHIVE, [*BACKUPS, base(MIN_BUMPED_REVISION, 8, cluster_id="c2")], [fork]
+    )
     assert left_out(store, "c2", END) == []
 
 
@@ -144,4 +151,4 @@ def test_a_rescue_that_the_store_has_not_taken_undoes_the_restore() -> None:
     restore = record("c2", "restore", NOW - HOUR, parent=ID)
     store = catalog([], [base(10, 5)], [restore])
     here = {"/my folder/a.db": base(20, 1.1, purpose="rescue")}
-    assert command_to_undo(store, "c2", here) == "`inv restore '/my folder/a.db'`"
+    assert undo_command(store, "c2", here) == "`inv restore '/my folder/a.db'`"

@@ -6,16 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
 from etcdops.recovery.plan.planner import (
-    MISSING,
-    OTHERS,
+    MISSING_STORE_HINT,
+    OTHER_BACKUPS_HINT,
     Plan,
-    Refusal,
+    PlanRefused,
     backup_after,
     chosen_timeline,
-    describe,
+    describe_timeline,
     plan,
     plan_or_none,
 )
@@ -53,15 +53,15 @@ IF_LOST = "if it is lost, and these hosts replace it: `etcdops init --from=STORE
 SAFE_AGAIN = "while the cluster runs, protect it with a new backup: `inv backup`"
 
 
-def refusal(store, target, damage=NO_DAMAGE) -> Refusal:
-    with pytest.raises(Refusal) as caught:
+def refusal(store, target, damage=NO_DAMAGE) -> PlanRefused:
+    with pytest.raises(PlanRefused) as caught:
         plan(store, target, damage)
     for alternative in caught.value.alternatives:
         plan(store, alternative, damage)
     return caught.value
 
 
-def words(why: Refusal) -> tuple[str, str, str]:
+def words(why: PlanRefused) -> tuple[str, str, str]:
     return why.kind, why.message, why.hint
 
 
@@ -108,7 +108,7 @@ class TestLatest:
 
     def test_all_backups_are_damaged(self):
         why = refusal(catalog(ARCHIVE, BACKUPS), Latest(), damaged(OLD, NEW))
-        hint = f"{SAFE_AGAIN}; {OTHERS}"
+        hint = f"{SAFE_AGAIN}; {OTHER_BACKUPS_HINT}"
         assert words(why) == ("stored-log-broken", "damage 1; damage 2", hint)
 
     def test_the_name_of_an_unreadable_manifest_tells_what_is_missing(self):
@@ -164,7 +164,7 @@ class TestLatest:
                 "",
                 "to make one: `inv backup`; if it has had backups, mount its disk",
             ),
-            ([base(5, 1, purpose="rescue")], " on timeline c1", OTHERS),
+            ([base(5, 1, purpose="rescue")], " on timeline c1", OTHER_BACKUPS_HINT),
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
                 ", only of dev, test",
@@ -236,27 +236,27 @@ class TestAfterARestore:
         assert plan(forked(40, base(40, 1)), Latest()).base == NEW
 
     def test_the_fork_does_not_stand_in_for_a_damaged_backup(self):
-        own = base(RAISED, 4, cluster_id="c2")
+        own = base(MIN_BUMPED_REVISION, 4, cluster_id="c2")
         assert plan(forked(25, own), Latest()).base == own
         why = refusal(forked(25, own), Latest(), damaged(own, TO_40))
         furthest = "the furthest is: `inv restore --revision={} --timeline=c1`"
         assert why.message == "damage 1; damage 2"
-        assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHERS}"
+        assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHER_BACKUPS_HINT}"
         assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
             "no-backup",
             "store: has no backup of 'prod' that can be used: bad",
-            f"put a good copy in its place; {furthest.format(40)}; {OTHERS}",
+            f"put a good copy in its place; {furthest.format(40)}; {OTHER_BACKUPS_HINT}",
         )
 
     def test_a_time_is_on_the_timeline_that_was_chosen_then(self):
-        store = forked(25, base(RAISED, 5, cluster_id="c2"))
+        store = forked(25, base(MIN_BUMPED_REVISION, 5, cluster_id="c2"))
         assert plan(store, AtTime(ago(6))).end.revision == 40
-        assert plan(store, AtTime(ago(5))).end.revision == RAISED
+        assert plan(store, AtTime(ago(5))).end.revision == MIN_BUMPED_REVISION
         why = refusal(store, AtTime(ago(20)))
         assert why.alternatives == [AtRevision(10, timeline=ID)]
 
     def test_later_files_of_the_old_timeline_count_only_if_it_is_named(self):
-        store = forked(25, base(50, 1), base(RAISED, 4, cluster_id="c2"))
+        store = forked(25, base(50, 1), base(MIN_BUMPED_REVISION, 4, cluster_id="c2"))
         assert refusal(store, AtRevision(50)).kind == "log-does-not-reach"
         for target in (Latest(ID), AtRevision(50, timeline=ID)):
             assert plan(store, target).base == base(50, 1)
@@ -330,7 +330,7 @@ class TestRevisionsAndTimes:
         assert words(why) == (
             "log-does-not-reach",
             f"no WAL leads from {OLD.name} to revision 25: damage 1; damage 2",
-            f"{OTHERS}; the nearest in the store: --revision=20 and --revision=30",
+            f"{OTHER_BACKUPS_HINT}; the nearest in the store: --revision=20 and --revision=30",
         )
 
     def test_a_revision_before_all_backups(self):
@@ -338,7 +338,7 @@ class TestRevisionsAndTimes:
             "no-earlier-backup",
             "no usable backup is from before revision 5, and no WAL goes back to the"
             " beginning of the cluster: no host has that WAL",
-            f"{OTHERS}; the nearest in the store: --revision=10",
+            f"{OTHER_BACKUPS_HINT}; the nearest in the store: --revision=10",
         )
 
     def test_a_revision_after_all_backups(self):
@@ -349,7 +349,7 @@ class TestRevisionsAndTimes:
         )
 
     def test_a_silent_host_is_not_said_to_have_nothing(self):
-        store = replace(catalog(), silent=["a", "b"])
+        store = replace(catalog(), unresponsive=["a", "b"])
         maybe = "the WAL may be on a, b, which did not answer"
         assert words(refusal(store, AtRevision(5))) == (
             "no-later-backup",
@@ -394,7 +394,10 @@ class TestInDoubt:
         store = in_doubt()
         ways = refusal(store, Latest(), damaged(TO_40)).alternatives
         assert ways == [AtRevision(30, timeline=ID), Latest("c2")]
-        assert refusal(store, Latest(), damaged(*store.own_backups)).hint == OTHERS
+        assert (
+            refusal(store, Latest(), damaged(*store.own_backups)).hint
+            == OTHER_BACKUPS_HINT
+        )
 
     def test_backups_without_an_id(self):
         store = catalog([], [base(5, 9, cluster_id=""), NEW])
@@ -408,7 +411,10 @@ class TestInDoubt:
 
     def test_a_timeline_is_described_by_its_last_write(self):
         timeline = Timeline(ID, [base(None, 1, revision=50)], ARCHIVE)
-        assert describe(timeline) == f"c1 (stored up to revision 50 at {show(ago(1))})"
+        assert (
+            describe_timeline(timeline)
+            == f"c1 (stored up to revision 50 at {show(ago(1))})"
+        )
 
 
 class TestOtherTargets:
@@ -450,14 +456,14 @@ def test_an_empty_store_has_a_timeline_without_an_id():
 def test_a_missing_folder_is_not_an_empty_store(target):
     store = replace(catalog(), listing=replace(catalog().listing, is_missing=True))
     message = "store: the folder does not exist"
-    assert words(refusal(store, target)) == ("no-backup", message, MISSING)
+    assert words(refusal(store, target)) == ("no-backup", message, MISSING_STORE_HINT)
 
 
 def test_no_flag_can_name_another_timeline_without_an_id():
     records = [record("c2", "restore", ago(5))]
     assert (
         refusal(catalog([], [base(5, 9, cluster_id="")], records), Latest()).hint
-        == OTHERS
+        == OTHER_BACKUPS_HINT
     )
 
 

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from etcdops.config.settings import KeepSection
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.omitted_writes import writes_left_out
-from etcdops.recovery.plan.planner import Plan, Refusal, plan
+from etcdops.recovery.plan.omitted_writes import omitted_write_reasons
+from etcdops.recovery.plan.planner import Plan, PlanRefused, plan
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.plan.recovery_window import stored_window
-from etcdops.recovery.repository.retention import retention_of
+from etcdops.recovery.repository.retention import plan_retention
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.recovery.plan.model import STEP, World, worlds
@@ -28,21 +28,21 @@ def targets(world: World) -> list:
     return [Latest(), *times, *revisions]
 
 
-def results(world: World, wanted: list, **folder) -> list[Plan | Refusal]:
-    catalog = world.catalog(**folder)
+def results(world: World, wanted: list, **directory) -> list[Plan | PlanRefused]:
+    catalog = world.catalog(**directory)
     made = []
     for target in wanted:
         try:
             made.append(plan(catalog, target, world.damage))
-        except Refusal as refusal:
+        except PlanRefused as refusal:
             made.append(refusal)
     return made
 
 
-def choices(world: World, wanted: list, **folder) -> list:
+def choices(world: World, wanted: list, **directory) -> list:
     return [
         (one.timeline.id, one.base, one.end) if isinstance(one, Plan) else one.kind
-        for one in results(world, wanted, **folder)
+        for one in results(world, wanted, **directory)
     ]
 
 
@@ -68,7 +68,7 @@ def test_latest_goes_as_far_as_any_backup_leads_and_reports_the_rest(world):
     elif furthest:
         assert [one.revision for one in latest.alternatives] == [furthest]
         assert f"lacks {stored - furthest} later write" in latest.message
-        reasons = writes_left_out(world.catalog(), id_, furthest, world.damage)
+        reasons = omitted_write_reasons(world.catalog(), id_, furthest, world.damage)
         assert any(f"out {stored - furthest} stored" in one.text for one in reasons)
     else:
         assert latest.kind == "stored-log-broken"
@@ -202,7 +202,7 @@ def test_the_work_grows_about_as_the_store_does():
         try:
             assert all(isinstance(one, Plan) for one in results(world, wanted))
             keep = KeepSection(last=1)
-            retention_of(world.catalog(), NO_DAMAGE, keep, STEP * backups, world.now)
+            plan_retention(world.catalog(), NO_DAMAGE, keep, STEP * backups, world.now)
         finally:
             sys.setprofile(None)
         return len(counted)
@@ -225,7 +225,7 @@ def test_retention_takes_nothing_from_latest_or_from_the_time_that_is_kept(
     assume(isinstance(before[0], Plan))
     keys = [*map(world.replay, before)]
     rule = KeepSection(last=1)
-    retention = retention_of(world.catalog(), NO_DAMAGE, rule, keep, world.now)
+    retention = plan_retention(world.catalog(), NO_DAMAGE, rule, keep, world.now)
     for backup in retention.expired_backups:
         world.backups.remove(backup)
     for file in retention.expired_segments:

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_wanted
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_point_target
 from etcdops.recovery.store.revision_times import (
-    completed,
-    recorded,
-    recorded_by_members,
+    from_backup,
+    from_member_records,
+    merge_member_records,
     time_of,
 )
 from etcdops.remote.runs.run import Run
@@ -56,13 +56,13 @@ def test_no_time_and_no_revision(at, revision, message, monkeypatch):
     run = Run(Path("config.yaml"), _fleet=Answering({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
     with pytest.raises(UsageError, match=message):
-        parse_wanted(run, None, at, revision)
+        parse_point_target(run, None, at, revision)
 
 
 def moments(times: str, **more):
     """What a backup of 14:00 UTC records: ``times`` are MINUTE/REVISION."""
     lines = [f"2026-12-20T13:{time.replace('/', ':00Z ')}" for time in times.split()]
-    return recorded(
+    return from_backup(
         manifest(
             taken=datetime(2026, 12, 20, 14, tzinfo=UTC),
             revision=900,
@@ -158,7 +158,7 @@ def test_it_says_how_exact_a_time_is():
         "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the time asked"
         " for)"
     )
-    assert AtTime(wanted).choose(known, 1, 900).words == said
+    assert AtTime(wanted).choose(known, 1, 900).description == said
     assert time_of(105, known) == datetime(2026, 12, 20, 13, 31, tzinfo=UTC)
     assert time_of(901, known) is None
 
@@ -171,7 +171,7 @@ def test_older_backups_are_known_times_as_well():
         manifest(age=timedelta(hours=30), revision=850),
         manifest(age=timedelta(hours=30), revision=200, cluster_id="b"),
     ]
-    assert [moment.revision for moment in recorded(new, others)] == [300, 800, 900]
+    assert [moment.revision for moment in from_backup(new, others)] == [300, 800, 900]
 
 
 def test_records_of_other_backups_fill_a_gap() -> None:
@@ -188,7 +188,7 @@ def test_records_of_other_backups_fill_a_gap() -> None:
         if not 31 <= int(line[14:16]) < 50
     ]
     taken = datetime(2026, 12, 20, 14, tzinfo=UTC)
-    known = recorded(
+    known = from_backup(
         manifest(taken=taken, revision=90, times=own),
         [manifest(revision=80, times=complete)],
     )
@@ -208,7 +208,7 @@ def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> No
     new = manifest(taken=taken + timedelta(minutes=2), revision=17, times=times)
     assert (
         AtTime(taken + timedelta(seconds=90))
-        .choose(recorded(new, [proof]), 1, 17)
+        .choose(from_backup(new, [proof]), 1, 17)
         .revision
         == 16
     )
@@ -233,7 +233,7 @@ def test_each_backup_fills_what_the_others_lack() -> None:
         revision=130,
         times=[*lines.values()][:32],
     )
-    known = recorded(
+    known = from_backup(
         manifest(taken=day.replace(hour=13), revision=170, times=[]), [first, second]
     )
     for minute in (*range(32), *range(40, 60)):
@@ -259,7 +259,7 @@ def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() ->
     )
     assert (
         AtTime(begun + timedelta(seconds=2))
-        .choose(recorded(new, [old]), 1, 200)
+        .choose(from_backup(new, [old]), 1, 200)
         .revision
         == 100
     )
@@ -277,25 +277,25 @@ def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came()
         "",
         "damaged",
     ]
-    assert completed(new, others) == (
+    assert merge_member_records(new, others) == (
         "2026-12-20T13:08:59Z 40",
         "2026-12-20T13:09:59Z 45",
         *own,
     )
-    assert completed(new, []) == tuple(own)
+    assert merge_member_records(new, []) == tuple(own)
 
 
 def test_what_members_have_recorded_together():
     """One was down for some minutes, and another came later."""
     lines = [f"2026-12-20T13:{minute}:00Z {minute}" for minute in range(10, 20)]
-    known = recorded_by_members(
+    known = from_member_records(
         ["\n".join([*lines[:2], *lines[6:]]), "\n".join(lines[3:]), ""]
     )
     assert [moment.revision for moment in known] == [10, 11, *range(13, 20)]
 
 
 def test_a_record_may_tell_the_entry_of_the_log():
-    known = recorded_by_members(
+    known = from_member_records(
         ["2026-12-20T13:10:00Z 5 70\n2026-12-20T13:11:00Z 5 72"]
     )
     wanted = AtTime(datetime(2026, 12, 20, 13, 10, 30, tzinfo=UTC))

@@ -6,15 +6,15 @@ from datetime import timedelta
 
 import pytest
 
-from etcdops.formats.etcd.cluster_health import RAISED
-from etcdops.recovery.plan.planner import Refusal, plan
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
+from etcdops.recovery.plan.planner import PlanRefused, plan
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
 
 SECOND = timedelta(seconds=1)
 PLACES = {"": HERE, "there": THERE, "v6": "2001:db8::1", "new": "203.0.113.1"}
-REVISIONS = {"data": 36, "empty": 1, "restored": RAISED, "rescue": 40}
+REVISIONS = {"data": 36, "empty": 1, "restored": MIN_BUMPED_REVISION, "rescue": 40}
 
 
 def store(events: str, place: str = "", id_: str = ""):
@@ -98,14 +98,16 @@ def test_only_an_address_or_an_id_proves_that_backups_are_ours():
 
 def test_in_doubt_latest_names_both_and_each_may_be_backed_up():
     doubtful = store("a:data b:restored a:data")
-    with pytest.raises(Refusal, match=r"meant: a \(stored up to revision 36") as why:
+    with pytest.raises(
+        PlanRefused, match=r"meant: a \(stored up to revision 36"
+    ) as why:
         plan(doubtful, Latest())
     assert why.value.hint == (
         "choose one: `inv restore latest --timeline=a`; or"
         " `inv restore latest --timeline=b`"
     )
     plans = [plan(doubtful, target) for target in why.value.alternatives]
-    assert [one.end.revision for one in plans] == [36, RAISED]
+    assert [one.end.revision for one in plans] == [36, MIN_BUMPED_REVISION]
     assert [doubtful.history.accepts(id_) for id_ in "abc"] == [True, True, False]
 
 
@@ -128,7 +130,7 @@ def test_a_restore_by_etcd_3_4_is_still_known_when_its_first_backups_are_deleted
 
 @pytest.mark.parametrize(("seconds", "chosen"), [(2, ["c2"]), (3, ["c1", "c2"])])
 def test_the_last_segment_before_a_restore_may_be_dated_a_little_late(seconds, chosen):
-    backups = [base(5, 9), base(RAISED, seconds / 3600, cluster_id="c2")]
+    backups = [base(5, 9), base(MIN_BUMPED_REVISION, seconds / 3600, cluster_id="c2")]
     assert catalog([file(6, 7, 0)], backups).history.chosen == chosen
 
 
@@ -190,7 +192,7 @@ def test_a_timeline_does_not_replace_one_whose_archive_goes_on(
     cause, takes_over, margin
 ):
     """It does not matter which of the two has stored the last file."""
-    backups = [base(5, 9), base(RAISED, -1, cluster_id="c2")]
+    backups = [base(5, 9), base(MIN_BUMPED_REVISION, -1, cluster_id="c2")]
     for seconds, chosen in ((margin, ["c2"]), (margin + 1, ["c1", "c2"])):
         new = record("c2", cause, NOW - seconds * SECOND, takes_over=takes_over)
         files = [file(6, 6, 8), file(7, 7, 0)]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from etcdops.recovery.project_dir.enforced import Enforced, compare_trust
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.store.host_trust import HostTrust
 
-OWN = PublicFacts(cas=("a",), former_cas=("z",))
+OWN = PkiMetadata(cas=("a",), former_cas=("z",))
 # One letter is one CA. The timelines and their observations are newest first.
 CASES = {
     "current": ("", [["a"]], "", ""),

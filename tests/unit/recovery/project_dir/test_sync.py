@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from etcdops.errors import NeedsCare, Refused, UsageError
+from etcdops.errors import NeedsAttention, Refused, UsageError
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.recovery.project_dir import records
@@ -26,7 +26,7 @@ def test_fast_forward_keeps_the_previous_files(machines: Machines, capsys) -> No
     before = machines.pki("second")
     machines.run("second").path.chmod(0o600)
     with machines.task("first") as run:
-        (run.keystore.folder / "ca-key.pem").unlink()
+        (run.keystore.directory / "ca-key.pem").unlink()
         machines.write("first/config.yaml", f"{machines.text}  compress: true # why\n")
     run = machines.sync("second")
     assert "backup.compress, pki/*ca*.pem" in capsys.readouterr().err
@@ -113,15 +113,15 @@ def test_diverged_directory_keeps_both_changes(machines: Machines) -> None:
     revocation.add(machines.root / "second/pki", [2], keystore.NOW, for_members=False)
     with machines.task("first") as run:
         machines.set("first", "backup.compress", True)
-        revocation.add(run.keystore.folder, [1], keystore.NOW, for_members=False)
+        revocation.add(run.keystore.directory, [1], keystore.NOW, for_members=False)
     assert "inv init --from=" in refusal(machines, "second").hint
     assert machines.sync("second", Sync.NEVER_BLOCKED).sync.stale
 
     machines.fetch("second")
     run = machines.sync("first")
     assert (run.config.backup.keep.last, run.config.backup.compress) == (3, True)
-    assert revocation.read(run.keystore.folder) == {1, 2}
-    assert not (run.keystore.folder / "members/etcd02").exists()
+    assert revocation.read(run.keystore.directory) == {1, 2}
+    assert not (run.keystore.directory / "members/etcd02").exists()
     assert machines.pki("first") == machines.pki("second")
 
 
@@ -141,9 +141,9 @@ def test_revocation_covers_a_concurrent_renewal(
 ) -> None:
     def issue(name: str) -> frozenset[int]:
         store = machines.run(name).keystore
-        shop = store.folder / "clients/shop"
+        shop = store.directory / "clients/shop"
         if shop.exists():
-            revocation.note_serials(shop)
+            revocation.record_serials(shop)
             (shop / "client.pem").unlink()
         store.update(
             keystore.NOW, {"clients/shop/client": LeafRequest("client", "shop")}
@@ -159,7 +159,7 @@ def test_revocation_covers_a_concurrent_renewal(
     shutil.rmtree(pki / "clients/shop")
     push(machines.run("first"))
     run = machines.fetch("second", yes=True)
-    assert revocation.read(run.keystore.folder) == renewed > original
+    assert revocation.read(run.keystore.directory) == renewed > original
 
 
 def test_copy_that_lost_a_race_is_not_dropped(machines: Machines) -> None:
@@ -258,7 +258,7 @@ def test_forged_or_deleted_record_is_reported(machines: Machines) -> None:
 
 def test_rejecting_a_forged_copy_unblocks_everyone(machines, monkeypatch) -> None:
     machines.forge({"config.yaml": machines.text.encode(), "pki/trusted/a.pem": b""})
-    with monkeypatch.context() as patch, pytest.raises(NeedsCare):
+    with monkeypatch.context() as patch, pytest.raises(NeedsAttention):
         patch.setattr("sys.stdin.isatty", lambda: True)
         patch.setattr("builtins.input", lambda: "no")
         machines.fetch("first")

@@ -25,7 +25,7 @@ def store_as_0_2_0(machines: Machines, name: str, number: int) -> None:
     """Store a directory without the fields that later releases write."""
     directory = machines.stored(name).directory
     keys = directory.keys
-    record = records.FolderRecord(
+    record = records.ProjectRecord(
         cluster="test",
         number=number,
         facts=directory.facts,
@@ -199,7 +199,7 @@ def test_tracked_config_gets_another_identity_only_after_asking(machines) -> Non
 def test_deleted_ca_key_is_kept_and_reported(machines, capsys, update) -> None:
     key = machines.pki("second")["ca-key.pem"]
     with machines.task("first") as run:
-        (run.keystore.folder / "ca-key.pem").unlink()
+        (run.keystore.directory / "ca-key.pem").unlink()
     update(machines, "second")
     assert "ca-key.pem" not in machines.pki("second")
     (kept,) = machines.root.glob("second/**/replaced-*/pki/ca-key.pem")

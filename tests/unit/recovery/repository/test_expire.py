@@ -11,12 +11,12 @@ import pytest
 from etcdops.config.settings import KeepSection
 from etcdops.errors import Reason
 from etcdops.recovery.plan.coverage import Damage
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository import expire
 from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import Retention
-from etcdops.recovery.store.key_check import KeyFit
+from etcdops.recovery.store.key_check import KeyCheck
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.tasks.backup.prune import prune
@@ -48,7 +48,7 @@ def test_old_segments_expire(archive: Archive, successor: Manifest) -> None:
 def test_old_segments_stay_if_the_backup_after_them_is_damaged(
     archive: Archive, successor: Manifest, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    file = archive.folder / "backups" / successor.file
+    file = archive.directory / "backups" / successor.file
     file.write_bytes(bytes(file.stat().st_size))
     prune(archive.run, ID, keep=2)
     assert archive.stored_entries() == {2, 3, 4, 5, 6, 7}
@@ -64,19 +64,19 @@ def test_a_dry_run_deletes_and_reads_nothing(
     run = archive.run
     run.dry_run = is_dry
     repository = Repository(run, ID)
-    retention = expire.retention_here(run.config, repository.health(), LAST)
+    retention = expire.effective_retention(run.config, repository.health(), LAST)
     (old,) = expire.expire(repository, retention)
     assert old == retention.expired_backups[0].name
     assert len(repository.manifests()) == (2 if is_dry else 1)
     assert (2 in archive.stored_entries()) is is_dry
-    assert (successor.name in repository.scrubbed.whole) is not is_dry
+    assert (successor.name in repository.scrub_record.whole) is not is_dry
     done = "would be deleted" if is_dry else "deleted"
     assert capsys.readouterr().err == f"    1 old file of the WAL archive {done}\n"
 
 
 def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> None:
     repository = Repository(archive.run)
-    retention = Retention(expired_backups=[successor], doubt="who knows")
+    retention = Retention(expired_backups=[successor], blocker="who knows")
     assert [*expire.expire(repository, retention)] == []
     assert successor in repository.manifests()
     assert capsys.readouterr().err.endswith("from the store: who knows\n")
@@ -85,7 +85,7 @@ def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> No
 def test_nothing_is_read_or_noted_if_nothing_expires(archive, successor) -> None:
     repository = Repository(archive.run)
     assert [*expire.expire(repository, Retention(successors=[successor]))] == []
-    assert not (archive.folder / ".etcdops").exists()
+    assert not (archive.directory / ".etcdops").exists()
 
 
 LAST = KeepSection(last=1)
@@ -93,9 +93,9 @@ OLD, MIDDLE, NEW = base(1, 9), base(5, 6), base(9, 1)
 SEGMENTS = [file(2, 5, 7), file(6, 9, 2), file(10, 12, 0)]
 
 
-def retention(folder: Path, store=None, **backup) -> Retention:
+def retention(directory: Path, store=None, **backup) -> Retention:
     store = store or health(SEGMENTS, [OLD, MIDDLE, NEW])
-    return expire.retention_here(config(folder, **backup), store, LAST)
+    return expire.effective_retention(config(directory, **backup), store, LAST)
 
 
 def with_listing(**known):
@@ -106,7 +106,7 @@ def with_listing(**known):
 
 def test_a_store_that_falls_short_keeps_everything(tmp_path: Path) -> None:
     store = replace(with_listing(), shortfall=Reason("gone", "put it back"))
-    assert retention(tmp_path, store) == Retention(doubt="gone; put it back")
+    assert retention(tmp_path, store) == Retention(blocker="gone; put it back")
 
 
 def test_without_continuous_the_archive_keeps_its_first_backup(tmp_path: Path) -> None:
@@ -128,11 +128,11 @@ def test_hosts_whose_clocks_are_ahead_expire_nothing_early(
 def test_a_backup_for_another_key_stops_it_until_it_expires(
     tmp_path: Path, locked: Manifest, is_stopped: bool
 ) -> None:
-    store = with_listing(keys=KeyFit(for_other_keys={locked.name}))
+    store = with_listing(keys=KeyCheck(undecryptable_backups={locked.name}))
     store = replace(store, damage=Damage({locked.name: "another key"}))
     result = retention(tmp_path, store, continuous={"keep": "2h"})
     why = f"{NEW.file} is encrypted for another key"
-    assert result.doubt == (why if is_stopped else "")
+    assert result.blocker == (why if is_stopped else "")
     assert [*result.expired_backups] == ([] if is_stopped else [OLD])
 
 
@@ -142,11 +142,11 @@ def test_a_segment_in_cold_storage_stops_it_until_it_expires(
 ) -> None:
     store = with_listing(archived={SEGMENTS[cold].path: "order it"})
     result = retention(tmp_path, store, continuous={"keep": "2h"})
-    assert ("cold storage" in result.doubt) is is_stopped
+    assert ("cold storage" in result.blocker) is is_stopped
 
 
 def test_the_backup_with_most_of_the_lost_writes_stays(tmp_path: Path) -> None:
-    loss = Reached(int(ID, 16), 7, "", behind_since=NOW - 3 * HOUR)
+    loss = HighWaterMark(int(ID, 16), 7, "", behind_since=NOW - 3 * HOUR)
     FellBehind(furthest=loss).write(config(tmp_path))
     stranger = base(6, 5, cluster_id="ff")
     backups = [MIDDLE, stranger, NEW, OLD]

@@ -39,5 +39,5 @@ def test_last_backup_is_gone(
     last = LastBackup(store=NAS, manifest=LAST)
     monkeypatch.setattr(LastBackup, "read", lambda config: last)
     known = LastBackup.of(config(), where)
-    why = known.why_gone(files) if known else ""
+    why = known.missing_backup_reason(files) if known else ""
     assert why.endswith("is no longer in /mnt/nas") is is_gone

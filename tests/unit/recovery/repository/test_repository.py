@@ -13,10 +13,10 @@ from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.factory import open_store
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
-from etcdops.tasks.status.collect import look
+from etcdops.tasks.status.collect import collect_situation
 from tests.unit import snapshots
 
 ONCE = {"": 1, "log": 1, "timelines": 1}
@@ -26,13 +26,13 @@ ONCE = {"": 1, "log": 1, "timelines": 1}
 def listings(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """How often each folder of the store was listed."""
     counted: Counter[str] = Counter()
-    files = FolderStore.files
+    files = LocalStore.files
 
-    def count(store: FolderStore, folder: str = ""):
-        counted[folder] += 1
-        return files(store, folder)
+    def count(store: LocalStore, directory: str = ""):
+        counted[directory] += 1
+        return files(store, directory)
 
-    monkeypatch.setattr(FolderStore, "files", count)
+    monkeypatch.setattr(LocalStore, "files", count)
     return counted
 
 
@@ -53,7 +53,7 @@ def find_latest(run) -> None:
         backups.repository.health()
 
 
-@pytest.mark.parametrize("task", [find_latest, look, list_, prune])
+@pytest.mark.parametrize("task", [find_latest, collect_situation, list_, prune])
 def test_a_task_that_does_not_write_lists_once(run, listings, task) -> None:
     task(run)
     assert listings in (ONCE, ONCE | {"folder": 1})

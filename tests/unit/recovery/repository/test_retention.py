@@ -12,13 +12,13 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import Reason
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Damage
 from etcdops.recovery.repository.retention import (
-    LONGEST_WAL,
+    MAX_WAL_BETWEEN_BASES,
     Retention,
-    retention_of,
-    why_backup_is_due,
+    backup_due_reason,
+    plan_retention,
 )
 from etcdops.recovery.store.archive.file_names import ranges_of
-from etcdops.recovery.store.key_check import OTHER_RECIPIENTS, KeyFit
+from etcdops.recovery.store.key_check import WRONG_RECIPIENTS_MESSAGE, KeyCheck
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -50,7 +50,7 @@ def backup_at(hour: int, hours: int):
 
 def retain(files, backups, records=(), keep=KEEP, now=NOW):
     store = catalog(files, backups, records)
-    return retention_of(store, NO_DAMAGE, KeepSection(last=1), keep, now)
+    return plan_retention(store, NO_DAMAGE, KeepSection(last=1), keep, now)
 
 
 def kept_entries(retention, backups) -> list[int]:
@@ -74,7 +74,7 @@ def test_a_machine_without_the_setting_keeps_the_archive_and_its_backups() -> No
 
 def test_backups_stay_where_the_log_between_them_is_long() -> None:
     backups = [backup_at(hour, 10) for hour in range(10)]
-    retention = retain(hourly(10, LONGEST_WAL // 4), backups)
+    retention = retain(hourly(10, MAX_WAL_BETWEEN_BASES // 4), backups)
     assert kept_entries(retention, backups) == [0, 40, 80, 90]
 
 
@@ -98,7 +98,7 @@ def test_backups_of_an_empty_cluster_push_nothing_out() -> None:
         base(2, 1, cluster_id="c2"),
     ]
     store = catalog([], backups, [record("c2", "deploy", NOW - 3 * HOUR)])
-    retention = retention_of(store, NO_DAMAGE, KeepSection(last=2), None, NOW)
+    retention = plan_retention(store, NO_DAMAGE, KeepSection(last=2), None, NOW)
     assert retention.expired_backups == []
 
 
@@ -113,8 +113,8 @@ def test_backups_of_an_empty_cluster_push_nothing_out() -> None:
 def test_nothing_is_deleted_on_a_doubt(files, unreadable, damage) -> None:
     backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
     store = catalog(files, backups, unreadable=unreadable)
-    retention = retention_of(store, damage, KeepSection(last=1), KEEP, NOW)
-    assert retention.doubt
+    retention = plan_retention(store, damage, KeepSection(last=1), KEEP, NOW)
+    assert retention.blocker
     assert not retention.expired_backups and not retention.expired_segments
 
 
@@ -144,20 +144,20 @@ def test_pruning_takes_no_moment_of_the_time_that_is_kept(taken, lost) -> None:
         (0, 100, "3.6.18", ""),
         (None, 100, "3.6.16", "leads only to revision 0"),
         (0, 100, "3.7.4", "is of etcd 3.6.16"),
-        (0, LONGEST_WAL // 10, "3.6.16", "is long"),
-        (10, LONGEST_WAL // 10, "3.6.16", ""),
+        (0, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", "is long"),
+        (10, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", ""),
     ],
 )
 def test_when_the_log_needs_a_backup(entry, size, version, words) -> None:
     backups = [base(entry, 10)]
-    why = why_backup_is_due(catalog(hourly(10, size), backups), NO_DAMAGE, ID, version)
+    why = backup_due_reason(catalog(hourly(10, size), backups), NO_DAMAGE, ID, version)
     assert words in why
     assert bool(why) == bool(words)
 
 
 def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
     backups = [backup_at(0, 31)]
-    assert why_backup_is_due(catalog(hourly(31), backups), NO_DAMAGE, ID, "3.6.16")
+    assert backup_due_reason(catalog(hourly(31), backups), NO_DAMAGE, ID, "3.6.16")
 
 
 @pytest.mark.parametrize(
@@ -171,20 +171,20 @@ def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
     ],
 )
 def test_why_a_backup_is_due(files, backups, why) -> None:
-    assert why_backup_is_due(catalog(files, backups), NO_DAMAGE, ID, "3.6.16") == why
+    assert backup_due_reason(catalog(files, backups), NO_DAMAGE, ID, "3.6.16") == why
 
 
 def test_a_backup_is_due_after_damage_and_after_a_restore() -> None:
     fork = record("c2", "restore", NOW, parent=ID, fork_revision=30)
     store = catalog(ARCHIVE, BACKUPS, [fork])
-    assert "damage 1" in why_backup_is_due(store, damaged(TO_40), ID, "3.6.16")
-    assert "no backup leads" in why_backup_is_due(store, NO_DAMAGE, "c2", "3.6.16")
+    assert "damage 1" in backup_due_reason(store, damaged(TO_40), ID, "3.6.16")
+    assert "no backup leads" in backup_due_reason(store, NO_DAMAGE, "c2", "3.6.16")
 
 
 def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
     unreadable = [f"{base(41, 7).document}: is bad"]
     store = catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
-    assert "lacks 1 later write" in why_backup_is_due(store, NO_DAMAGE, ID)
+    assert "lacks 1 later write" in backup_due_reason(store, NO_DAMAGE, ID)
 
 
 @pytest.mark.parametrize(
@@ -192,13 +192,13 @@ def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
 )
 def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
     store = catalog([], backups)
-    assert why_backup_is_due(store, NO_DAMAGE, ID) == ""
-    assert words in why_backup_is_due(store, NO_DAMAGE, ID, "3.6.16")
+    assert backup_due_reason(store, NO_DAMAGE, ID) == ""
+    assert words in backup_due_reason(store, NO_DAMAGE, ID, "3.6.16")
 
 
 def test_a_backup_is_due_for_a_restored_cluster_without_one():
     store = catalog([], BACKUPS, [record("c2", "restore", NOW)])
-    assert "has no backup" in why_backup_is_due(store, NO_DAMAGE, "c2")
+    assert "has no backup" in backup_due_reason(store, NO_DAMAGE, "c2")
 
 
 def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
@@ -206,7 +206,7 @@ def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> No
         catalog(records=[record(ID, "deploy", NOW)]),
         catalog(ARCHIVE, BACKUPS, address=THERE),
     ):
-        retention = retention_of(store, NO_DAMAGE, KeepSection(last=1), HOUR, NOW)
+        retention = plan_retention(store, NO_DAMAGE, KeepSection(last=1), HOUR, NOW)
         assert retention == Retention()
 
 
@@ -274,16 +274,16 @@ def test_backups_that_are_twenty_hours_apart_stay() -> None:
 @pytest.mark.parametrize(
     ("keys", "why"),
     [
-        (KeyFit(("age1new",)), OTHER_RECIPIENTS),
-        (KeyFit(("age1old",), None, [NEW.name]), "damage 1"),
-        (KeyFit(("age1old",), Reason("wrong identity"), [NEW.name]), ""),
+        (KeyCheck(("age1new",)), WRONG_RECIPIENTS_MESSAGE),
+        (KeyCheck(("age1old",), None, [NEW.name]), "damage 1"),
+        (KeyCheck(("age1old",), Reason("wrong identity"), [NEW.name]), ""),
     ],
 )
 def test_a_backup_is_due_for_a_new_key_unless_it_would_not_help(keys, why) -> None:
     newest = base(30, 7, encrypted=True, recipients=["age1old"])
     store = catalog([], [OLD, base(20, 8), newest])
     store = replace(store, listing=replace(store.listing, keys=keys))
-    assert why_backup_is_due(store, damaged(NEW), ID, "3.6.16").split(": ")[-1] == why
+    assert backup_due_reason(store, damaged(NEW), ID, "3.6.16").split(": ")[-1] == why
 
 
 def test_a_window_without_an_archive_and_an_archive_without_a_window() -> None:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 
 from etcdops.config.settings import CopyOfSection
-from etcdops.recovery.repository.source_cluster import advice_for_copy, config_of
+from etcdops.recovery.repository.source_cluster import (
+    rewrite_hint_for_copy,
+    source_config,
+)
 from tests.unit import build
 
 
@@ -31,12 +34,12 @@ from tests.unit import build
     ],
 )
 def test_advice_fits_the_folder_of_the_copy(written: str, shown: str) -> None:
-    assert advice_for_copy(written, "prod") == shown
+    assert rewrite_hint_for_copy(written, "prod") == shown
 
 
 def test_only_the_cluster_of_copy_of_has_another_store() -> None:
     origin = CopyOfSection(cluster="prod", dir="/mnt/prod")
     config = build.config().model_copy(update={"copy_of": origin})
-    assert config_of(config, "prod").cluster.name == "prod"
-    assert config_of(config, "prod").backup.dir == "/mnt/prod"
-    assert config_of(config, "other").backup == config.backup
+    assert source_config(config, "prod").cluster.name == "prod"
+    assert source_config(config, "prod").backup.dir == "/mnt/prod"
+    assert source_config(config, "other").backup == config.backup

@@ -8,8 +8,8 @@ from etcdops.config.settings import ContinuousSection
 from etcdops.recovery.plan.recovery_window import describe_window, window_document
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
-    files_in,
-    unfinished_in,
+    parse_listing,
+    unfinished_paths,
 )
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, THERE, base, file, health, record
@@ -32,13 +32,13 @@ def test_a_name() -> None:
     ],
 )
 def test_other_files_are_left_out(name: str) -> None:
-    assert files_in({name: 1}) == []
+    assert parse_listing({name: 1}) == []
 
 
 def test_what_a_killed_run_has_left() -> None:
     names = [NAME, f"{NAME}.1a2b3c4d.part", f"{NAME}.copy.txt", "notes.1a2b3c4d.part"]
-    assert list(unfinished_in(names, NOW)) == [f"log/{names[1]}"]
-    assert list(unfinished_in(names, NOW - 2 * HOUR)) == []
+    assert list(unfinished_paths(names, NOW)) == [f"log/{names[1]}"]
+    assert list(unfinished_paths(names, NOW - 2 * HOUR)) == []
 
 
 CASES = {

@@ -33,14 +33,14 @@ def segments(*seconds_ago: int):
 )
 def test_how_long_the_archive_is_watched(seconds_ago, wait):
     timeline = Timeline(ID, archive=segments(*seconds_ago))
-    assert take_over.time_to_watch(timeline, NOW, None).total_seconds() == wait
+    assert take_over.watch_duration(timeline, NOW, None).total_seconds() == wait
 
 
 @pytest.mark.parametrize(("every", "wait"), [("1m", 90), ("5m", 570), ("6h", 0)])
 def test_a_slow_archiver_is_watched_for_longer(every, wait):
     timeline = Timeline(ID, archive=segments(101, 40))
     settings = ContinuousSection.model_validate({"keep": "7d", "every": every})
-    assert take_over.time_to_watch(timeline, NOW, settings).total_seconds() == wait
+    assert take_over.watch_duration(timeline, NOW, settings).total_seconds() == wait
 
 
 def check(later, address=THERE, id_="", takes_over=False) -> list[str]:

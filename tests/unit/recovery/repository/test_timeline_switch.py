@@ -11,12 +11,12 @@ from etcdops.recovery.repository import repository, timeline_switch
 from etcdops.recovery.repository.listing import MAX_SIZE, UnsentRecords
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import (
-    NotChosen,
+    TimelineNotChosen,
     choose_timeline,
     require_chosen,
     send_records,
 )
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.snapshots import NOW, config
@@ -31,16 +31,16 @@ class Desk:
 
     takes_over = False
 
-    def __init__(self, folder, monkeypatch):
-        self.config = config(folder)
-        self.folder = folder / "backups"
-        (self.folder / "timelines").mkdir(parents=True)
-        self.store = FolderStore(self.folder)
+    def __init__(self, directory, monkeypatch):
+        self.config = config(directory)
+        self.directory = directory / "backups"
+        (self.directory / "timelines").mkdir(parents=True)
+        self.store = LocalStore(self.directory)
         self.said = []
         self.ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
         self.patch = monkeypatch.setattr
-        self.patch(repository, "store_of", lambda _: self.store)
-        self.patch(timeline_switch, "ask_members", lambda *_, **__: {})
+        self.patch(repository, "create_store", lambda _: self.store)
+        self.patch(timeline_switch, "query_members", lambda *_, **__: {})
 
     def now(self):
         return NOW
@@ -49,12 +49,12 @@ class Desk:
         return self
 
     def add(self, backup):
-        (self.folder / backup.file).touch()
-        (self.folder / backup.document).write_bytes(backup.dump())
+        (self.directory / backup.file).touch()
+        (self.directory / backup.document).write_bytes(backup.dump())
 
     def begin(self, id_, cause, source=None):
         self.patch(timeline_switch, "cluster_id_of", lambda _: id_)
-        timeline_switch.begin_timeline(Repository(self), cause, source)
+        timeline_switch.start_timeline(Repository(self), cause, source)
 
     @property
     def catalog(self):
@@ -94,7 +94,7 @@ def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
     confirm_empty_cluster(desk)
     desk.begin("c2", "deploy")
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
-    with pytest.raises(NotChosen, match="this cluster is new"):
+    with pytest.raises(TimelineNotChosen, match="this cluster is new"):
         require_chosen(desk.catalog, "c2")
     choose_timeline(Repository(desk), "c2")
     require_chosen(desk.catalog, "c2")
@@ -173,7 +173,7 @@ def test_only_our_own_manifests_count_as_unreadable(desk):
         f"timelines/{RESTORE.name}.1a2b.part",
         "timelines/prod-20269999T000000Z-c2.json",
     ):
-        (desk.folder / name).write_text("?")
+        (desk.directory / name).write_text("?")
     listing = desk.catalog.listing
     assert [why.partition(":")[0] for why in listing.unreadable] == [ours]
     assert listing.records == []

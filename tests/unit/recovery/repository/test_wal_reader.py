@@ -18,7 +18,7 @@ from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from tests.unit.fake_host import FakeHosts
 from tests.unit.logs_on_hosts import (
     WAL,
@@ -155,7 +155,7 @@ def test_files_that_only_links_have_and_one_that_is_new(fake_hosts, tmp_path):
 def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last):
     write(fake_hosts["etcd01"], [put(1), put(2), put(3, term), commit(3)])
     settings = config(tmp_path, continuous={"keep": "7d"})
-    store = FolderStore(tmp_path)
+    store = LocalStore(tmp_path)
     (tmp_path / "log").mkdir()
     entries = [WalEntry(n, 1, read_fields(put(n)[1])[1][4]) for n in range(2, 6)]
     file = add_segment(settings, store, replace(piece(2, 5), entries=entries))
@@ -194,8 +194,8 @@ def test_data_that_was_set_aside(part, fake_hosts):
     """But not that of a cluster of which nothing else is known."""
     host = fake_hosts["etcd01"]
     write(host, committed(1, 2))
-    write(host, committed(1, 1), folder=f"{ASIDE}/{part}/wal")
-    write(host, committed(1, 1), folder=f"{ASIDE}0/{part}/wal", cluster=0xF)
+    write(host, committed(1, 1), directory=f"{ASIDE}/{part}/wal")
+    write(host, committed(1, 1), directory=f"{ASIDE}0/{part}/wal", cluster=0xF)
     host.put(f"{ASIDE}/times.cluster", "193\n")
     host.put(f"{ASIDE}/times", "2026-12-20T14:31:02Z 7\n")
     (_, own), (_, aside) = timeline(fake_hosts).wals

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from etcdops.errors import Unreachable
-from etcdops.host_results import Answers
-from etcdops.recovery.snapshots.record_metrics import exporting
+from etcdops.host_results import HostResults
+from etcdops.recovery.snapshots.record_metrics import exporting_members
 from tests.unit.build import view
 
 
@@ -14,4 +14,4 @@ def test_only_hosts_that_export_metrics_are_told() -> None:
         "etcd02": view("etcd02"),
         "etcd03": Unreachable("away"),
     }
-    assert exporting(Answers(views)) == ["etcd01"]
+    assert exporting_members(HostResults(views)) == ["etcd01"]

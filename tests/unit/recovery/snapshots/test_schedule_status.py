@@ -12,7 +12,7 @@ import pytest
 from etcdops import host_scripts, paths
 from etcdops.errors import Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
@@ -170,7 +170,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
 )
 def test_summary(views: list[View], line: str, reasons: list[str]) -> None:
     report = schedule_status.summarize(
-        Answers({f"etcd0{number}": view for number, view in enumerate(views, 1)})
+        HostResults({f"etcd0{number}": view for number, view in enumerate(views, 1)})
     )
     assert report
     assert backup_line(report).replace("1 h ago", "60 min ago") == line
@@ -180,7 +180,9 @@ def test_summary(views: list[View], line: str, reasons: list[str]) -> None:
 
 def test_other_hosts_do_not_answer() -> None:
     report = schedule_status.summarize(
-        Answers({"etcd01": view_of_host(age=None), "etcd02": Unreachable("no answer")})
+        HostResults(
+            {"etcd01": view_of_host(age=None), "etcd02": Unreachable("no answer")}
+        )
     )
     assert report
     assert backup_line(report) == (
@@ -229,7 +231,7 @@ def test_status_script_reports_the_newest_backup(tmp_path: Path) -> None:
     member = Member(tmp_path)
     known = schedule_status.parse(Report(run_status_script(member)))
     assert known
-    assert (known.every, known.timer_runs, known.last_run_failed) == (
+    assert (known.every, known.is_timer_active, known.last_run_failed) == (
         timedelta(seconds=EVERY_S),
         True,
         False,
@@ -248,7 +250,7 @@ def test_status_script_reports_the_newest_backup(tmp_path: Path) -> None:
 
 
 def test_json_is_documented() -> None:
-    report = schedule_status.summarize(Answers({"etcd01": view_of_host()}))
+    report = schedule_status.summarize(HostResults({"etcd01": view_of_host()}))
     assert report
     text = (
         (paths.ROOT / "docs/json.md")
@@ -262,7 +264,7 @@ def test_json_is_documented() -> None:
 def test_no_summary_without_a_schedule() -> None:
     assert (
         schedule_status.summarize(
-            Answers(
+            HostResults(
                 {"etcd01": asked(View(), SCHEDULE), "etcd02": asked(View(), SCHEDULE)}
             )
         )

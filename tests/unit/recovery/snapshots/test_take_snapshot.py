@@ -16,8 +16,8 @@ from etcdops import host_scripts
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.snapshots import take_snapshot
 from etcdops.recovery.snapshots.take_snapshot import fetch
-from etcdops.remote.ssh import Completed, Host
-from etcdops.remote.ssh.compression import Unpacker
+from etcdops.remote.ssh import CommandResult, Host
+from etcdops.remote.ssh.compression import BlockDecompressor
 from tests.unit import snapshots
 from tests.unit.snapshots import no_progress
 
@@ -68,20 +68,24 @@ stat() {
 
 
 def saved(
-    folder: Path, bytes_: int, pauses: int, snapshot: bytes = SNAPSHOT, fakes: str = ""
+    directory: Path,
+    bytes_: int,
+    pauses: int,
+    snapshot: bytes = SNAPSHOT,
+    fakes: str = "",
 ) -> subprocess.CompletedProcess[bytes]:
     """Run the script with an etcdctl that writes ``bytes_`` and then hangs for
     ``pauses`` calls of `sleep`. The output comes back unpacked."""
-    (folder / "snapshot").write_bytes(snapshot)
-    subprocess.run(["mkfifo", folder / "fifo"], check=True)
+    (directory / "snapshot").write_bytes(snapshot)
+    subprocess.run(["mkfifo", directory / "fifo"], check=True)
     script = (
-        f"FAKE={folder} bytes={bytes_} pauses={pauses}\n{HARNESS}\n{fakes}\n{SCRIPT}"
+        f"FAKE={directory} bytes={bytes_} pauses={pauses}\n{HARNESS}\n{fakes}\n{SCRIPT}"
     )
     done = subprocess.run(
         ["sh", "-c", script, "snapshot", "l"], capture_output=True, timeout=120
     )
     pieces: list[bytes] = []
-    Unpacker(pieces.append).take(done.stdout)
+    BlockDecompressor(pieces.append).feed(done.stdout)
     done.stdout = b"".join(pieces)
     return done
 
@@ -206,13 +210,13 @@ def fetched(
     """Call ``fetch`` with a fake ``script``, which is given the receivers of its
     output and of its messages."""
 
-    def work(*, relay: tuple[Any, Any], **_: object) -> Completed:
+    def work(*, relay: tuple[Any, Any], **_: object) -> CommandResult:
         receive, receive_messages = relay
 
         def send(data: bytes) -> None:
             receive(b"plain %d\n%s" % (len(data), data))
 
-        return Completed(script(send, receive_messages), "", "", 0)
+        return CommandResult(script(send, receive_messages), "", "", 0)
 
     host = cast(Host, type("", (), {"name": "etcd01"}))
     return fetch(host, work, path, no_progress)

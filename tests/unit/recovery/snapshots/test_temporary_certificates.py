@@ -32,15 +32,15 @@ SHORT_LOG = {
 }
 
 
-def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
+def start(directory: Path, logged: str) -> subprocess.CompletedProcess[str]:
     """Start a temporary etcd that ends with the line ``logged``."""
     for name, body in {
         "etcd": f"cat >&2 <<'END'\n{logged}\nEND\nexit 2",
         "etcdctl": "exit 1",
     }.items():
-        (folder / name).write_text(f"#!/bin/sh\n{body}\n")
-        (folder / name).chmod(0o700)
-    (folder / "work").mkdir()
+        (directory / name).write_text(f"#!/bin/sh\n{body}\n")
+        (directory / name).chmod(0o700)
+    (directory / "work").mkdir()
     body = f"programs=$1 seconds=20\n{functions_of(host_scripts.SAVE_STOPPED_MEMBER)}\nwork=$1/work\n"
     return subprocess.run(
         [
@@ -48,7 +48,7 @@ def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
             "-c",
             f"{body}start_temporary_etcd || echo its log is short",
             "sh",
-            folder,
+            directory,
         ],
         input=temporary_certificates.certificates().decode(),
         capture_output=True,

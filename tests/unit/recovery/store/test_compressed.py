@@ -18,10 +18,10 @@ from etcdops.errors import DamagedData, OpsError
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.fetch_file import MIN_FREE
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.backup import _new_file
+from etcdops.tasks.backup.backup import _resolve_output_path
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from tests.unit import snapshots
@@ -43,7 +43,7 @@ MEMBER = RecordedMember("1", "etcd01", ("https://192.0.2.1:2380",))
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("key").write_text(f"{KEY}\n")
 
@@ -109,7 +109,7 @@ def test_a_release_that_ignores_the_key_neither_lists_nor_prunes_it() -> None:
     put(STORE / old.document, as_it_reads.dump())
     before = files()
     prune(run_with(), keep=1)  # it deletes nothing while a backup cannot be read
-    assert FolderStore(STORE).manifests() == [new, oldest]
+    assert LocalStore(STORE).manifests() == [new, oldest]
     assert files() == before
 
 
@@ -133,7 +133,7 @@ def test_a_copy_that_somebody_has_packed_is_not_pruned() -> None:
 def test_damage_from_before_it_was_stored(data: bytes) -> None:
     """The SHA-256 of the stored file is right, so only the unpacking can see it."""
     backup = manifest(data, compressed=True, size=len(WHOLE))
-    FolderStore(STORE).add(put(Path("source"), data), backup, no_progress)
+    LocalStore(STORE).add(put(Path("source"), data), backup, no_progress)
     with open_store(run_with().config) as store, pytest.raises(DamagedData) as caught:
         store.fetch(backup, Path("target"), no_progress)
     assert str(caught.value).startswith(f"{backup.file}: cannot be decompressed: ")
@@ -146,7 +146,7 @@ def test_there_must_be_room_for_the_unpacked_snapshot(
 ) -> None:
     backup = add(".db.gz")
     disk = SimpleNamespace(free=MIN_FREE + len(WHOLE))
-    monkeypatch.setattr(shutil, "disk_usage", lambda folder: disk)
+    monkeypatch.setattr(shutil, "disk_usage", lambda directory: disk)
     with pytest.raises(OpsError, match="MiB free, "):
         verify(run_with(), backup.name)
     disk.free += backup.stored_size
@@ -166,4 +166,4 @@ def test_there_must_be_room_for_the_unpacked_snapshot(
 def test_the_name_of_a_copy_says_what_it_is(
     kind: str, typed: str, written: str
 ) -> None:
-    assert _new_file(run_with(**KINDS[kind]), typed) == Path(written)
+    assert _resolve_output_path(run_with(**KINDS[kind]), typed) == Path(written)

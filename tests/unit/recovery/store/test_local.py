@@ -20,7 +20,7 @@ from etcdops import atomic_file
 from etcdops.errors import OpsError, Refused
 from etcdops.recovery.store import local as stores
 from etcdops.recovery.store.factory import open_store
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.workspace import workspace, workspace_for
 from tests.unit.snapshots import config, manifest, no_progress, put
@@ -30,13 +30,13 @@ NAME = "prod-20261122T200000Z-r36"
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / "backups"
 
 
 @pytest.fixture
-def store(folder: Path) -> FolderStore:
-    return FolderStore(folder)
+def store(directory: Path) -> LocalStore:
+    return LocalStore(directory)
 
 
 @pytest.fixture
@@ -44,11 +44,13 @@ def source(tmp_path: Path) -> Path:
     return put(tmp_path / "snapshot", DATA)
 
 
-def names(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.iterdir() if path.name != ".gitignore")
+def names(directory: Path) -> list[str]:
+    return sorted(
+        path.name for path in directory.iterdir() if path.name != ".gitignore"
+    )
 
 
-def test_add_fetch_and_remove(store: FolderStore, folder: Path, source: Path) -> None:
+def test_add_fetch_and_remove(store: LocalStore, directory: Path, source: Path) -> None:
     seen: list[tuple[str, int, int]] = []
     old = store.add(source, manifest(DATA, age=timedelta(days=1)), no_progress)
     new = store.add(source, manifest(DATA), lambda *bar: seen.append(bar))
@@ -59,42 +61,42 @@ def test_add_fetch_and_remove(store: FolderStore, folder: Path, source: Path) ->
         == [manifest(DATA), manifest(DATA, age=timedelta(days=1))]
     )
     assert store.damaged == []
-    target = folder.parent / "x.db"
+    target = directory.parent / "x.db"
     store.fetch(new, target, no_progress)
     assert target.read_bytes() == DATA
     store.remove(new)
     store.remove(new)
     assert store.manifests() == [old]
-    assert names(folder) == [old.file, f"{old.name}.json"]
+    assert names(directory) == [old.file, f"{old.name}.json"]
 
 
 def test_files_are_private_whatever_the_umask(
-    store: FolderStore, folder: Path, source: Path
+    store: LocalStore, directory: Path, source: Path
 ) -> None:
     before = os.umask(0)
     try:
         store.add(source, manifest(DATA), no_progress)
-        store.fetch(manifest(DATA), folder / "x.db", no_progress)
+        store.fetch(manifest(DATA), directory / "x.db", no_progress)
     finally:
         os.umask(before)
-    assert folder.stat().st_mode & 0o777 == 0o700
-    assert {path.stat().st_mode & 0o777 for path in folder.glob("prod*")} == {0o600}
+    assert directory.stat().st_mode & 0o777 == 0o700
+    assert {path.stat().st_mode & 0o777 for path in directory.glob("prod*")} == {0o600}
 
 
-def test_add_links_a_file_from_a_workspace(store: FolderStore, folder: Path) -> None:
-    with workspace(folder) as work:
+def test_add_links_a_file_from_a_workspace(store: LocalStore, directory: Path) -> None:
+    with workspace(directory) as work:
         source = put(work / "snapshot.db", DATA)
         inode = source.stat().st_ino
         store.add(source, manifest(DATA), no_progress)
-    assert (folder / f"{NAME}.db").stat().st_ino == inode
-    assert names(folder) == [f"{NAME}.db", f"{NAME}.json"]
+    assert (directory / f"{NAME}.db").stat().st_ino == inode
+    assert names(directory) == [f"{NAME}.db", f"{NAME}.json"]
 
 
 @pytest.mark.parametrize(
     "number", [errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EXDEV]
 )
 def test_add_copies_without_hard_links(
-    store: FolderStore, folder: Path, number: int, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """vfat, CIFS and sshfs have none. The copy is read back and compared."""
 
@@ -102,7 +104,7 @@ def test_add_copies_without_hard_links(
         raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr(os, "link", link)
-    with workspace(folder) as work:
+    with workspace(directory) as work:
         store.add(put(work / "snapshot.db", DATA), manifest(DATA), no_progress)
         with pytest.raises(OpsError):
             store.add(
@@ -110,28 +112,31 @@ def test_add_copies_without_hard_links(
                 manifest(DATA, revision=9),
                 no_progress,
             )
-    assert (folder / f"{NAME}.db").read_bytes() == DATA
-    assert names(folder) == [f"{NAME}.db", f"{NAME}.json"]
+    assert (directory / f"{NAME}.db").read_bytes() == DATA
+    assert names(directory) == [f"{NAME}.db", f"{NAME}.json"]
 
 
 def test_add_fails_if_the_disk_fails(
-    store: FolderStore, folder: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def link(*paths: object) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     monkeypatch.setattr(os, "link", link)
-    with workspace(folder) as work, pytest.raises(OpsError, match="Input/output error"):
+    with (
+        workspace(directory) as work,
+        pytest.raises(OpsError, match="Input/output error"),
+    ):
         store.add(put(work / "snapshot.db", DATA), manifest(DATA), no_progress)
-    assert names(folder) == []
+    assert names(directory) == []
 
 
 def test_manifests_ignores_files_that_disappear(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another run renames its unfinished files at the end."""
     good = store.add(source, manifest(DATA), no_progress)
-    parts = [put(folder / name, b"") for name in (".a.part", "z.part")]
+    parts = [put(directory / name, b"") for name in (".a.part", "z.part")]
     scan = os.scandir
 
     @contextmanager
@@ -146,13 +151,13 @@ def test_manifests_ignores_files_that_disappear(
     assert store.manifests() == [good]
 
 
-def test_a_missing_folder_is_an_empty_store(store: FolderStore, folder: Path) -> None:
+def test_a_missing_folder_is_an_empty_store(store: LocalStore, directory: Path) -> None:
     assert store.manifests() == []
-    assert not folder.exists()
+    assert not directory.exists()
 
 
 def test_not_a_folder(tmp_path: Path) -> None:
-    store = FolderStore(put(tmp_path / "file", b""))
+    store = LocalStore(put(tmp_path / "file", b""))
     with pytest.raises(OpsError, match="file: cannot be read: Not a directory"):
         store.manifests()
 
@@ -173,18 +178,18 @@ SHORT, LONG, CHANGED = DATA[:-1], DATA + b"x", DATA[:-1] + b"X"
     ],
 )
 def test_add_refuses_a_file_that_differs_from_the_manifest(
-    store: FolderStore, folder: Path, tmp_path: Path, place: str, data: bytes
+    store: LocalStore, directory: Path, tmp_path: Path, place: str, data: bytes
 ) -> None:
     with workspace(tmp_path / place) as work, pytest.raises(OpsError):
         store.add(put(work / "snapshot", data), manifest(DATA), no_progress)
-    assert names(folder) == []
+    assert names(directory) == []
 
 
 def test_a_full_disk_leaves_no_files(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     good = store.add(source, manifest(DATA, age=timedelta(days=1)), no_progress)
-    before = names(folder)
+    before = names(directory)
 
     def full(handle: int) -> None:
         raise OSError(28, "No space left on device")
@@ -195,12 +200,12 @@ def test_a_full_disk_leaves_no_files(
     ):
         patch.setattr(stores.os, "fsync", full)
         store.add(source, manifest(DATA), no_progress)
-    assert names(folder) == before
+    assert names(directory) == before
     assert store.manifests() == [good]
 
 
 def test_add_reads_the_copy_back(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def rot(handle: int, *rest: int) -> None:
         os.pwrite(handle, bytes([DATA[5] ^ 1]), 5)
@@ -210,7 +215,7 @@ def test_add_reads_the_copy_back(
         OpsError, match="the backup was written, but other bytes were read back"
     ):
         store.add(source, manifest(DATA), no_progress)
-    assert names(folder) == []
+    assert names(directory) == []
 
 
 class Killed(BaseException):
@@ -232,13 +237,13 @@ def die_at(patch: pytest.MonkeyPatch, step: int) -> None:
 
     patch.setattr(Path, "replace", counted(Path.replace))
     patch.setattr(stores.os, "fsync", counted(os.fsync))
-    patch.setattr(FolderStore, "_delete_unfinished", lambda self: None)
+    patch.setattr(LocalStore, "_delete_unfinished", lambda self: None)
 
 
 @pytest.mark.parametrize("step", range(6))
 def test_a_killed_run_leaves_a_complete_backup_or_none(
-    store: FolderStore,
-    folder: Path,
+    store: LocalStore,
+    directory: Path,
     source: Path,
     step: int,
     monkeypatch: pytest.MonkeyPatch,
@@ -255,27 +260,27 @@ def test_a_killed_run_leaves_a_complete_backup_or_none(
     store.add(source, manifest(DATA), no_progress)
     assert len(store.manifests()) == 3 - (not whole)
     assert store.damaged == []
-    assert len(names(folder)) == 2 * len(store.manifests())
+    assert len(names(directory)) == 2 * len(store.manifests())
 
 
-def test_fetch_finds_damage(store: FolderStore, folder: Path, source: Path) -> None:
+def test_fetch_finds_damage(store: LocalStore, directory: Path, source: Path) -> None:
     stored = store.add(source, manifest(DATA), no_progress)
-    target = folder.parent / "x.db"
+    target = directory.parent / "x.db"
     for data, said in {
         DATA[:-1] + b"X": "is damaged: its SHA-256 is ",
         DATA[:-1]: f"has {len(DATA) - 1} bytes instead of {len(DATA)}",
     }.items():
-        put(folder / stored.file, data)
+        put(directory / stored.file, data)
         with pytest.raises(OpsError, match=f"{stored.file}: {said}"):
             store.fetch(stored, target, no_progress)
-        assert names(folder.parent) == ["backups", "snapshot"]
-    (folder / stored.file).unlink()
+        assert names(directory.parent) == ["backups", "snapshot"]
+    (directory / stored.file).unlink()
     with pytest.raises(OpsError, match=r"cannot be read: No such file"):
         store.fetch(stored, target, no_progress)
 
 
 def test_manifests_reports_incomplete_backups(
-    store: FolderStore, folder: Path, source: Path
+    store: LocalStore, directory: Path, source: Path
 ) -> None:
     good = store.add(source, manifest(DATA), no_progress)
     other = manifest(DATA, age=timedelta(days=1))
@@ -284,13 +289,13 @@ def test_manifests_reports_incomplete_backups(
         "gone": (manifest(DATA, revision=2), None),
     }
     for known, data in files.values():
-        put(folder / f"{known.name}.json", known.dump())
+        put(directory / f"{known.name}.json", known.dump())
         if data is not None:
-            put(folder / known.file, data)
-    put(folder / other.file, DATA)
-    put(folder / "prod-20261122T200000Z-r4.json", b"{}")
-    put(folder / "prod-20261122T200000Z-r5.json", other.dump())
-    put(folder / "prod-20261122T200000Z-r6.json", bytes(2 << 20))
+            put(directory / known.file, data)
+    put(directory / other.file, DATA)
+    put(directory / "prod-20261122T200000Z-r4.json", b"{}")
+    put(directory / "prod-20261122T200000Z-r5.json", other.dump())
+    put(directory / "prod-20261122T200000Z-r6.json", bytes(2 << 20))
     for name in (
         "notes.txt",
         "other.json",
@@ -298,9 +303,9 @@ def test_manifests_reports_incomplete_backups(
         ".work-1",
         "prod-20261122T200000Z-r9.json.old",
     ):
-        put(folder / name, b"mine")
-    (folder / "prod-20261122T200000Z-r7.json").mkdir()
-    before = names(folder)
+        put(directory / name, b"mine")
+    (directory / "prod-20261122T200000Z-r7.json").mkdir()
+    before = names(directory)
     assert store.manifests() == [good]
     assert [line.partition(": ")[0] for line in store.damaged] == [
         other.file,
@@ -311,15 +316,15 @@ def test_manifests_reports_incomplete_backups(
         "prod-20261122T200000Z-r6.json",
     ]
     store.remove(good)
-    assert names(folder) == [name for name in before if not name.startswith(NAME)]
+    assert names(directory) == [name for name in before if not name.startswith(NAME)]
 
 
 def test_add_waits_for_another_run(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with ExitStack() as other:
-        folder.mkdir(exist_ok=True)
-        other.enter_context(atomic_file.locked(folder))
+        directory.mkdir(exist_ok=True)
+        other.enter_context(atomic_file.locked(directory))
         monkeypatch.setattr(
             "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
         )
@@ -328,11 +333,11 @@ def test_add_waits_for_another_run(
 
 
 def test_only_one_run_writes_at_a_time(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("etcdops.recovery.store.local.LOCK_TIMEOUT", 0.2)
     stored = store.add(source, manifest(DATA), no_progress)
-    with atomic_file.locked(folder):
+    with atomic_file.locked(directory):
         for change in (
             lambda: store.remove(stored),
             lambda: store.add(source, manifest(DATA, revision=9), no_progress),
@@ -343,51 +348,51 @@ def test_only_one_run_writes_at_a_time(
 
 
 def test_backup_that_another_run_deletes_or_completes_meanwhile_is_not_damaged(
-    store: FolderStore, folder: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, kept = (
         store.add(source, manifest(DATA, age=timedelta(days=days)), no_progress)
         for days in (2, 1)
     )
     new = manifest(DATA)
-    put(folder / new.file, DATA)
-    read = FolderStore.read
+    put(directory / new.file, DATA)
+    read = LocalStore.read
 
-    def read_late(self: FolderStore, name: str) -> Iterator[bytes]:
+    def read_late(self: LocalStore, name: str) -> Iterator[bytes]:
         """After the files were listed, one backup goes and the manifest of another
         comes."""
-        put(folder / f"{new.name}.json", new.dump())
-        FolderStore(folder).remove(old)
+        put(directory / f"{new.name}.json", new.dump())
+        LocalStore(directory).remove(old)
         return read(self, name)
 
-    monkeypatch.setattr(FolderStore, "read", read_late)
+    monkeypatch.setattr(LocalStore, "read", read_late)
     assert store.manifests() == [new, kept]
     assert store.damaged == []
 
 
 def test_backup_is_deleted_once_another_run_has_stored_its_own(
-    store: FolderStore, folder: Path, source: Path
+    store: LocalStore, directory: Path, source: Path
 ) -> None:
     stored = store.add(source, manifest(DATA), no_progress)
     with ThreadPoolExecutor() as pool:
-        with atomic_file.locked(folder):
+        with atomic_file.locked(directory):
             removing = pool.submit(store.remove, stored)
             with pytest.raises(TimeoutError):
                 removing.result(0.3)
         removing.result(60)
-    assert names(folder) == []
+    assert names(directory) == []
 
 
-def test_a_workspace_is_private_and_deleted(folder: Path) -> None:
-    killed = folder / ".work-killed"
+def test_a_workspace_is_private_and_deleted(directory: Path) -> None:
+    killed = directory / ".work-killed"
     killed.mkdir(parents=True)
     put(killed / "snapshot.db", DATA)
-    with workspace(folder) as alive, workspace(folder) as work:
+    with workspace(directory) as alive, workspace(directory) as work:
         assert not killed.exists()
         assert alive.is_dir()
         assert work.stat().st_mode & 0o777 == 0o700
         put(work / "x", DATA)
-    assert names(folder) == []
+    assert names(directory) == []
 
 
 def test_a_plain_snapshot_is_never_where_encrypted_ones_belong(tmp_path: Path) -> None:
@@ -404,7 +409,7 @@ def test_a_plain_snapshot_is_never_where_encrypted_ones_belong(tmp_path: Path) -
 
 
 def test_a_workspace_that_another_run_deletes_before_it_is_locked_is_made_again(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
+    directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other run takes it for one of a killed run."""
     make, made = tempfile.mkdtemp, list[str]()
@@ -413,15 +418,15 @@ def test_a_workspace_that_another_run_deletes_before_it_is_locked_is_made_again(
         own = make(**where)
         made.append(own)
         if len(made) == 1:
-            with workspace(folder):
+            with workspace(directory):
                 pass
         return own
 
     monkeypatch.setattr("tempfile.mkdtemp", make_slowly)
-    with workspace(folder) as work:
+    with workspace(directory) as work:
         put(work / "x", DATA)
     assert len(made) == 3
-    assert names(folder) == []
+    assert names(directory) == []
 
 
 def test_open_store_uses_backup_dir(tmp_path: Path, source: Path) -> None:

@@ -117,7 +117,7 @@ def test_unpacking_does_not_fill_the_disk(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = SimpleNamespace(free=len(WHOLE))
-    monkeypatch.setattr(shutil, "disk_usage", lambda folder: disk)
+    monkeypatch.setattr(shutil, "disk_usage", lambda directory: disk)
     put(Path("a.gz"), gzip.compress(WHOLE))
     with pytest.raises(OpsError, match=r"takes more than the .* has free"):
         verify(run, "a.gz")

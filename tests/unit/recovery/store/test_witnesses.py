@@ -13,11 +13,11 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
-from etcdops.recovery.replay.etcd_locator import distance
+from etcdops.recovery.replay.etcd_locator import release_distance
 from etcdops.recovery.replay.python_replayer import PythonReplayer, python_replayer
 from etcdops.recovery.replay.replay import END, WalReplay
-from etcdops.recovery.replay.replay_input import Recording
-from etcdops.recovery.store.witnesses import AuthWitness, Contradiction, Witness
+from etcdops.recovery.replay.replay_input import ReplayInput
+from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
 from etcdops.remote.runs.run import Run
 from tests.unit.build import config
 from tests.unit.snapshots import NOW
@@ -40,7 +40,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
         run = Run(tmp_path / "config.yaml")
         run.config = config("3.6.14")
-        recording = Recording(None, "3.5.1", entries, witnesses, releases or {})
+        recording = ReplayInput(None, "3.5.1", entries, witnesses, releases or {})
         replayer = stack.enter_context(python_replayer(None, tmp_path))
         return WalReplay(run, recording, replayer, 1, trusts)
 
@@ -54,7 +54,7 @@ def look(revision: int, entry: int, second: int = 0, **more) -> Witness:
 
 def hashed(start: Start, revision: int) -> Witness:
     wal = start()
-    wal.go_to(revision)
+    wal.advance_to(revision)
     return look(revision, 0, hash=wal.replayer.hash())
 
 
@@ -70,7 +70,7 @@ def hashed(start: Start, revision: int) -> Witness:
 )
 def test_an_inexact_witness_refuses_nothing(start, witnesses):
     wal = start(*witnesses)
-    wal.go_to(END)
+    wal.advance_to(END)
     assert wal.revision == 11
 
 
@@ -84,10 +84,10 @@ def test_an_inexact_witness_refuses_nothing(start, witnesses):
     ],
 )
 def test_another_revision_names_the_last_that_held(start, witnesses):
-    with pytest.raises(Contradiction, match=r"that held is revision 3 \(20"):
-        start(look(3, 2), *witnesses).go_to(END)
+    with pytest.raises(ReplayMismatch, match=r"that held is revision 3 \(20"):
+        start(look(3, 2), *witnesses).advance_to(END)
     wal = start(look(3, 2), *witnesses, hashed(start, 11))
-    wal.go_to(3)
+    wal.advance_to(3)
     wal.confirm(None)  # or the command in the hint would fail
     assert wal.witnesses.agreed.revision == 3
 
@@ -95,12 +95,12 @@ def test_another_revision_names_the_last_that_held(start, witnesses):
 def test_after_another_hash_only_a_hash_has_held(start):
     witnesses = hashed(start, 3), look(6, 5), replace(hashed(start, 8), hash=1)
     wal = start(*witnesses)
-    wal.go_to(6)
-    with pytest.raises(Contradiction, match=r"HashKV .* held is revision 3"):
+    wal.advance_to(6)
+    with pytest.raises(ReplayMismatch, match=r"HashKV .* held is revision 3"):
         wal.confirm(None)
     knowingly = start(*witnesses, trusts=True)
-    knowingly.go_to(END)
-    assert (knowingly.revision, knowingly.contradiction.held.revision) == (11, 3)
+    knowingly.advance_to(END)
+    assert (knowingly.revision, knowingly.mismatch.last_good.revision) == (11, 3)
 
 
 def sent_at(auth_revision: int) -> bytes:
@@ -108,30 +108,30 @@ def sent_at(auth_revision: int) -> bytes:
 
 
 def test_a_request_that_has_seen_more_changes_of_users(start):
-    start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).go_to(END)
-    with pytest.raises(Contradiction, match="auth revision is 2, not 3"):
-        start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).go_to(END)
+    start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).advance_to(END)
+    with pytest.raises(ReplayMismatch, match="auth revision is 2, not 3"):
+        start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).advance_to(END)
 
 
 def test_a_token_from_before_a_restore_refuses_nothing(start):
     wal = start(requests=[ADD_ROLE, sent_at(9)])
-    wal.go_to(END)
+    wal.advance_to(END)
     assert wal.revision == 2
 
 
 @pytest.mark.parametrize("wrong", [1, 3])
 def test_a_recorded_auth_revision(start, wrong):
     requests = [PUTS[0], ADD_ROLE, *PUTS]
-    start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).go_to(END)
+    start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).advance_to(END)
     wal = start(look(2, 1), look(3, 3), AuthWitness(3, wrong), requests=requests)
-    with pytest.raises(Contradiction, match=f"is 2, not {wrong}; .* is revision 2"):
-        wal.go_to(END)
+    with pytest.raises(ReplayMismatch, match=f"is 2, not {wrong}; .* is revision 2"):
+        wal.advance_to(END)
 
 
 def test_the_verdict(start):
     def verdict(*witnesses: Witness) -> str:
         wal = start(*witnesses)
-        wal.go_to(6)
+        wal.advance_to(6)
         wal.confirm(None)
         return wal.witnesses.verdict(6, lambda revision: None)
 
@@ -145,24 +145,25 @@ def test_the_verdict(start):
 
 def test_what_comes_after_the_target_does_no_harm(start):
     wal = start(requests=[*PUTS, OpsError("the store is away")])
-    wal.go_to(5)
+    wal.advance_to(5)
     wal.confirm(None)
     with pytest.raises(OpsError, match="away"):
-        wal.go_to(END)
-    start(requests=[*PUTS, None, AssertionError("read ahead")]).go_to(11)
+        wal.advance_to(END)
+    start(requests=[*PUTS, None, AssertionError("read ahead")]).advance_to(11)
 
 
 def test_each_entry_goes_to_its_release(start):
     upgrade = message((1300, message((1, b"3.6.0"))))
     wal = start(requests=[*PUTS[:4], upgrade, *PUTS[:2]], releases={3: "3.5.9"})
     used = {}
-    wal.replayer.use = lambda release: used.setdefault(release, wal.next_entry)
-    wal.go_to(END)
+    wal.replayer.set_release = lambda release: used.setdefault(release, wal.next_entry)
+    wal.advance_to(END)
     assert used == {"3.5.1": 1, "3.5.9": 3, "3.6.14": 6}
 
 
 def test_the_nearest_release():
     best_first = ["3.5.14", "3.5.30", "3.6.16", "3.7.1", "3.4.16"]
     assert (
-        sorted(set(best_first), key=lambda one: distance("3.5.16", one)) == best_first
+        sorted(set(best_first), key=lambda one: release_distance("3.5.16", one))
+        == best_first
     )

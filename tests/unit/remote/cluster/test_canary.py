@@ -13,12 +13,12 @@ from etcdops.errors import HostError, Unhealthy
 from etcdops.remote.cluster.canary import (
     Canary,
     CanaryReport,
-    LockTrouble,
+    LeaseRenewalFailure,
     Write,
     longest_gap,
     running_canary,
 )
-from etcdops.remote.ssh import by_line
+from etcdops.remote.ssh import line_splitter
 from tests.unit.build import config
 
 # at, took, tries of acknowledged writes; a negative time: failed
@@ -97,13 +97,13 @@ def make_canary(max_gap: float = 1.0) -> Canary:
     canary = Canary(
         cast(Any, SimpleNamespace(max_gap=max_gap, command="inv restart --canary"))
     )
-    canary.begin_host()
+    canary.start_next_host()
     return canary
 
 
 def feed(canary: Canary, *pieces: bytes) -> None:
     """The script on its present host says this."""
-    take = by_line(canary.read)
+    take = line_splitter(canary.read)
     for piece in pieces:
         take(piece)
 
@@ -137,7 +137,7 @@ def test_clocks_of_two_hosts_are_not_compared(monkeypatch: pytest.MonkeyPatch) -
     canary = make_canary()
     feed(canary, b"ok\t100\t2\t1\t\n")
     now[0] = 53.0
-    canary.begin_host()
+    canary.start_next_host()
     feed(canary, b"ok\t999900\t2\t1\t\n")  # another host, up for longer
     report = canary.report()
     assert (report.gap, report.unwatched) == (0.0, pytest.approx(2.98))
@@ -192,7 +192,7 @@ def test_report_in_words() -> None:
         " did not answer"
     )
     gone = CanaryReport(
-        41, 0, 0, 0, 0.1, 0.05, lock=LockTrouble(30.0, "lease not found")
+        41, 0, 0, 0, 0.1, 0.05, lock=LeaseRenewalFailure(30.0, "lease not found")
     )
     assert str(gone).endswith("; a lock was lost (lease not found)")
     assert lost.document == {

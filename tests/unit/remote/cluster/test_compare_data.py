@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import OpsError
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
@@ -58,7 +58,7 @@ def complaint(
 ) -> str:
     """'' if there is none."""
     try:
-        check_restored_data(Answers(by_member), of, 36, bumped=bumped)
+        check_restored_data(HostResults(by_member), of, 36, bumped=bumped)
     except OpsError as error:
         return error.message
     return ""
@@ -137,4 +137,4 @@ def test_raised_revisions_change_the_hash_but_not_the_number_of_keys() -> None:
     ],
 )
 def test_has_content_of(restored: MemberData, of: Manifest, comparable: bool) -> None:
-    assert check_restored_data(Answers({"a": restored}), of, 36) is comparable
+    assert check_restored_data(HostResults({"a": restored}), of, 36) is comparable

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import HostsFailed, Refused, Unreachable, UsageError
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import excluded_hosts
 from etcdops.remote.runs.run import Run
 from tests.unit.build import config, fresh, serving
@@ -35,7 +35,7 @@ def run_of(names: tuple[str, ...], without: str | None = "") -> Run:
 def test_error_says_how_to_go_on(
     names: tuple[str, ...], away: int, restarts: bool, way: str
 ) -> None:
-    answers = Answers[object](
+    answers = HostResults[object](
         {name: Unreachable("no answer") for name in names[-away:]}
         | dict.fromkeys(names[:-away], object())
     )

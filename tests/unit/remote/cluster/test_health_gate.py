@@ -22,13 +22,13 @@ from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.cluster_health import LAG_LIMIT, check_health
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
-from etcdops.formats.etcd.quorum_and_leader import Views, quorum_lost_without
+from etcdops.formats.etcd.quorum_and_leader import Views, quorum_loss_reason
 from etcdops.formats.etcd.why_unhealthy import unhealthy_members, why_unhealthy
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate
 from etcdops.remote.cluster.compare_data import MemberData
-from etcdops.remote.cluster.query_members import ask_member
-from etcdops.remote.ssh import Completed
+from etcdops.remote.cluster.query_members import query_member
+from etcdops.remote.ssh import CommandResult
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
 from tests.unit.clock import Clock
 
@@ -40,17 +40,17 @@ ALARM = "memberID:2 alarm:NOSPACE"
 
 def views(**by_name: View | OpsError) -> Views:
     """What three healthy members say, but for those named."""
-    return Answers({**{name: view(name) for name in NAMES}, **by_name})
+    return HostResults({**{name: view(name) for name in NAMES}, **by_name})
 
 
 def five(**by_name: View | OpsError) -> Views:
     """The same for a cluster of five."""
-    return Answers({**{name: view(name) for name in FIVE}, **by_name})
+    return HostResults({**{name: view(name) for name in FIVE}, **by_name})
 
 
 def listing(*members: ClusterMember) -> Views:
     """Three healthy members that all know these members."""
-    return Answers({name: view(name, members=members) for name in NAMES})
+    return HostResults({name: view(name, members=members) for name in NAMES})
 
 
 def why(name: str, answers: Views) -> str:
@@ -70,13 +70,13 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         ["etcd03: cannot be reached: Connection refused"],
     ),
     "all unreachable": (
-        Answers({name: HostError("no route", host=name) for name in NAMES}),
+        HostResults({name: HostError("no route", host=name) for name in NAMES}),
         ["etcd01: no route", "etcd02: no route", "etcd03: no route"],
     ),
     "one down": (views(etcd03=DOWN), ["etcd03: context deadline exceeded"]),
     "one without etcd": (views(etcd03=View()), ["etcd03: etcd does not answer"]),
     "none with etcd": (
-        Answers(dict.fromkeys(NAMES, View())),
+        HostResults(dict.fromkeys(NAMES, View())),
         [f"{name}: etcd does not answer" for name in NAMES],
     ),
     "healthy, and no word of its status": (
@@ -92,7 +92,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         ["etcd03: slow"],
     ),
     "no leader": (
-        Answers(
+        HostResults(
             {
                 name: view(
                     name, healthy=False, error="x", status=status(name, leader="")
@@ -138,7 +138,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         [f"etcd02: {ALARM}"],
     ),
     "one alarm that everyone tells is said once": (
-        Answers({name: says(name, errors=(ALARM,)) for name in NAMES}),
+        HostResults({name: says(name, errors=(ALARM,)) for name in NAMES}),
         [f"etcd01: {ALARM}"],
     ),
     "two alarms": (
@@ -203,7 +203,7 @@ def test_judge(views: Views, reasons: list[str]) -> None:
 
 
 def test_cluster_of_one_member_is_healthy() -> None:
-    one = Answers({"etcd01": view(members=(member("etcd01"),))})
+    one = HostResults({"etcd01": view(members=(member("etcd01"),))})
     assert check_health(NAMES[:1], one)
 
 
@@ -238,7 +238,7 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
     "a cluster of one": (NAMES[:1], {"etcd01": view()}, "etcd01", ""),
     "two of two": (
         NAMES[:2],
-        Answers({name: view(name) for name in NAMES[:2]}),
+        HostResults({name: view(name) for name in NAMES[:2]}),
         "etcd01",
         (
             "2 of 2 members are healthy, and 2 are needed: without etcd01 the cluster"
@@ -267,7 +267,7 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
     ("names", "views", "name", "why"), TAKE_DOWN.values(), ids=TAKE_DOWN.keys()
 )
 def test_may_take_down(names: Sequence[str], views: Views, name: str, why: str) -> None:
-    assert quorum_lost_without(names, views, name) == why
+    assert quorum_loss_reason(names, views, name) == why
 
 
 class Fleet:
@@ -329,7 +329,11 @@ def test_wait_healthy_returns_when_all_members_are_healthy(
 
 @pytest.mark.parametrize(
     ("took", "pause"),
-    [(0.01, health_gate.POLL), (0.5, 0.5), (4.0, health_gate.MAX_POLL)],
+    [
+        (0.01, health_gate.POLL_INTERVAL),
+        (0.5, 0.5),
+        (4.0, health_gate.MAX_POLL_INTERVAL),
+    ],
 )
 def test_members_that_answer_slowly_are_asked_less_often(
     monkeypatch: pytest.MonkeyPatch, took: float, pause: float
@@ -367,7 +371,7 @@ def test_wait_healthy_starts_again_when_a_member_fails_soon_after_its_start(
     run = make_run(views(), views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0)
     assert run.fleet.asked == 2 + 2  # two good ones, a second apart
-    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL + 1)
+    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
 def test_one_look_is_enough_a_second_after_a_member_has_said_that_it_is_ready(
@@ -386,7 +390,7 @@ def test_wait_healthy_starts_again_when_a_member_fails_after_it_was_ready(
     run = make_run(views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0, is_ready=True)
     assert run.fleet.asked == 1 + 2  # two good ones, a second apart
-    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL + 1)
+    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
 def test_wait_healthy_does_not_wait_for_a_full_quota(
@@ -426,7 +430,7 @@ def test_wait_until_accepts_enough_when_the_time_is_up(
         lambda: next(numbers),
         lambda n: [Reason("not all")],
         seconds=2,
-        enough=lambda n: n > 3,
+        accept_on_timeout=lambda n: n > 3,
     )
     assert number == 10
     with pytest.raises(Unhealthy, match="not all"):
@@ -435,7 +439,7 @@ def test_wait_until_accepts_enough_when_the_time_is_up(
             lambda: 1,
             lambda n: [Reason("not all")],
             seconds=2,
-            enough=lambda n: n > 3,
+            accept_on_timeout=lambda n: n > 3,
         )
 
 
@@ -460,7 +464,7 @@ def test_voters_can_commit() -> None:
 def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
     stopped = silent()
     verdict = check_health(
-        NAMES, Answers({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
+        NAMES, HostResults({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
     )
     assert str(verdict) == (
         "etcd01: context deadline exceeded; etcd02, etcd03: etcd does not run;"
@@ -477,14 +481,14 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
     [
         (views(), False),
         (views(etcd03=DOWN), False),
-        (Answers(dict.fromkeys(NAMES, DOWN)), True),
+        (HostResults(dict.fromkeys(NAMES, DOWN)), True),
         # they may serve
         (
-            Answers({"etcd01": DOWN, "etcd02": UNREACHABLE, "etcd03": UNREACHABLE}),
+            HostResults({"etcd01": DOWN, "etcd02": UNREACHABLE, "etcd03": UNREACHABLE}),
             False,
         ),
         (
-            Answers(
+            HostResults(
                 {
                     "etcd01": view(healthy=False),
                     "etcd02": UNREACHABLE,
@@ -494,7 +498,7 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
             True,
         ),
         (
-            Answers(dict.fromkeys(NAMES, silent(is_new=True))),
+            HostResults(dict.fromkeys(NAMES, silent(is_new=True))),
             False,
         ),
     ],
@@ -508,7 +512,7 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
     ],
 )
 def test_a_lost_quorum_is_certain(answers: Views, is_lost: bool) -> None:
-    assert quorum_and_leader.is_without_quorum(answers) == is_lost
+    assert quorum_and_leader.has_lost_quorum(answers) == is_lost
 
 
 def test_hint_does_not_repeat_what_a_reason_says() -> None:
@@ -574,7 +578,7 @@ def test_way_out_of_lost_data() -> None:
         == "nothing is deployed here; `inv add-member etcd04`"
     )
     assert (
-        why("etcd01", Answers(dict.fromkeys(NAMES, NEW)))
+        why("etcd01", HostResults(dict.fromkeys(NAMES, NEW)))
         == "nothing is deployed here; `inv deploy`"
     )
     stopped = silent()
@@ -639,10 +643,10 @@ def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
     said = f"ended\t{time.time() + 3600:.0f}.{fraction}\n"
     host: Any = SimpleNamespace(
         credentials=Credentials(),
-        record_time=ahead.append,
-        run_with_credentials=lambda script: Completed(0, said, "", 0.0),
+        record_clock_offset=ahead.append,
+        run_with_credentials=lambda script: CommandResult(0, said, "", 0.0),
     )
-    ask_member(host)
+    query_member(host)
     assert ahead == [pytest.approx(3600, abs=5)]
 
 
@@ -650,7 +654,9 @@ def answering(run: Any, *hashes: MemberData) -> None:
     """From now on the members give these data."""
     looks = run.fleet.looks
     run.fleet.try_all = lambda work, names=None: (
-        looks[0] if names is None else Answers(dict(zip(names, hashes, strict=True)))
+        looks[0]
+        if names is None
+        else HostResults(dict(zip(names, hashes, strict=True)))
     )
 
 
@@ -666,11 +672,11 @@ def test_check_same_names_the_member_that_differs() -> None:
             "etcd03 holds other data than etcd01, etcd02, the majority, at revision 41"
         ),
     ):
-        compare_data.check_same(run, views())
+        compare_data.require_same_data(run, views())
     # another release hashes in another way
-    compare_data.check_same(run, views(etcd03=says("etcd03", version="3.5.30")))
+    compare_data.require_same_data(run, views(etcd03=says("etcd03", version="3.5.30")))
     answering(run, SAME, SAME, SAME)
-    compare_data.check_same(run, views())
+    compare_data.require_same_data(run, views())
 
 
 def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(

@@ -9,9 +9,9 @@ import pytest
 
 from etcdops.errors import HostsFailed, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import leader
-from etcdops.remote.cluster.query_members import ask_members
+from etcdops.remote.cluster.query_members import query_members
 from tests.unit.build import NAMES, number, status, view
 from tests.unit.fleet import FakeFleet, ended, run_of
 
@@ -53,7 +53,7 @@ class Cluster(FakeFleet):
         )
 
     def try_all(self, work: Any, names: Any = None, *_: Any, **__: Any) -> Any:
-        if work.__module__ != ask_members.__module__:
+        if work.__module__ != query_members.__module__:
             return super().try_all(work, names)
         if self.leader == DEAD:
             answers: dict[str, Any] = {name: view(name) for name in NAMES} | {
@@ -66,12 +66,12 @@ class Cluster(FakeFleet):
             }
         # at the next look
         self.leader = "etcd02" if self.leader in {"", DEAD} else self.leader
-        return Answers(answers | self.away)
+        return HostResults(answers | self.away)
 
 
 def hand_over(cluster: Cluster) -> None:
     run = run_of(cluster)  # type: ignore[arg-type]
-    leader.hand_over(run, ask_members(run_of(cluster)), TARGET)
+    leader.hand_over(run, query_members(run_of(cluster)), TARGET)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_it_gives_up() -> None:
 
 def test_a_leader_whose_host_is_away_is_named_at_once() -> None:
     cluster = Cluster()
-    views = ask_members(run_of(cluster))
+    views = query_members(run_of(cluster))
     cluster.away["etcd01"] = Unreachable("no route", host="etcd01")
     with pytest.raises(HostsFailed) as failed:
         leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]

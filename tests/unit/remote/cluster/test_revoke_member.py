@@ -17,7 +17,7 @@ from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import certificates, revoke_member
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.runs.steps import plan_lines
 from etcdops.remote.ssh import Clock
 from tests.unit.build import NAMES, config, fresh, serving
 from tests.unit.keystore import make_ca, make_leaves
@@ -45,30 +45,32 @@ def run(tmp_path: Path) -> Any:
 
 
 def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
-    folder = run.keystore.folder / "members/etcd03"
-    older = revocation.serials_in(folder)
+    directory = run.keystore.directory / "members/etcd03"
+    older = revocation.serials_in(directory)
     make_leaves(
         run.keystore.for_rotation(NOW + timedelta(days=1)),
         run.config.members,
         NOW + timedelta(days=1),
     )
-    own = revocation.serials_in(folder)
+    own = revocation.serials_in(directory)
     assert (len(older), len(own)) == (3, 6)
     # as after docs/certificates.md#rotate-ca
-    (folder / "ca.pem").write_bytes((run.keystore.folder / "ca.pem").read_bytes())
+    (directory / "ca.pem").write_bytes((run.keystore.directory / "ca.pem").read_bytes())
     revoke_member.revoke(run, "etcd03")
-    assert revocation.read(run.keystore.folder) == own
-    assert revocation.is_for_members((run.keystore.folder / "revoked.crl").read_bytes())
-    assert not folder.exists()
+    assert revocation.read(run.keystore.directory) == own
+    assert revocation.is_for_members(
+        (run.keystore.directory / "revoked.crl").read_bytes()
+    )
+    assert not directory.exists()
     revoke_member.revoke(run, "etcd03")  # a run after a killed one
     assert run.said == []
-    (moved,) = (run.keystore.folder / "revoked").iterdir()
+    (moved,) = (run.keystore.directory / "revoked").iterdir()
     assert revocation.serials_in(moved) == own
 
 
 def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     """An adopted cluster may have one for all its members."""
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     shared = (pki / "members/etcd01/server.pem").read_bytes()
     (pki / "members/etcd03/server.pem").write_bytes(shared)
     (pki / "members/etcd03/client.pem").write_bytes((pki / "client.pem").read_bytes())
@@ -85,7 +87,7 @@ def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
     revoke_member.revoke(run, "etcd09")
     (said,) = run.said
     assert said.startswith("pki/members/etcd09 is not here") and "inv rotate-ca" in said
-    assert not (run.keystore.folder / "revoked.crl").exists()
+    assert not (run.keystore.directory / "revoked.crl").exists()
 
 
 @pytest.mark.parametrize(
@@ -130,17 +132,17 @@ def test_a_release_that_ignores_the_list_is_named(run: Any) -> None:
 
 
 def revoke_lost_hosts(run: Any, facts: list[HostFacts]) -> None:
-    revoke_member.revocation_of(run, revoke_member.lost_hosts(run, facts)).do()
+    revoke_member.revocation_step(run, revoke_member.lost_hosts(run, facts)).do()
 
 
 def test_a_new_host_does_not_get_the_keys_of_a_lost_one(run: Any) -> None:
     """Before a restore; unless the key of the CA is elsewhere."""
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     facts = [
         serving(name, paths={"/etc/etcd/ssl/client.pem": None}) for name in NAMES[:2]
     ]
     revoke_lost_hosts(run, [*facts, fresh("etcd03")])
-    assert {folder.name for folder in (pki / "members").iterdir()} == {*NAMES[:2]}
+    assert {directory.name for directory in (pki / "members").iterdir()} == {*NAMES[:2]}
     (pki / "ca-key.pem").unlink()
     revoke_lost_hosts(run, [facts[0], fresh("etcd02")])
     assert (pki / "members/etcd02").exists()
@@ -151,7 +153,7 @@ def test_a_plan_for_a_new_cluster_says_whose_keys_are_replaced(run: Any) -> None
     facts = [serving(name, paths=has_keys) for name in NAMES[:2]]
     steps = certificates.for_new_cluster(run, [*facts, fresh("etcd03")])
     pki = run.config.pki.dir
-    assert lines_of(steps) == [
+    assert plan_lines(steps) == [
         f"here  revoke the certificates in {pki}/members/etcd03, and move them to"
         f" {pki}/revoked",
         *(
@@ -163,24 +165,24 @@ def test_a_plan_for_a_new_cluster_says_whose_keys_are_replaced(run: Any) -> None
 
 def test_hosts_that_are_given_up_lose_their_access(run: Any) -> None:
     """`inv recover` makes a new cluster on the hosts that answer."""
-    pki = run.keystore.folder
+    pki = run.keystore.directory
     lost = revocation.serials_in(pki / "members/etcd03")
     facts = [serving(name, paths={paths.CLIENT: None}) for name in NAMES[:2]]
     revoke_lost_hosts(run, facts)
     assert revocation.read(pki) == lost
-    assert {folder.name for folder in (pki / "members").iterdir()} == {*NAMES[:2]}
+    assert {directory.name for directory in (pki / "members").iterdir()} == {*NAMES[:2]}
 
 
 def host(name: str, copy: Keystore) -> HostFacts:
     """One that has got its certificate from this copy of the folder."""
-    pem = (copy.folder / "members" / name / "client.pem").read_text()
+    pem = (copy.directory / "members" / name / "client.pem").read_text()
     return serving(name, certificates={paths.CLIENT: pem})
 
 
 @pytest.fixture
 def renewed(run: Any, tmp_path: Path) -> Keystore:
     """Another copy of the folder, which has renewed all certificates."""
-    shutil.copytree(run.keystore.folder, tmp_path / "copy")
+    shutil.copytree(run.keystore.directory, tmp_path / "copy")
     store = Keystore(tmp_path / "copy", run.config.pki)
     later = NOW + timedelta(hours=1)
     make_leaves(store.for_rotation(later), run.config.members, later)
@@ -190,11 +192,11 @@ def renewed(run: Any, tmp_path: Path) -> Keystore:
 def test_what_another_copy_has_renewed_is_revoked_with_the_member(
     run: Any, renewed: Keystore
 ) -> None:
-    revoke_member.note_other_copies(run, [host("etcd03", renewed)])
+    revoke_member.record_other_copies(run, [host("etcd03", renewed)])
     revoke_member.revoke(run, "etcd03")
-    client = (renewed.folder / "members/etcd03/client.pem").read_bytes()
-    assert revocation.is_revoked(run.keystore.folder, client)
-    assert len(revocation.read(run.keystore.folder)) == 4
+    client = (renewed.directory / "members/etcd03/client.pem").read_bytes()
+    assert revocation.is_revoked(run.keystore.directory, client)
+    assert len(revocation.read(run.keystore.directory)) == 4
 
 
 def test_certificates_that_cannot_be_known_are_named(
@@ -212,8 +214,10 @@ def test_certificates_that_cannot_be_known_are_named(
 
 
 def test_an_older_list_is_not_sent(run: Any) -> None:
-    hosts = {"etcd01": serving("etcd01", revocation_list=revocation.make({5}, NOW))}
+    hosts = {
+        "etcd01": serving("etcd01", revocation_list=revocation.build_crl({5}, NOW))
+    }
     with pytest.raises(Refused):
-        revoke_member.refuse_older_list(run, hosts)
-    revocation.add(run.keystore.folder, {5, 6}, NOW, for_members=True)
-    revoke_member.refuse_older_list(run, hosts)
+        revoke_member.refuse_stale_crl(run, hosts)
+    revocation.add(run.keystore.directory, {5, 6}, NOW, for_members=True)
+    revoke_member.refuse_stale_crl(run, hosts)

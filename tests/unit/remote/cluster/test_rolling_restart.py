@@ -20,7 +20,7 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Run:
         rolling_restart.health_gate, "wait_healthy", lambda run, look: views
     )
     monkeypatch.setattr(
-        rolling_restart.compare_data, "check_same", lambda run, views: None
+        rolling_restart.compare_data, "require_same_data", lambda run, views: None
     )
     return Run(Path("config.yaml"))
 
@@ -47,7 +47,7 @@ def test_no_member_restarts_while_they_hold_different_data(
     def differ(*_: object) -> None:
         raise Unhealthy("etcd03 holds other data")
 
-    monkeypatch.setattr(rolling_restart.compare_data, "check_same", differ)
+    monkeypatch.setattr(rolling_restart.compare_data, "require_same_data", differ)
     with pytest.raises(Unhealthy):
         next(rolling_restart.one_by_one(run, NAMES))
 
@@ -67,7 +67,7 @@ def test_two_members_must_stop_together(
     run.config = config()
     monkeypatch.setattr(
         rolling_restart.quorum_and_leader,
-        "quorum_lost_without",
+        "quorum_loss_reason",
         lambda names, views, name: "without it the cluster would stop",
     )
     with pytest.raises(Refused) as caught:

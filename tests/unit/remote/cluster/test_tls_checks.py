@@ -17,9 +17,9 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.settings import Member
-from etcdops.pki.ca import CA, LeafRequest, Pair
+from etcdops.pki.ca import CA, CertPair, LeafRequest
 from etcdops.pki.keystore import MemberPki
-from etcdops.pki.layout import CLIENT_CA, PEER_CA, PkiFolder
+from etcdops.pki.layout import CLIENT_CA, PEER_CA, PkiDir
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.ssh import Clock
@@ -32,7 +32,7 @@ EXPIRED = CA.create("expired", "ecdsa-p256", timedelta(days=1), NOW - timedelta(
 MEMBER = Member.model_construct(name="etcd01", address="127.0.0.1")
 
 
-def certificate(ca: CA) -> Pair:
+def certificate(ca: CA) -> CertPair:
     return ca.issue(
         LeafRequest("peer", "etcd01", ("127.0.0.1",)),
         "ecdsa-p256",
@@ -44,7 +44,7 @@ def certificate(ca: CA) -> Pair:
 SERVER = certificate(CA_1)
 
 
-def write(stem: Path, pair: Pair) -> None:
+def write(stem: Path, pair: CertPair) -> None:
     stem.parent.mkdir(parents=True, exist_ok=True)
     stem.with_name(f"{stem.name}.pem").write_bytes(pair.certificate_pem)
     stem.with_name(f"{stem.name}-key.pem").write_bytes(pair.key_pem)
@@ -94,20 +94,20 @@ def etcd(tmp_path: Path) -> Iterator[Any]:
 
 
 def run_with(
-    folder: Path, expected: Pair = SERVER, *, peers: bytes = CA_1.certificate_pem
+    directory: Path, expected: CertPair = SERVER, *, peers: bytes = CA_1.certificate_pem
 ) -> Any:
     """A run whose pki.dir has CA_1, client certificates of it, and ``expected`` for the
     member's ports. ``peers``: the CAs that members trust."""
     for stem in ("client", "members/etcd01/peer"):
-        write(folder / stem, certificate(CA_1))
+        write(directory / stem, certificate(CA_1))
     pki = MemberPki(CA_1.certificate_pem, peers, expected, expected)
-    (folder / "ca.pem").write_bytes(CA_1.certificate_pem)
+    (directory / "ca.pem").write_bytes(CA_1.certificate_pem)
     return SimpleNamespace(
         now=Clock().now,
         keystore=SimpleNamespace(
-            folder=folder,
+            directory=directory,
             member_files=lambda member, now: pki,
-            cas=PkiFolder(folder).cas,
+            cas=PkiDir(directory).cas,
         ),
         fleet=None,
     )

@@ -10,7 +10,12 @@ from pydantic import ValidationError
 from etcdops.config.settings import FirewallSection
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.remote.firewall.ports import RuleChanges
-from etcdops.remote.firewall.rules import Rule, RuleCommands, due_commands, wanted_rules
+from etcdops.remote.firewall.rules import (
+    Rule,
+    RuleCommands,
+    pending_commands,
+    wanted_rules,
+)
 from etcdops.remote.firewall.ufw import Ufw
 from etcdops.remote.runs.steps import Step
 from tests.unit.build import config
@@ -42,7 +47,7 @@ TUPLE = "### tuple ### allow tcp 2380 0.0.0.0/0 any 192.0.2.12 in"
     ],
 )
 def test_what_firewalld_lets_in(zones: str, is_open: bool) -> None:
-    assert bool(firewalld(zones).admitted(2380)) == is_open
+    assert bool(firewalld(zones).allowed_sources(2380)) == is_open
 
 
 @pytest.mark.parametrize(
@@ -59,7 +64,7 @@ def test_what_firewalld_lets_in(zones: str, is_open: bool) -> None:
     ],
 )
 def test_what_ufw_lets_in(text: str, is_open: bool) -> None:
-    assert bool(Ufw(text).admitted(2380)) == is_open
+    assert bool(Ufw(text).allowed_sources(2380)) == is_open
 
 
 def test_only_our_rules_of_firewalld_change() -> None:
@@ -106,7 +111,7 @@ def test_a_member_in_a_blocklist_gets_no_rule_and_loses_none() -> None:
 @pytest.mark.parametrize(("text", "rules"), [("IPV6=yes", 2), ("IPV6=no", 1)])
 def test_ufw_without_ipv6_gets_no_such_rule(text: str, rules: int) -> None:
     one = keeping(config(members=("etcd01",)), "10.1.0.0/16", "fd00::/64")
-    assert len(due_commands(one, "etcd01", Ufw(text), {}).add) == rules
+    assert len(pending_commands(one, "etcd01", Ufw(text), {}).add) == rules
 
 
 @pytest.mark.parametrize("theirs", [TUPLE, TUPLE.replace("allow", "deny")])
@@ -137,17 +142,17 @@ def test_no_rule_is_removed_while_config_yaml_lacks_another_member() -> None:
     ]
     four = five[:4]
     changes = RuleChanges(remove=Step(["etcd01  ufw delete ..."], lambda: None))
-    assert not changes.sparing(config(), five, five[-1]).remove.lines
-    assert changes.sparing(config(), four, four[-1]).remove.lines
+    assert not changes.without_unsafe_removals(config(), five, five[-1]).remove.lines
+    assert changes.without_unsafe_removals(config(), four, four[-1]).remove.lines
 
 
 def test_no_rule_is_removed_without_the_key_or_the_dns() -> None:
     named = config(members=("etcd01", {"name": "etcd02", "address": "b.example"}))
     firewall = firewalld(zone(OURS))
     moved = {"b.example": frozenset(["192.0.2.99"])}
-    assert due_commands(keeping(named), "etcd01", firewall, moved).remove
-    assert not due_commands(keeping(named), "etcd01", firewall, {}).remove
-    assert due_commands(named, "etcd01", firewall, moved) == RuleCommands()
+    assert pending_commands(keeping(named), "etcd01", firewall, moved).remove
+    assert not pending_commands(keeping(named), "etcd01", firewall, {}).remove
+    assert pending_commands(named, "etcd01", firewall, moved) == RuleCommands()
 
 
 @pytest.mark.parametrize(

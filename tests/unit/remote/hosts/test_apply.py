@@ -20,16 +20,16 @@ from etcdops.remote.hosts.apply import _tar_stream, control_etcd
 from etcdops.remote.hosts.resources import (
     ETCD_OWNER,
     Change,
+    DaemonReload,
     Directory,
     Enabled,
     File,
     Release,
-    Reloaded,
     Resource,
     Symlink,
     User,
 )
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 
 pytestmark = pytest.mark.linux
 
@@ -55,8 +55,8 @@ def sent(
         }
 
 
-def archive(folder: Path, size: int) -> Archive:
-    path = folder / "etcd.tar.gz"
+def archive(directory: Path, size: int) -> Archive:
+    path = directory / "etcd.tar.gz"
     path.write_bytes(bytes(range(256)) * (size // 256) + bytes(size % 256))
     return Archive("3.6.16", "amd64", path, 64 * "a", size)
 
@@ -73,7 +73,7 @@ MANIFEST: dict[str, tuple[Resource, str]] = {
         "file\t644\troot:root\t/etc/etcd/etcd.conf\tf0\nsettings\t/etc/etcd/etcd.conf\t3.6.16\n",
     ),
     "link": (Symlink(paths.CURRENT, "3.6.16"), "link\t3.6.16\t/opt/etcd/current\n"),
-    "reload": (Reloaded(), "reload\n"),
+    "reload": (DaemonReload(), "reload\n"),
     "enable": (Enabled(), "enable\n"),
 }
 
@@ -105,7 +105,7 @@ def test_manifest_has_no_empty_field(tmp_path: Path) -> None:
 def test_manifest_keeps_order_and_content() -> None:
     unit = File(paths.UNIT, b"unit")
     files = sent(
-        [User(), PEM, Symlink(paths.SERVER_KEY, "server.pem"), unit, Reloaded()]
+        [User(), PEM, Symlink(paths.SERVER_KEY, "server.pem"), unit, DaemonReload()]
     )
     steps = [line.split("\t") for line in files["manifest"].decode().splitlines()]
     assert [step[0] for step in steps] == ["user", "file", "link", "file", "reload"]
@@ -150,11 +150,11 @@ def test_release_is_replaced_after_a_killed_run(
 ) -> None:
     """Before, or after, the new one had its name."""
     releases, top = tmp_path / "opt/etcd", tmp_path / "etcd-v3.6.16-linux-amd64"
-    for folder in (top, *(releases / name for name in left)):
-        folder.mkdir(parents=True)
+    for directory in (top, *(releases / name for name in left)):
+        directory.mkdir(parents=True)
         for program in ("etcd", "etcdctl", "etcdutl"):
-            (folder / program).write_text(
-                f"#!/bin/sh\necho etcd Version: 3.6.16 # {folder.name}\n"
+            (directory / program).write_text(
+                f"#!/bin/sh\necho etcd Version: 3.6.16 # {directory.name}\n"
             )
     parcel = tmp_path / "etcd.tar.gz"
     subprocess.run(["tar", "-czf", parcel, "-C", tmp_path, top.name], check=True)
@@ -183,8 +183,8 @@ def test_missing_content_is_an_error(resource: Resource) -> None:
         list(_tar_stream(changes(resource), None, "3.6.16", None))
 
 
-def ended(rc: int, stdout: str = "", stderr: str = "") -> Completed:
-    return Completed(rc, stdout, stderr, seconds=0.1)
+def ended(rc: int, stdout: str = "", stderr: str = "") -> CommandResult:
+    return CommandResult(rc, stdout, stderr, seconds=0.1)
 
 
 class Host:
@@ -192,11 +192,11 @@ class Host:
 
     name = "etcd01"
 
-    def __init__(self, done: Completed) -> None:
+    def __init__(self, done: CommandResult) -> None:
         self.done = done
         self.asked: list[tuple[tuple[str, ...], dict[str, Any]]] = []
 
-    def run(self, script: str, *args: str, **options: Any) -> Completed:
+    def run(self, script: str, *args: str, **options: Any) -> CommandResult:
         if script != host_scripts.SERVICE:
             return ended(0)  # it knows nothing of why
         self.asked.append((args, options))
@@ -230,7 +230,7 @@ def test_successful_start(unit_type: str, is_ready: bool) -> None:
         ),
     ],
 )
-def test_failed_start(action: str, done: Completed, said: str) -> None:
+def test_failed_start(action: str, done: CommandResult, said: str) -> None:
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Host(done)), action, seconds=30)
     assert (caught.value.message, caught.value.host) == (said, "etcd01")
@@ -244,7 +244,7 @@ def test_a_later_try_of_systemd_does_not_hide_why_the_start_failed() -> None:
     report = "".join(f"service\t{name}\t{value}\n" for name, value in facts.items())
 
     class Retrying(Host):
-        def run(self, script: str, *args: str, **options: Any) -> Completed:
+        def run(self, script: str, *args: str, **options: Any) -> CommandResult:
             return ended(1) if args else ended(0, report)
 
     with pytest.raises(HostError) as caught:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from etcdops.errors import HostError, OpsError, Unreachable
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, changes_since
 from tests.unit.build import cut_short, fresh, member, serving, status, view
 
@@ -64,6 +64,8 @@ def test_changes(
     before: HostFacts | OpsError, now: HostFacts | OpsError, changes: list[str]
 ) -> None:
     assert (
-        list(changes_since(Answers({"etcd02": before}), Answers({"etcd02": now})))
+        list(
+            changes_since(HostResults({"etcd02": before}), HostResults({"etcd02": now}))
+        )
         == changes
     )

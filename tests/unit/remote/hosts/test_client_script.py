@@ -28,19 +28,19 @@ def etcd(tmp_path: Path) -> Iterator[str]:
         process.kill()
 
 
-def find_process(folder: Path, processes: Sequence[str] | None) -> str:
+def find_process(directory: Path, processes: Sequence[str] | None) -> str:
     """What the script finds if these ``processes`` are in the control group of etcd;
     None: there is no such group."""
     if processes is not None:
-        (folder / "etcd.service").mkdir()
-        (folder / "etcd.service/cgroup.procs").write_text(
+        (directory / "etcd.service").mkdir()
+        (directory / "etcd.service/cgroup.procs").write_text(
             "".join(f"{process}\n" for process in processes)
         )
     script = host_scripts.CLIENT.text
     assert GROUPS in script
     program = (
         f"systemctl() {{ echo {OF_SYSTEMD};"
-        f' }}\n{script.replace(GROUPS, str(folder))}\necho "$pid"'
+        f' }}\n{script.replace(GROUPS, str(directory))}\necho "$pid"'
     )
     done = subprocess.run(
         ["sh", "-c", program], input="", capture_output=True, text=True, check=True
@@ -56,9 +56,9 @@ def test_only_process_of_the_service_is_etcd(tmp_path: Path, etcd: str) -> None:
 def test_systemd_is_asked_in_all_other_cases(tmp_path: Path, etcd: str) -> None:
     other = "1"  # such as a program of ExecStartPre
     for number, processes in enumerate((None, [], [other], [etcd, other], ["0"])):
-        folder = tmp_path / str(number)
-        folder.mkdir()
-        assert find_process(folder, processes) == OF_SYSTEMD
+        directory = tmp_path / str(number)
+        directory.mkdir()
+        assert find_process(directory, processes) == OF_SYSTEMD
 
 
 @pytest.mark.parametrize(("process", "asked"), [("0", False), (OF_SYSTEMD, True)])

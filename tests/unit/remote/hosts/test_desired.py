@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from etcdops import paths as layout
 from etcdops.config.settings import Config
 from etcdops.pki import revocation
-from etcdops.pki.ca import Pair
+from etcdops.pki.ca import CertPair
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts import desired, revision_times, tls_stage
 from etcdops.remote.hosts.desired import DesiredHost
@@ -27,16 +27,16 @@ from etcdops.remote.hosts.render import quoted
 from etcdops.remote.hosts.resources import (
     ETCD_OWNER,
     ROOT_OWNER,
-    DataFolder,
+    DaemonReload,
+    DataDirMount,
     Directory,
     Enabled,
     File,
     Release,
-    Reloaded,
     Resource,
     Symlink,
     User,
-    WalFolder,
+    WalDir,
     diff,
 )
 from etcdops.remote.hosts.script_report import parse_conf
@@ -66,9 +66,9 @@ def ca(name: str) -> bytes:
 PKI = MemberPki(
     ca("client"),
     ca("peer"),
-    Pair(b"server\n", b"server key\n"),
-    Pair(b"peer\n", b"peer key\n"),
-    client=Pair(b"client\n", b"client key\n"),
+    CertPair(b"server\n", b"server key\n"),
+    CertPair(b"peer\n", b"peer key\n"),
+    client=CertPair(b"client\n", b"client key\n"),
 )
 TRUST = b"""\
 # For the environment of etcd, which reads its CA files at start only
@@ -475,10 +475,10 @@ def test_distribute_of_a_plain_http_cluster() -> None:
 
 
 def test_configure() -> None:
-    user, folder, state, conf_file, unit, *times, reloaded = desired.configure(
+    user, directory, state, conf_file, unit, *times, reloaded = desired.configure(
         want(config())
     )
-    assert (user, folder, state) == (
+    assert (user, directory, state) == (
         User(),
         Directory("/etc/etcd", 0o755),
         Directory("/var/lib/etcd", 0o700, ETCD_OWNER),
@@ -487,46 +487,46 @@ def test_configure() -> None:
         assert isinstance(file, File)
         assert (file.path, file.mode, file.owner) == (where, 0o644, ROOT_OWNER)
     assert times == revision_times.resources(config())
-    assert reloaded == Reloaded()
+    assert reloaded == DaemonReload()
 
 
 def test_configure_with_a_folder_for_the_data() -> None:
     """Data that is elsewhere stays there, and is looked for there: only `inv
     replace-member` moves it."""
     asked = config(data_dir="/srv/etcd")
-    (folder,) = (
+    (directory,) = (
         resource
         for resource in desired.configure(want(asked))
-        if isinstance(resource, DataFolder)
+        if isinstance(resource, DataDirMount)
     )
-    assert folder.folder == "/srv/etcd"
-    assert b"\nRequiresMountsFor=/srv/etcd\n" in folder.content
-    assert b"\nWhat=/srv/etcd\nWhere=/var/lib/etcd\n" in folder.content
+    assert directory.directory == "/srv/etcd"
+    assert b"\nRequiresMountsFor=/srv/etcd\n" in directory.content
+    assert b"\nWhat=/srv/etcd\nWhere=/var/lib/etcd\n" in directory.content
     # a power cut while a restore swaps the data
-    assert b"\nAssertPathExistsGlob=|/srv/etcd/restor*\n" in folder.content
+    assert b"\nAssertPathExistsGlob=|/srv/etcd/restor*\n" in directory.content
     for facts in (
-        fresh(data_folder="/srv/etcd"),
+        fresh(data_path="/srv/etcd"),
         serving(misplaced_data="/var/lib/etcd"),
     ):
         assert not [
             resource
             for resource in desired.configure(want(asked, facts=facts))
-            if isinstance(resource, DataFolder)
+            if isinstance(resource, DataDirMount)
         ]
     (back,) = (
         resource
         for resource in desired.configure(
-            want(config(), facts=fresh(data_folder="/srv/etcd"))
+            want(config(), facts=fresh(data_path="/srv/etcd"))
         )
-        if isinstance(resource, DataFolder)
+        if isinstance(resource, DataDirMount)
     )
-    assert back.folder == "/var/lib/etcd"
+    assert back.directory == "/var/lib/etcd"
 
 
 def test_configure_with_a_folder_for_the_log() -> None:
     asked = config(wal_dir="/wal")
-    assert WalFolder("/wal") in desired.configure(want(asked))
-    for facts in (fresh(), serving(log_folder="/wal")):
+    assert WalDir("/wal") in desired.configure(want(asked))
+    for facts in (fresh(), serving(wal_path="/wal")):
         written = files(want(asked, facts=facts))
         assert (
             b'\nETCD_WAL_DIR="/var/lib/etcd/default.etcd/member/log/wal"\n'
@@ -534,8 +534,8 @@ def test_configure_with_a_folder_for_the_log() -> None:
         )
         assert b"\nRequiresMountsFor=/wal\n" in written[layout.UNIT]
         assert b"\nReadWritePaths=/wal\n" in written[layout.UNIT]
-    assert WalFolder("/wal") not in desired.configure(
-        want(asked, facts=serving(log_folder="/wal"))
+    assert WalDir("/wal") not in desired.configure(
+        want(asked, facts=serving(wal_path="/wal"))
     )
     # where the log is counts
     assert b"ReadWritePaths" not in files(want(asked, facts=serving()))[layout.UNIT]
@@ -563,14 +563,14 @@ def test_deploy_has_each_resource_once_and_the_account_first() -> None:
         for resource, at in order.items()
         if getattr(resource, "path", "") == layout.CONF
     )
-    folders = {
+    directories = {
         resource.path: at
         for at, resource in enumerate(resources)
         if isinstance(resource, Directory)
     }
     for resource, at in order.items():
         if isinstance(resource, File | Symlink):
-            assert folders.get(str(Path(resource.path).parent), -1) < at
+            assert directories.get(str(Path(resource.path).parent), -1) < at
 
 
 @pytest.mark.parametrize("step", desired.GROUPS)
@@ -700,8 +700,8 @@ def test_restart_for_a_removed_setting() -> None:
         (
             replace(
                 PKI,
-                server=Pair(b"renewed\n", b"new key\n"),
-                peer=Pair(b"renewed\n", b"new key\n"),
+                server=CertPair(b"renewed\n", b"new key\n"),
+                peer=CertPair(b"renewed\n", b"new key\n"),
             ),
             "",
         ),

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.config.load import parse_config
 from etcdops.remote.hosts.preflight.cross_host import wrong_dns_names
-from etcdops.remote.hosts.preflight.host import has_not_moved
+from etcdops.remote.hosts.preflight.host import incomplete_move
 from tests.unit.build import address, config, serving
 
 CONFIG = parse_config(
@@ -21,11 +21,11 @@ CONFIG = parse_config(
 
 def test_it_advertises_the_name_and_listens_at_all_addresses() -> None:
     one, two = CONFIG.members
-    assert (one.for_peers.url("https"), one.peer_listener("https")) == (
+    assert (one.peer_endpoint.url("https"), one.peer_listener("https")) == (
         "https://one.example:2380",
         "https://0.0.0.0:2380",
     )
-    assert (one.for_clients.url("https"), one.client_listeners(["https"])) == (
+    assert (one.client_endpoint.url("https"), one.client_listeners(["https"])) == (
         "https://one.example:2379",
         ["https://0.0.0.0:2379"],
     )
@@ -63,4 +63,4 @@ def test_a_host_keeps_its_address_when_the_member_gets_a_name() -> None:
     old = config().member("etcd01")
     for new, refused in (("one.example", False), ("192.0.2.99", True)):
         member = old.model_copy(update={"address": new})
-        assert bool([*has_not_moved(config(), old, member, serving())]) is refused
+        assert bool([*incomplete_move(config(), old, member, serving())]) is refused

@@ -19,7 +19,7 @@ from etcdops.remote.hosts.facts import (
     PathFact,
     UnitFact,
     parse,
-    parse_answers,
+    parse_member_view,
 )
 from etcdops.remote.hosts.script_report import Report, parse_conf
 from tests.unit.build import ACTIVE, TOKEN, fresh
@@ -59,7 +59,7 @@ fe80000000000000505400fffe123456 02 40 20 80     eth0
 """
 
 
-FACTS = host_scripts.FACTS.given(
+FACTS = host_scripts.FACTS.with_variables(
     LISTEN="127.0.0.1:2379", FOLDER="/var/lib/etcd", LOG="", QUERIES="", WAIT=1
 )
 
@@ -608,12 +608,12 @@ def test_etcd_status_is_part_of_the_facts() -> None:
 
 def test_parse_answers() -> None:
     assert (
-        parse_answers(Report("answer\thealth\t" + b64('[{"health":true}]'))).healthy
+        parse_member_view(Report("answer\thealth\t" + b64('[{"health":true}]'))).healthy
         is True
     )
-    assert parse_answers(Report("")).healthy is None
-    assert parse_answers(Report("metrics\texported")).exports_metrics
-    assert not parse_answers(Report("")).exports_metrics
+    assert parse_member_view(Report("")).healthy is None
+    assert parse_member_view(Report("metrics\texported")).exports_metrics
+    assert not parse_member_view(Report("")).exports_metrics
 
 
 def test_invalid_utf8_is_replaced() -> None:

@@ -77,7 +77,7 @@ CASES = {
 @pytest.mark.parametrize(("facts", "names"), CASES.values(), ids=CASES)
 def test_members_at_other_addresses(facts: list[HostFacts], names: list[str]) -> None:
     reasons = list(
-        member_list.members_at_other_addresses(
+        member_list.member_address_mismatches(
             config(), {fact.name: fact for fact in facts}
         )
     )

@@ -6,7 +6,12 @@ import pytest
 
 from etcdops import host_scripts, paths
 from etcdops.errors import HostError
-from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit
+from etcdops.formats.etcd.runtime import (
+    AdoptedUnit,
+    Container,
+    KubeadmPods,
+    ManagedUnit,
+)
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import read_runtime
 from etcdops.tasks.restore import host_steps
@@ -32,7 +37,7 @@ MANIFESTS = {
 @pytest.mark.parametrize(
     ("kind", "model", "wal"),
     [
-        ("own", OwnUnit, paths.WAL_DIR),
+        ("own", ManagedUnit, paths.WAL_DIR),
         ("adopted", AdoptedUnit, "/srv/b"),
         ("kubeadm", KubeadmPods, "/var/lib/etcd/member/wal"),
         ("container", Container, "/srv/a/member/wal"),

@@ -24,26 +24,26 @@ SERVER = "members/etcd01/server.pem"
 
 
 def renew(store: Keystore, now: datetime, on_hosts: list[int]) -> None:
-    (store.folder / "members/etcd01/server-key.pem").unlink()
+    (store.directory / "members/etcd01/server-key.pem").unlink()
     store.update(now, store.requests([MEMBER]), on_hosts=on_hosts)
 
 
 def stays(on_host: Keystore, here: Keystore) -> bool:
     """Whether the host keeps the certificate that it has got from ``on_host``."""
     facts = serving(
-        certificates={paths.SERVER: (on_host.folder / SERVER).read_text()},
+        certificates={paths.SERVER: (on_host.directory / SERVER).read_text()},
         paths={paths.SERVER: OURS},
     )
     pki = here.member_files(MEMBER, NOW)
-    return bool(newer_certificates.on_host(facts, pki, here.folder, NOW))
+    return bool(newer_certificates.on_host(facts, pki, here.directory, NOW))
 
 
-def copies(folder: Path) -> tuple[Keystore, Keystore]:
-    first = Keystore(folder / "first", config().pki)
+def copies(directory: Path) -> tuple[Keystore, Keystore]:
+    first = Keystore(directory / "first", config().pki)
     make_ca(first, NOW - 9 * DAY)
     make_leaves(first, [MEMBER], NOW - 5 * DAY)
-    shutil.copytree(first.folder, folder / "second")
-    return first, Keystore(folder / "second", config().pki)
+    shutil.copytree(first.directory, directory / "second")
+    return first, Keystore(directory / "second", config().pki)
 
 
 @pytest.mark.parametrize("later", [DAY, timedelta(), -timedelta(minutes=2), -2 * DAY])
@@ -55,7 +55,7 @@ def test_the_later_one_stays_whatever_the_clock_says(
         renew(new, NOW - 5 * DAY + later, [])
     assert stays(new, old) and not stays(old, new)
 
-    seen = revocation.serials_of((new.folder / SERVER).read_bytes())
+    seen = revocation.serials_of((new.directory / SERVER).read_bytes())
     renew(old, NOW - 8 * DAY, seen)
     assert stays(old, new) and not stays(new, old)
 
@@ -65,8 +65,8 @@ def test_the_deleted_folder_of_a_member_does_not_make_a_copy_old(
 ) -> None:
     here, on_host = copies(tmp_path)
     make_leaves(here.for_rotation(NOW - DAY), [MEMBER], NOW - DAY)
-    shutil.copytree(here.folder, on_host.folder, dirs_exist_ok=True)
-    shutil.rmtree(here.folder / "members")
+    shutil.copytree(here.directory, on_host.directory, dirs_exist_ok=True)
+    shutil.rmtree(here.directory / "members")
     make_leaves(here, [MEMBER], NOW)
     assert not stays(on_host, here)
 
@@ -74,7 +74,9 @@ def test_the_deleted_folder_of_a_member_does_not_make_a_copy_old(
 def test_certificates_of_an_earlier_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(serial_numbers, "after", lambda _: x509.random_serial_number())
+    monkeypatch.setattr(
+        serial_numbers, "next_serial", lambda _: x509.random_serial_number()
+    )
     new, old = copies(tmp_path)
     renew(new, NOW - 3 * DAY, [])
     assert stays(new, old) and not stays(old, new)
@@ -90,10 +92,14 @@ def test_one_that_is_put_there_by_hand_replaces_ours(
     here, on_host = copies(tmp_path)
     for _ in range(renewals):
         renew(here, NOW - 4 * DAY, [])
-    shutil.copytree(here.folder, on_host.folder, dirs_exist_ok=True)
-    signer = Keystore(shutil.copytree(here.folder, tmp_path / "signer"), here.settings)
-    monkeypatch.setattr(serial_numbers, "after", lambda _: x509.random_serial_number())
+    shutil.copytree(here.directory, on_host.directory, dirs_exist_ok=True)
+    signer = Keystore(
+        shutil.copytree(here.directory, tmp_path / "signer"), here.settings
+    )
+    monkeypatch.setattr(
+        serial_numbers, "next_serial", lambda _: x509.random_serial_number()
+    )
     renew(signer, NOW - DAY, [])
-    for file in signer.folder.glob("members/etcd01/server*.pem"):
-        shutil.copy(file, here.folder / "members/etcd01")
+    for file in signer.directory.glob("members/etcd01/server*.pem"):
+        shutil.copy(file, here.directory / "members/etcd01")
     assert not stays(on_host, here)

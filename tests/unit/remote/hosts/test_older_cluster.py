@@ -52,7 +52,7 @@ def stopped(name: str) -> HostFacts:
 @pytest.mark.parametrize("old", [away, stopped])
 def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None:
     facts = three(old, restored("etcd01"))
-    assert preflight.member_list.hosts_of_older_cluster(facts) == ["etcd02", "etcd03"]
+    assert preflight.member_list.hosts_in_old_cluster(facts) == ["etcd02", "etcd03"]
     reasons = [*preflight.for_deploy(config(), facts)]
     assert [reason.host for reason in reasons] == ["etcd02", "etcd03"]
     for reason in reasons:
@@ -83,7 +83,7 @@ def test_such_a_host_may_join_again() -> None:
 def test_nothing_is_given_up_where_that_is_uncertain(
     facts: dict[str, HostFacts],
 ) -> None:
-    assert preflight.member_list.hosts_of_older_cluster(facts) == []
+    assert preflight.member_list.hosts_in_old_cluster(facts) == []
 
 
 def test_the_newer_data_is_never_the_one_to_give_up() -> None:

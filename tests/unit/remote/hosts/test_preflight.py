@@ -369,7 +369,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     "data in another folder than config.yaml says": (
         config(data_dir="/srv/etcd"),
         three(
-            lambda name: serving(name, data_folder="/srv/etcd"),
+            lambda name: serving(name, data_path="/srv/etcd"),
             serving(
                 "etcd02",
                 misplaced_data="/var/lib/etcd",
@@ -391,7 +391,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     "the log in another folder than config.yaml says": (
         config(wal_dir="/wal"),
         three(
-            lambda name: serving(name, log_folder="/wal"),
+            lambda name: serving(name, wal_path="/wal"),
             serving("etcd02", free_space={**ROOM, "/wal": 1 << 20}),
         ),
         [
@@ -410,8 +410,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(data_dir="/srv"),
         three(
             fresh,
-            fresh("etcd02", in_the_way="/srv/www"),
-            fresh("etcd03", in_the_way="/var/lib/etcd"),
+            fresh("etcd02", mount_obstacle="/srv/www"),
+            fresh("etcd03", mount_obstacle="/var/lib/etcd"),
         ),
         [
             (
@@ -791,7 +791,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             three(
                 serving,
                 prepared(
-                    "etcd02", identity=identity("etcd02"), data=data, log_folder="/wal"
+                    "etcd02", identity=identity("etcd02"), data=data, wal_path="/wal"
                 ),
             ),
             [
@@ -1093,7 +1093,7 @@ STRANGERS: dict[str, tuple[HostFacts, list[str]]] = {
 @pytest.mark.parametrize(("facts", "paths"), STRANGERS.values(), ids=STRANGERS.keys())
 def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None:
     reasons = list(
-        preflight.trusted_cas.other_cluster(
+        preflight.trusted_cas.pki_of_other_cluster(
             facts,
             MemberPki(
                 b"", b"", None, None, pem("client").encode(), pem("peer").encode()
@@ -1105,17 +1105,17 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
         for path in paths
     ]
     assert all("pki folder" in reason.hint for reason in reasons)
-    anew = (
+    fresh = (
         "if its first start has failed and no cluster has ever run: on each host"
         " `systemctl stop etcd`"
     )
-    assert all((anew in reason.hint) == (not facts.identity) for reason in reasons)
+    assert all((fresh in reason.hint) == (not facts.identity) for reason in reasons)
 
 
 def test_a_ca_for_members_that_the_cluster_does_not_have() -> None:
     """`inv gen-server-cert` makes one if pki.dir has lost its certificates."""
     pki = MemberPki(b"", b"", None, None, pem("client").encode(), pem("peer").encode())
-    (reason,) = preflight.trusted_cas.other_cluster(
+    (reason,) = preflight.trusted_cas.pki_of_other_cluster(
         trusting(pem("client"), pem("client")), pki
     )
     assert reason.hint.endswith(
@@ -1160,7 +1160,7 @@ def running_with(client: str, peer: str, **known: Any) -> HostFacts:
 )
 def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
     pki = MemberPki(b"", b"", None, None, pem("client").encode(), pem("peer").encode())
-    assert not list(preflight.trusted_cas.other_cluster(facts, pki))
+    assert not list(preflight.trusted_cas.pki_of_other_cluster(facts, pki))
     reasons = list(preflight.trusted_cas.new_ca_not_loaded(facts, pki))
     assert [str(reason) for reason in reasons] == [
         f"etcd01: etcd was started with an older {path}, without the CA in pki.dir on"
@@ -1370,7 +1370,7 @@ def test_too_few_members_for_a_new_address(
     }
     lines = [
         plain(f"{reason}; {reason.hint}")
-        for reason in preflight.data.stays_without_quorum(config(), facts, "etcd01", 3)
+        for reason in preflight.data.quorum_unreachable(config(), facts, "etcd01", 3)
     ]
     words = plain(words)
     assert [line[: len(words)] for line in lines] == ([words] if words else [])

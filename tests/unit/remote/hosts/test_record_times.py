@@ -48,7 +48,7 @@ CASES = {
 
 
 def record(
-    folder: Path,
+    directory: Path,
     before: list[str],
     oldest: int,
     now: int,
@@ -56,13 +56,13 @@ def record(
     percent: int = 25,
 ) -> list[str]:
     """The lines after it has run."""
-    etcdctl = folder / "etcdctl"
+    etcdctl = directory / "etcdctl"
     etcdctl.write_text(ETCDCTL)
     etcdctl.chmod(0o755)
-    file = folder / "times"
+    file = directory / "times"
     file.write_text("".join(f"{line}\n" for line in before))
-    (folder / "times.cluster").write_text(f"{cluster}\n")
-    environment = {"PATH": f"{folder}:/usr/bin:/bin"}
+    (directory / "times.cluster").write_text(f"{cluster}\n")
+    environment = {"PATH": f"{directory}:/usr/bin:/bin"}
     environment |= {"OLDEST": str(oldest), "NOW": str(now)}
     backup = BackupSection(old_wal_percent=percent)
     configured = config().model_copy(update={"backup": backup})
@@ -78,7 +78,7 @@ def record(
             program.content or b"",
             "times",
             str(file),
-            str(folder / "member" / "wal"),
+            str(directory / "member" / "wal"),
         ],
         env=environment,
         stdin=subprocess.DEVNULL,
@@ -135,9 +135,9 @@ def test_no_line_without_an_answer(tmp_path: Path) -> None:
 
 @pytest.fixture
 def log(tmp_path: Path) -> Path:
-    folder = tmp_path / "member" / "wal"
-    folder.mkdir(parents=True)
-    return folder
+    directory = tmp_path / "member" / "wal"
+    directory.mkdir(parents=True)
+    return directory
 
 
 def kept(log: Path) -> list[str]:

@@ -28,10 +28,10 @@ import pytest
 from etcdops.atomic_file import file_lock
 from etcdops.config.settings import Member, PkiSection, ReleaseSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd.releases import NEWEST, Archive, architecture
+from etcdops.formats.etcd.releases import LATEST_PATCHES, Archive, architecture
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import release_archives
-from etcdops.remote.hosts.release_archives import ReleaseArchives, official_sums
+from etcdops.remote.hosts.release_archives import ReleaseArchives, official_checksums
 from tests.unit.keystore import make_ca, make_leaves
 
 # a release whose SHA-256 we do not have, as it does not exist
@@ -39,7 +39,7 @@ VERSION, ARCH = "3.6.98", "amd64"
 NAME = f"etcd-v{VERSION}-linux-{ARCH}.tar.gz"
 TOP = NAME.removesuffix(".tar.gz")
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
-NEWEST_RELEASES = tuple(NEWEST.values())  # as they are outside of unit tests
+NEWEST_RELEASES = tuple(LATEST_PATCHES.values())  # as they are outside of unit tests
 
 
 def tar_gz(files: dict[str, bytes]) -> bytes:
@@ -194,7 +194,7 @@ def test_sums_of_the_newest_releases_come_from_the_tool(arch: str) -> None:
     versions = [not_yet.get(version, version) for version in NEWEST_RELEASES]
     assert {
         f"etcd-v{version}-linux-{arch}.tar.gz" for version in versions
-    } <= official_sums().keys()
+    } <= official_checksums().keys()
 
 
 # --- a look before a download ---
@@ -206,7 +206,7 @@ def test_check_finds_a_release_without_a_download(
 ) -> None:
     site.files = {f"/{NAME}": GOOD, **({} if pinned else {"/SHA256SUMS": sums(GOOD)})}
     known = {"sha256": hashlib.sha256(GOOD).hexdigest()} if pinned else {}
-    releases(site, cache, **known).look(VERSION, "amd64")
+    releases(site, cache, **known).check_available(VERSION, "amd64")
     assert left_in(cache) == set()
 
 
@@ -215,23 +215,23 @@ def test_check_finds_a_missing_release(site: Site, cache: Path, pinned: bool) ->
     site.files = {}
     known = {"sha256": 64 * "a"} if pinned else {}
     with pytest.raises(OpsError, match=r"3\.6\.99"):
-        releases(site, cache, **known).look("3.6.99", "amd64")
+        releases(site, cache, **known).check_available("3.6.99", "amd64")
 
 
 def test_check_uses_the_cache(site: Site, cache: Path) -> None:
     site.files = {f"/{NAME}": GOOD, "/SHA256SUMS": sums(GOOD)}
     releases(site, cache).obtain(VERSION, "amd64")
     site.files = {}
-    releases(site, cache).look(VERSION, "amd64")
+    releases(site, cache).check_available(VERSION, "amd64")
 
 
 def test_check_of_a_local_archive(site: Site, tmp_path: Path, cache: Path) -> None:
     file = tmp_path / NAME
     file.write_bytes(GOOD)
-    releases(site, cache, archive=str(file)).look(VERSION, "amd64")
+    releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
     file.write_bytes(GOOD[:-4000])
     with pytest.raises(OpsError, match="not a whole"):
-        releases(site, cache, archive=str(file)).look(VERSION, "amd64")
+        releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
 
 
 # --- the download ---
@@ -345,7 +345,7 @@ def test_proxy_from_the_environment(
 def test_plain_http_needs_a_sum_from_another_place(cache: Path) -> None:
     settings = ReleaseSection(url="http://releases.invalid/{version}.tar.gz")
     for ask in (
-        ReleaseArchives(settings, Path, cache).look,
+        ReleaseArchives(settings, Path, cache).check_available,
         ReleaseArchives(settings, Path, cache).obtain,
     ):
         with pytest.raises(
@@ -373,7 +373,7 @@ def test_the_sum_of_a_known_release_does_not_come_from_the_server(
 
 def test_the_sums_that_come_with_the_tool() -> None:
     """A list that many copy has the two architectures of 3.5.2 mixed up."""
-    sums = release_archives.official_sums()
+    sums = release_archives.official_checksums()
     assert sums["etcd-v3.5.2-linux-amd64.tar.gz"].startswith("256cad725542")
     assert all(
         re.fullmatch(r"etcd-v3\.\d\.\d+-linux-(amd64|arm64)\.tar\.gz", name)
@@ -505,14 +505,15 @@ def test_server_whose_certificate_is_not_accepted(
     make_leaves(pki, [member], now - timedelta(days=365 * years_old))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(
-        pki.folder / "members/a/server.pem", pki.folder / "members/a/server-key.pem"
+        pki.directory / "members/a/server.pem",
+        pki.directory / "members/a/server-key.pem",
     )
     site.socket, site.scheme = (
         context.wrap_socket(site.socket, server_side=True),
         "https",
     )
     monkeypatch.setenv(
-        "SSL_CERT_FILE", str(pki.folder / "ca.pem") if trusted else os.devnull
+        "SSL_CERT_FILE", str(pki.directory / "ca.pem") if trusted else os.devnull
     )
     # urllib makes one context for all connections of a process
     monkeypatch.setattr(urllib.request, "_opener", None)
@@ -565,7 +566,7 @@ def test_archive_of_another_architecture(
     file = tmp_path / NAME
     file.write_bytes(tar_gz(official(arch="amd64")))
     with pytest.raises(OpsError) as caught:
-        releases(site, cache, archive=str(file)).look(VERSION, "arm64")
+        releases(site, cache, archive=str(file)).check_available(VERSION, "arm64")
     assert caught.value.hint.startswith("it is for amd64, and a host needs arm64: ")
     assert "write {arch} " in caught.value.hint
 

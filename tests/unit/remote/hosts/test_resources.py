@@ -14,11 +14,11 @@ from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import (
     ETCD_OWNER,
     Change,
+    DaemonReload,
     Directory,
     Enabled,
     File,
     Release,
-    Reloaded,
     Resource,
     Symlink,
     User,
@@ -132,9 +132,9 @@ WHY: dict[str, tuple[Resource, HostFacts, str]] = {
         fresh(releases={"3.6.16": OTHER}),
         "from another archive",
     ),
-    "reload, not due": (Reloaded(), fresh(), ""),
+    "reload, not due": (DaemonReload(), fresh(), ""),
     "reload, due": (
-        Reloaded(),
+        DaemonReload(),
         fresh(unit=UnitFact(needs_reload=True)),
         "units changed on disk",
     ),
@@ -204,7 +204,7 @@ SHOWN = {
     PEM: "/etc/etcd/ssl/server.pem",
     LINK: "/etc/etcd/ssl/server-key.pem -> server.pem",
     Release("3.6.16"): "/opt/etcd/3.6.16/",
-    Reloaded(): "systemctl daemon-reload",
+    DaemonReload(): "systemctl daemon-reload",
     Enabled(): "systemctl enable etcd",
 }
 
@@ -218,35 +218,39 @@ def test_text_of_a_change(resource: Resource, text: str) -> None:
     ("version", "programs"), [("3.4.45", 2), ("3.5.0", 3), ("3.7.1", 3)]
 )
 def test_etcdutl_came_with_3_5(version: str, programs: int) -> None:
-    assert len(releases.programs(version)) == programs
+    assert len(releases.binary_names(version)) == programs
 
 
 UNIT, CONF_FILE = File(paths.UNIT, b"u"), File(paths.CONF, b"c")
 ORDER: dict[str, tuple[list[Resource], HostFacts, list[Resource]]] = {
     "nothing wanted": ([], fresh(), []),
-    "nothing to do": ([User(), Reloaded()], fresh(has_user=True), []),
+    "nothing to do": ([User(), DaemonReload()], fresh(has_user=True), []),
     "as wanted": ([User(), FOLDER, PEM], fresh(), [User(), FOLDER, PEM]),
     "what is there is left out": (
         [User(), FOLDER, PEM],
         fresh(has_user=True),
         [FOLDER, PEM],
     ),
-    "a unit is reloaded": ([UNIT, Enabled()], fresh(), [UNIT, Reloaded(), Enabled()]),
+    "a unit is reloaded": (
+        [UNIT, Enabled()],
+        fresh(),
+        [UNIT, DaemonReload(), Enabled()],
+    ),
     "etcd.conf is no unit": ([CONF_FILE], fresh(), [CONF_FILE]),
     "reload wanted, and no unit changed": (
-        [CONF_FILE, Reloaded()],
+        [CONF_FILE, DaemonReload()],
         fresh(),
         [CONF_FILE],
     ),
     "reload wanted and due": (
-        [UNIT, Reloaded()],
+        [UNIT, DaemonReload()],
         fresh(unit=UnitFact(needs_reload=True)),
-        [UNIT, Reloaded()],
+        [UNIT, DaemonReload()],
     ),
     "reload alone": (
-        [Reloaded()],
+        [DaemonReload()],
         fresh(unit=UnitFact(needs_reload=True)),
-        [Reloaded()],
+        [DaemonReload()],
     ),
 }
 
@@ -269,7 +273,7 @@ def test_what_changes_write() -> None:
         Enabled(),
     )
     assert written_paths([]) == []
-    assert written_paths([Change(Reloaded(), "")]) == ["/opt"]
+    assert written_paths([Change(DaemonReload(), "")]) == ["/opt"]
     assert written_paths([Change(resource, "") for resource in resources]) == [
         *(
             "/etc/passwd",

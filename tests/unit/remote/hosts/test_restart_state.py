@@ -10,11 +10,15 @@ from dataclasses import replace
 import pytest
 
 from etcdops import host_scripts, paths
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts import restart_state
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.preflight import restart_safety as risks
-from etcdops.remote.hosts.restart_state import NEXT_START, DangerousSetting, NextStart
+from etcdops.remote.hosts.restart_state import (
+    NEXT_START,
+    DangerousSetting,
+    RestartState,
+)
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status import quota
 from tests.unit.build import ACTIVE, NAMES, serving, status, three, view
@@ -66,10 +70,10 @@ class Member:
         self.host.path(f"/proc/{self.pid}/fd/{number}").unlink()
         self.host.link(f"/proc/{self.pid}/fd/{number}", f"{path} (deleted)")
 
-    def sh(self, script: str | host_scripts.ShellProgram) -> str:
+    def sh(self, script: str | host_scripts.HostScript) -> str:
         return self.run.fleet.on("etcd01", lambda host: host.run(script)).stdout
 
-    def start(self) -> NextStart:
+    def start(self) -> RestartState:
         return restart_state.parse(Report(self.sh(host_scripts.NEXT_START)))
 
     def risks(self) -> list[risks.Risk]:
@@ -111,7 +115,7 @@ def test_the_command_in_the_hint_removes_a_dangerous_setting(
     add(path, text)(member)
     (risk,) = member.risks()
     assert risk.refusal.kind == "dangerous-setting"
-    assert risk.deploy_mends is (path == paths.CONF)
+    assert risk.fixed_by_deploy is (path == paths.CONF)
     (command,) = re.findall("on the host: (.*); then", risk.refusal.hint)
     member.sh(command)
     assert member.host.files()[path] == left
@@ -138,7 +142,7 @@ def test_deploy_does_not_go_back_from_a_copy_of_the_data(
     if has_copy:
         member.host.put("/var/lib/copy/member/wal/0-0.wal", "later writes")
     (risk,) = member.risks()
-    assert risk.deploy_mends is not has_copy
+    assert risk.fixed_by_deploy is not has_copy
 
 
 def with_config_file(member: Member) -> None:
@@ -244,11 +248,13 @@ def test_a_host_whose_unit_is_disabled_is_not_rebooted() -> None:
 
 
 def test_who_is_refused() -> None:
-    forced = NextStart(dangerous=(DangerousSetting("force-new-cluster", paths.CONF),))
+    forced = RestartState(
+        dangerous=(DangerousSetting("force-new-cluster", paths.CONF),)
+    )
     facts = three(
         serving,
         serving("etcd01", next_start=forced),
-        serving("etcd02", next_start=NextStart(missing=(paths.PEER_CA,))),
+        serving("etcd02", next_start=RestartState(missing=(paths.PEER_CA,))),
     )
 
     def in_the_way(names: list[str], deployed: tuple[str, ...] = ()) -> list[str]:
@@ -257,7 +263,7 @@ def test_who_is_refused() -> None:
     assert in_the_way(["etcd03"]) == ["etcd01"]
     assert in_the_way(["etcd02"]) == ["etcd01", "etcd02"]
     assert in_the_way([*NAMES], deployed=NAMES) == in_the_way([]) == []
-    assert [*risks.data_in_danger(facts, ["etcd02", "etcd03"])] == []
+    assert [*risks.data_at_risk(facts, ["etcd02", "etcd03"])] == []
 
 
 @pytest.mark.parametrize(
@@ -274,7 +280,7 @@ def test_quota(now: int, later: int, error: str, warning: str) -> None:
     running, settings = (
         EffectiveSettings({"quota-backend-bytes": str(size)}) for size in (now, later)
     )
-    probed = {NEXT_START: NextStart(running=running, settings=settings)}
-    views = Answers({"etcd01": view(status=status(db_size=100), probed=probed)})
+    probed = {NEXT_START: RestartState(running=running, settings=settings)}
+    views = HostResults({"etcd01": view(status=status(db_size=100), probed=probed)})
     for words, found in ((error, quota.too_full), (warning, quota.nearly_full)):
         assert [words in str(one) for one in found(views)] == [True] * bool(words)

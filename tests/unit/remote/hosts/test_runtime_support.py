@@ -41,7 +41,7 @@ REFUSED = [
     (task, kind)
     for task in runtime_support.ROWS
     for kind, (record, _) in KINDS.items()
-    if not runtime_support.works(task, runtime.parse(parse_conf(record)))
+    if not runtime_support.is_supported(task, runtime.parse(parse_conf(record)))
 ]
 
 
@@ -67,17 +67,21 @@ def inv(command: str) -> object:
 def test_every_task_has_one_row() -> None:
     """For a new task, decide in remote/hosts/runtime_support.py where it works."""
     rows = [
-        row for tasks in runtime_support.TABLE.values() for row in tasks.split(", ")
+        runtime_support_key
+        for tasks in runtime_support.TABLE.values()
+        for runtime_support_key in tasks.split(", ")
     ]
     assert len(rows) == len(set(rows))
     # tasks.py adds those of a developer, which have no row and need no host
-    tasks = {ns[name].row for name in ns.task_names} - {""}
-    assert {row.split()[0] for row in rows} == tasks
+    tasks = {ns[name].runtime_support_key for name in ns.task_names} - {""}
+    assert {runtime_support_key.split()[0] for runtime_support_key in rows} == tasks
 
 
 def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:
-    assert runtime_support.works("new", runtime.OWN)
-    assert not runtime_support.works("new", runtime.parse({"UNIT": "member.service"}))
+    assert runtime_support.is_supported("new", runtime.MANAGED_UNIT)
+    assert not runtime_support.is_supported(
+        "new", runtime.parse({"UNIT": "member.service"})
+    )
 
 
 @pytest.mark.linux

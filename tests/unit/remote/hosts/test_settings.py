@@ -21,7 +21,7 @@ MIB = 1 << 20
 
 
 def refused(facts: Any, values: dict[str, Any], **cluster: Any) -> list[str]:
-    reasons = settings.would_not_work(config(settings=values, **cluster), facts)
+    reasons = settings.invalid_settings(config(settings=values, **cluster), facts)
     return [f"{reason.host} {reason.kind}".strip() for reason in reasons]
 
 
@@ -57,7 +57,7 @@ def test_each_member_gets_its_own_address_and_name() -> None:
     own = ours.cluster.settings_of(ours.member("a"))
     assert own[METRICS] == "http://[2001:db8::1]:2381"
     assert own["peer-crl-file"] == "/etc/a.crl"
-    assert ours.member("a").further_listeners == [("2001:db8::1", 2381)]
+    assert ours.member("a").extra_listeners == [("2001:db8::1", 2381)]
 
 
 def with_database(name: str) -> HostFacts:

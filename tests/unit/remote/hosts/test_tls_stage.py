@@ -145,7 +145,7 @@ def test_members_can_always_reach_each_other(
 
 
 @pytest.mark.parametrize(
-    ("stage", "tls", "kept", "anew"),
+    ("stage", "tls", "kept", "fresh"),
     [
         (PLAIN, False, PLAIN, PLAIN),
         (BOTH, False, BOTH, BOTH),
@@ -158,11 +158,11 @@ def test_members_can_always_reach_each_other(
     ],
 )
 def test_other_runs_keep_the_stage(
-    stage: TlsStage, tls: bool, kept: TlsStage, anew: TlsStage
+    stage: TlsStage, tls: bool, kept: TlsStage, fresh: TlsStage
 ) -> None:
-    assert tls_stage.to_keep(at(stage), tls) is kept
-    assert tls_stage.after_restore(at(stage), tls) is anew
-    assert tls_stage.to_keep(fresh(), tls) is tls_stage.final(tls)
+    assert tls_stage.stage_to_keep(at(stage), tls) is kept
+    assert tls_stage.after_restore(at(stage), tls) is fresh
+    assert tls_stage.stage_to_keep(fresh(), tls) is tls_stage.final(tls)
 
 
 @pytest.mark.parametrize(

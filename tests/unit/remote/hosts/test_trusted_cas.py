@@ -31,14 +31,14 @@ BEFORE, TRUST, LEAVES, RETIRE, AFTER = STAGES = (
 DOWN = UnitFact("activating", "enabled", paths.UNIT, pid=700)
 
 
-def read(folder: Path) -> MemberPki:
-    return Keystore(folder, CONFIG.pki).member_files(CONFIG.members[0], NOW)
+def read(directory: Path) -> MemberPki:
+    return Keystore(directory, CONFIG.pki).member_files(CONFIG.members[0], NOW)
 
 
-def rotated(folder: Path, copies: Path) -> dict[str, MemberPki]:
-    """Rotate the CAs in ``folder``; returns the files for a member in a copy from each
+def rotated(directory: Path, copies: Path) -> dict[str, MemberPki]:
+    """Rotate the CAs in ``directory``; returns the files for a member in a copy from each
     stage."""
-    rollover = CaRollover(Keystore(folder, CONFIG.pki))
+    rollover = CaRollover(Keystore(directory, CONFIG.pki))
     steps = {
         BEFORE: lambda: None,
         TRUST: lambda: rollover.add_new_cas(NOW),
@@ -48,15 +48,15 @@ def rotated(folder: Path, copies: Path) -> dict[str, MemberPki]:
     }
     for stage, step in steps.items():
         step()
-        shutil.copytree(folder, copies / stage)
+        shutil.copytree(directory, copies / stage)
     return {stage: read(copies / stage) for stage in steps}
 
 
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MemberPki]:
-    folder = tmp_path_factory.mktemp("pki")
-    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
-    return rotated(folder, tmp_path_factory.mktemp("copies"))
+    directory = tmp_path_factory.mktemp("pki")
+    make_ca(Keystore(directory, CONFIG.pki), NOW - timedelta(days=1))
+    return rotated(directory, tmp_path_factory.mktemp("copies"))
 
 
 def member(
@@ -107,7 +107,7 @@ REFUSED = {  # by the stage of the copy, and that of the members
 def test_copy_that_would_undo_a_rotation_is_refused(
     pki: dict[str, MemberPki], of_copy: str, of_members: str
 ) -> None:
-    reasons = list(trusted_cas.unfit(member(pki[of_members]), pki[of_copy]))
+    reasons = list(trusted_cas.pki_mismatch(member(pki[of_members]), pki[of_copy]))
     why = REFUSED.get((of_copy, of_members))
     assert [why in str(reason) for reason in reasons if why] == (
         [True, True] if why else []
@@ -127,20 +127,22 @@ def test_member_that_an_older_copy_has_cut_off_gets_the_new_files(
     pki: dict[str, MemberPki], of_copy: str
 ) -> None:
     down = member(pki[BEFORE], unit=DOWN)
-    assert not list(trusted_cas.unfit(down, pki[of_copy]))
-    (reason,) = trusted_cas.cut_off(down, pki[of_copy])
+    assert not list(trusted_cas.pki_mismatch(down, pki[of_copy]))
+    (reason,) = trusted_cas.member_has_stale_cas(down, pki[of_copy])
     assert reason.hint.endswith(": `inv deploy`")
     # by inv distribute, which restarts nobody
     sent = member(pki[of_copy], loaded=pki[BEFORE], unit=DOWN)
     assert not list(trusted_cas.new_ca_not_loaded(sent, pki[of_copy]))
-    assert not list(trusted_cas.cut_off(member(pki[of_copy]), pki[of_copy]))
+    assert not list(
+        trusted_cas.member_has_stale_cas(member(pki[of_copy]), pki[of_copy])
+    )
 
 
 def test_files_of_an_older_copy_do_no_harm_until_a_restart(
     pki: dict[str, MemberPki],
 ) -> None:
     sent = member(pki[BEFORE], loaded=pki[LEAVES])
-    assert not list(trusted_cas.unfit(sent, pki[LEAVES]))
+    assert not list(trusted_cas.pki_mismatch(sent, pki[LEAVES]))
     assert not list(trusted_cas.new_ca_not_loaded(sent, pki[LEAVES]))
 
 
@@ -150,15 +152,15 @@ def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -
 
     In stage 1, or if an older copy has taken all members back.
     """
-    folder = tmp_path / "pki"
-    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
-    stages = rotated(folder, tmp_path)
+    directory = tmp_path / "pki"
+    make_ca(Keystore(directory, CONFIG.pki), NOW - timedelta(days=1))
+    stages = rotated(directory, tmp_path)
     undone = tmp_path / of_copy
     for path in (undone / "old").iterdir():
         path.replace(undone / path.name)
     (undone / "next").rename(undone / "unused-cas")
     (undone / "old").rmdir()
-    assert not list(trusted_cas.unfit(member(stages[of_members]), read(undone)))
+    assert not list(trusted_cas.pki_mismatch(member(stages[of_members]), read(undone)))
 
 
 @pytest.mark.parametrize("age", [-9, 9], ids=["older", "newer"])
@@ -175,17 +177,17 @@ def test_another_ca_of_the_user_may_be_removed(tmp_path: Path, age: int) -> None
     (tmp_path / "ca-key.pem").write_bytes(own.key_pem or b"")
     one = read(tmp_path)
     (tmp_path / "ca.pem").write_bytes(own.certificate_pem + other.certificate_pem)
-    assert not list(trusted_cas.unfit(member(read(tmp_path)), one))
+    assert not list(trusted_cas.pki_mismatch(member(read(tmp_path)), one))
 
 
 def test_second_rotation_after_the_first_old_cas_were_moved_away(
     tmp_path: Path,
 ) -> None:
     """A host comes back from an image that was made during the second one."""
-    folder = tmp_path / "pki"
-    store = Keystore(folder, CONFIG.pki)
+    directory = tmp_path / "pki"
+    store = Keystore(directory, CONFIG.pki)
     make_ca(store, NOW - timedelta(days=9), " 2026-12-01")
-    stages = rotated(folder, tmp_path)
-    for path in folder.glob("retired-*"):
+    stages = rotated(directory, tmp_path)
+    for path in directory.glob("retired-*"):
         shutil.rmtree(path)
-    assert not list(trusted_cas.unfit(member(stages[LEAVES]), read(folder)))
+    assert not list(trusted_cas.pki_mismatch(member(stages[LEAVES]), read(directory)))

@@ -49,8 +49,8 @@ def outcome(store: Keystore, path: str, pem: bytes, **changed: Any) -> str:
         want, facts=replace(facts, paths={**facts.paths, path: file}, **content)
     )
     changes = diff(desired.distribute(want), want.facts)
-    found = unmanaged_files.in_changes(want, changes, NOW)
-    if unmanaged_files.sparing(changes, found):
+    found = unmanaged_files.find_in_changes(want, changes, NOW)
+    if unmanaged_files.without_unmanaged(changes, found):
         return "upkeep replaces"
     return "deploy asks" if found[0].locks_out else "deploy warns"
 
@@ -100,7 +100,7 @@ def test_a_link_stays_and_an_empty_file_does_not(store: Keystore) -> None:
 def test_a_second_ca_is_for_clients_only_and_its_key_stays_here(
     store: Keystore,
 ) -> None:
-    file = store.folder / "trusted/company.crt"
+    file = store.directory / "trusted/company.crt"
     file.parent.mkdir()
     file.write_bytes(COMPANY.key_pem + COMPANY.certificate_pem)
     pki = store.member_files(MEMBER, NOW)

@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd.restore_state import RestoreState
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import restore
@@ -45,7 +45,7 @@ def test_ctrl_c_stops_immediately_before_the_plan_is_recorded(
 def test_first_ctrl_c_waits_for_a_safe_point(
     interrupts: Interrupts, number: int, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    interrupts.planned = interrupts.touched = True
+    interrupts.planned = interrupts.has_touched_hosts = True
     interrupts.stop_if_interrupted()
     ctrl_c(number)
     assert (
@@ -70,7 +70,7 @@ def test_first_ctrl_c_waits_for_a_safe_point(
 def test_a_wait_in_the_turn_of_a_member_can_have_safe_points(
     interrupts: Interrupts,
 ) -> None:
-    interrupts.planned = interrupts.touched = True
+    interrupts.planned = interrupts.has_touched_hosts = True
     with pytest.raises(Interrupted) as caught:
         for name in interrupts.one_by_one(["etcd01", "etcd02"], "rebooted"):
             with interrupts.allow(f"{name} is still booting"):
@@ -93,7 +93,7 @@ def test_ctrl_c_is_deferred_again_after_such_a_wait(interrupts: Interrupts) -> N
 
 
 def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
-    interrupts.planned = interrupts.touched = True
+    interrupts.planned = interrupts.has_touched_hosts = True
     with interrupts.defer(), pytest.raises(KeyboardInterrupt) as caught:
         ctrl_c()
         ctrl_c()
@@ -104,7 +104,7 @@ def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
 
 
 def test_undo_runs_to_its_end_after_the_second_ctrl_c(interrupts: Interrupts) -> None:
-    interrupts.planned = interrupts.touched = True
+    interrupts.planned = interrupts.has_touched_hosts = True
     with pytest.raises(KeyboardInterrupt):
         ctrl_c()
         ctrl_c()
@@ -117,7 +117,7 @@ def test_undo_runs_to_its_end_after_the_second_ctrl_c(interrupts: Interrupts) ->
 def test_undo_after_an_error_is_not_stopped_by_the_first_ctrl_c(
     interrupts: Interrupts, planned: bool
 ) -> None:
-    interrupts.planned = interrupts.touched = planned
+    interrupts.planned = interrupts.has_touched_hosts = planned
     with interrupts.defer("the old data was being put back"):
         ctrl_c()
         interrupts.stop_if_interrupted()
@@ -125,7 +125,7 @@ def test_undo_after_an_error_is_not_stopped_by_the_first_ctrl_c(
 
 
 def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None:
-    interrupts.planned = interrupts.touched = True
+    interrupts.planned = interrupts.has_touched_hosts = True
     with (
         pytest.raises(KeyboardInterrupt) as caught,
         interrupts.defer("the old data was being put back"),
@@ -143,7 +143,7 @@ def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None
 
 def test_ctrl_c_stops_a_question_immediately(interrupts: Interrupts) -> None:
     interrupts.planned = True
-    with pytest.raises(KeyboardInterrupt) as caught, interrupts.asking():
+    with pytest.raises(KeyboardInterrupt) as caught, interrupts.prompting():
         ctrl_c()
     assert interrupts.explain(caught.value, "inv deploy") == (
         "interrupted",
@@ -154,7 +154,7 @@ def test_ctrl_c_stops_a_question_immediately(interrupts: Interrupts) -> None:
 def test_no_question_is_asked_after_ctrl_c(interrupts: Interrupts) -> None:
     interrupts.planned = True
     ctrl_c()
-    with pytest.raises(Interrupted), interrupts.asking():
+    with pytest.raises(Interrupted), interrupts.prompting():
         pytest.fail("asked")
 
 
@@ -212,28 +212,31 @@ def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
 ) -> None:
     done = []
 
-    def put_back(run: Run, id_: str) -> Answers[None]:
+    def put_back(run: Run, id_: str) -> HostResults[None]:
         assert run.operation
         done.append(f"{id_} back")
-        run.interrupts.touched = True
+        run.interrupts.has_touched_hosts = True
         for _ in range(presses):
             ctrl_c()
-        return Answers(dict.fromkeys(NAMES))
+        return HostResults(dict.fromkeys(NAMES))
 
     def start(run: Run, names: list[str], size: int) -> None:
         assert run.operation
         run.operation.stop_if_interrupted()
         done.append("started")
 
-    monkeypatch.setattr(restore.swap_data, "put_old_data_back", put_back)
+    monkeypatch.setattr(restore.swap_data, "roll_back_data", put_back)
     monkeypatch.setattr(restore.swap_data, "start", start)
     undo._fleet = Answering(three(cut_short))
     if presses == 1:
-        with undo.changing("restore-undo"):
+        with undo.locked_operation("restore-undo"):
             restore.undo(undo)
         assert done == [f"{ID} back", "started"]
     else:
-        with pytest.raises(KeyboardInterrupt) as caught, undo.changing("restore-undo"):
+        with (
+            pytest.raises(KeyboardInterrupt) as caught,
+            undo.locked_operation("restore-undo"),
+        ):
             restore.undo(undo)
         assert "if the data is back already, start the members" in str(
             undo.explain_interrupt(caught.value)

@@ -21,22 +21,27 @@ import pytest
 
 from etcdops import host_scripts
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unreachable
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.runs import lock as lock_module
 from etcdops.remote.runs import record
 from etcdops.remote.runs.lock import Lock
-from etcdops.remote.runs.lock_owner import Held, Owner, minority_warning, refusal
+from etcdops.remote.runs.lock_owner import (
+    HeldLock,
+    LockOwner,
+    minority_warning,
+    refusal,
+)
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Fleet, Host, Session
 from etcdops.tasks.status import history
 
 pytestmark = pytest.mark.linux
 
-ALICE = Owner("R1-restart", "alice@laptop", 4711, "restart")
+ALICE = LockOwner("R1-restart", "alice@laptop", 4711, "restart")
 
 
-def owner(run: str, **other: Any) -> Owner:
-    return Owner(
+def owner(run: str, **other: Any) -> LockOwner:
+    return LockOwner(
         run,
         **{"who": "bob@desk", "pid": 99, "task": "deploy", **other},
     )
@@ -48,29 +53,35 @@ def owner(run: str, **other: Any) -> Owner:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        (f"held\tR1-restart\tyes\t125\t3\t{ALICE.line}", Held(ALICE, True, 125, 3)),
-        (f"held\tR1-restart\tno\t0\t0\t{ALICE.line}", Held(ALICE, False, 0, 0)),
-        ("held\t?\tno\t0\t0\t?", Held(Owner("?"), False, 0, 0)),
-        ("held\tR\tyes\t1\t1\tsomebody\tboot\tx\ttask", Held(Owner("R"), True, 1, 1)),
+        (f"held\tR1-restart\tyes\t125\t3\t{ALICE.line}", HeldLock(ALICE, True, 125, 3)),
+        (f"held\tR1-restart\tno\t0\t0\t{ALICE.line}", HeldLock(ALICE, False, 0, 0)),
+        ("held\t?\tno\t0\t0\t?", HeldLock(LockOwner("?"), False, 0, 0)),
+        (
+            "held\tR\tyes\t1\t1\tsomebody\tboot\tx\ttask",
+            HeldLock(LockOwner("R"), True, 1, 1),
+        ),
     ],
     ids=["held", "not for good yet", "not written yet", "another version's"],
 )
-def test_parse_held(line: str, expected: Held) -> None:
-    assert Held.parse(line.split("\t")) == expected
+def test_parse_held(line: str, expected: HeldLock) -> None:
+    assert HeldLock.parse(line.split("\t")) == expected
 
 
 def test_control_characters_in_a_name_do_not_break_the_line() -> None:
     strange = owner("R", who="a\tb\nc\x1b[2J@d")
     # the tabs alone
     assert strange.line.count("\t") == 4 and strange.line.isprintable() is False
-    assert Owner.parse("R", strange.line.split("\t")).who == "a?b?c?[2J@d"
+    assert LockOwner.parse("R", strange.line.split("\t")).who == "a?b?c?[2J@d"
     latin = os.fsdecode("J\xf6rg".encode("latin-1"))
     assert owner("R", who=latin).line.encode().startswith(b"J?rg\t")
 
 
 def test_refusal_says_who_has_the_lock() -> None:
     error = refusal(
-        {"etcd01": Held(ALICE, True, 125, 3), "etcd02": Held(ALICE, True, 125, 3)},
+        {
+            "etcd01": HeldLock(ALICE, True, 125, 3),
+            "etcd02": HeldLock(ALICE, True, 125, 3),
+        },
         "inv deploy",
     )
     assert isinstance(error, Refused) and error.exit_code == 3
@@ -79,11 +90,11 @@ def test_refusal_says_who_has_the_lock() -> None:
     assert error.hint == "wait until it ends; if it hangs: `inv deploy --break-lock`"
     assert (
         "last sign of life 15 s ago"
-        in refusal({"etcd01": Held(ALICE, True, 125, 15)}, "").message
+        in refusal({"etcd01": HeldLock(ALICE, True, 125, 15)}, "").message
     )
     assert (
         "another run is about to"
-        in refusal({"etcd01": Held(Owner("?"), False, 0, 0)}, "").message
+        in refusal({"etcd01": HeldLock(LockOwner("?"), False, 0, 0)}, "").message
     )
 
 
@@ -154,7 +165,7 @@ def test_run_with_a_minority_of_the_hosts_warns_and_goes_on(
     """The warning is on standard error and in the record."""
     run = Run(tmp_path / "config.yaml", command="inv restart")
     machines["etcd02"].up = machines["etcd03"].up = False
-    with run.changing("restart"):
+    with run.locked_operation("restart"):
         assert run.operation
         fleet = FakeFleet(machines, run.operation.lock)
         run.operation.take_lock(cast(Fleet, fleet), list(fleet.hosts))
@@ -178,29 +189,29 @@ def test_run_with_a_minority_of_the_hosts_warns_and_goes_on(
 class Machine:
     """A host, whose /run is a folder and whose commands run on this machine."""
 
-    folder: Path
+    directory: Path
     up: bool = True
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def script(self, text: str) -> str:
-        logger = self.folder / "logger"
+        logger = self.directory / "logger"
         if not logger.exists():
             logger.write_text(
-                f'#!/bin/sh\nshift 3\necho "$*" >>{self.folder}/journal\n'
+                f'#!/bin/sh\nshift 3\necho "$*" >>{self.directory}/journal\n'
             )
             logger.chmod(0o700)
-        return f"PATH={self.folder}:$PATH\n" + text.replace(
-            "/run/etcdops", f"{self.folder}/run"
+        return f"PATH={self.directory}:$PATH\n" + text.replace(
+            "/run/etcdops", f"{self.directory}/run"
         )
 
     @property
     def journal(self) -> list[str]:
-        path = self.folder / "journal"
+        path = self.directory / "journal"
         return path.read_text().splitlines() if path.exists() else []
 
     def read(self, name: str) -> str:
         """Read a file in /run/etcdops."""
-        path = self.folder / "run" / name
+        path = self.directory / "run" / name
         return path.read_text() if path.exists() else ""
 
     def kill(self) -> None:
@@ -217,14 +228,14 @@ class Connection:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.alive = True
+        self.is_alive = True
         self.processes: list[subprocess.Popen[bytes]] = []
         self.stuck: list[subprocess.Popen[bytes]] = []  # whose answers do not arrive
 
     def close(self) -> None:
         """Close the standard input of all processes, as sshd does when a connection
         ends."""
-        self.alive = False
+        self.is_alive = False
         for process in self.processes:
             assert process.stdin
             process.stdin.close()
@@ -275,7 +286,7 @@ class FakeHost:
     def open(self) -> Session:
         if not self.machine.up:
             raise Unreachable("no answer", host=self.name)
-        if not self.connection.alive:
+        if not self.connection.is_alive:
             self.connection = Connection(self.machine)
         return cast(
             Session,
@@ -306,7 +317,9 @@ class FakeFleet:
     def take(self) -> None:
         self.lock.take(cast(Fleet, self), list(self.hosts))
 
-    def try_all(self, work: Callable[[Any], Any], names: Sequence[str]) -> Answers[Any]:
+    def try_all(
+        self, work: Callable[[Any], Any], names: Sequence[str]
+    ) -> HostResults[Any]:
         results: dict[str, Any] = {}
 
         def one(name: str) -> None:
@@ -323,7 +336,7 @@ class FakeFleet:
         for result in results.values():
             if isinstance(result, LockLost):
                 raise result
-        return Answers({name: results[name] for name in names})
+        return HostResults({name: results[name] for name in names})
 
 
 @pytest.fixture
@@ -355,7 +368,7 @@ def run(
         linger: float = 5.0,
         **options: Any,
     ) -> FakeFleet:
-        monkeypatch.setattr(lock_module, "LINGER", linger)
+        monkeypatch.setattr(lock_module, "PREVIOUS_COMMAND_TIMEOUT", linger)
         kept = record.RunRecord(tmp_path / "runs", name, lambda: {"at": 0}, len)
         lock = Lock(owner(name), kept, say, **options)
         locks.append(lock)
@@ -487,8 +500,8 @@ def test_silent_run_loses_the_lock_after_the_timeout(
 ) -> None:
     """When it comes back, the next command on each host is refused, also without asking
     for the lock first."""
-    monkeypatch.setattr(lock_module, "SILENCE", 1.0)
-    monkeypatch.setattr(lock_module, "BEAT", 3600.0)  # it sleeps
+    monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 3600.0)  # it sleeps
     first = run("A")
     first.take()
     assert first.hosts["etcd01"].run("echo done").stdout == "done\n"
@@ -501,7 +514,7 @@ def test_silent_run_loses_the_lock_after_the_timeout(
         "",
         f"lock\tB\t{second.lock.owner.line}",
     )
-    monkeypatch.setattr(lock_module, "BEAT", 0.5)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.5)
     with pytest.raises(
         LockLost,
         match=(r"deploy by bob@desk \(B\) has taken the lock on etcd02, with --break"),
@@ -518,14 +531,14 @@ def test_silent_run_loses_the_lock_after_the_timeout(
 def test_run_goes_on_after_a_silence_if_nobody_took_the_lock(
     run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lock_module, "SILENCE", 1.0)
-    monkeypatch.setattr(lock_module, "BEAT", 3600.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 3600.0)
     first = run("A")
     first.take()
     deadline = time.monotonic() + 10
     while first.lock.hosts and time.monotonic() < deadline:
         time.sleep(0.1)
-    monkeypatch.setattr(lock_module, "BEAT", 0.3)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     for host in first.hosts.values():
         host.hold_lock()
     assert first.lock.hosts == ["etcd01", "etcd02", "etcd03"]
@@ -580,8 +593,8 @@ def test_error_names_the_processes_that_do_not_end(
 def test_locks_do_not_expire_while_another_host_is_waited_for(
     machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lock_module, "SILENCE", 1.0)
-    monkeypatch.setattr(lock_module, "BEAT", 0.3)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     first = run("A")
     first.take()
     text = machines["etcd02"].script(f"{first.lock.check_script}\nexec sleep 3")
@@ -641,7 +654,7 @@ def test_hanging_logger_does_not_keep_the_lock(
 ) -> None:
     for machine in machines.values():
         machine.script("")
-        (machine.folder / "logger").write_text("#!/bin/sh\nexec sleep 8\n")
+        (machine.directory / "logger").write_text("#!/bin/sh\nexec sleep 8\n")
     first, second = run("A"), run("B", break_lock=break_lock)
     first.take()
     until(lambda: {machine.read("beat") for machine in machines.values()} == {"A\n"})
@@ -657,8 +670,8 @@ def test_hanging_logger_does_not_keep_the_lock(
 def test_slow_host_gets_as_long_for_the_lock_as_for_a_login(
     machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lock_module, "ANSWER", 0.1)
-    slow = machines["etcd01"].folder / "date"
+    monkeypatch.setattr(lock_module, "RESPONSE_TIMEOUT", 0.1)
+    slow = machines["etcd01"].directory / "date"
     slow.write_text('#!/bin/sh\nsleep 0.5\nexec /bin/date "$@"\n')
     slow.chmod(0o700)
     fleet = run("A", only=["etcd01"])
@@ -720,8 +733,8 @@ def test_stalled_connection_is_replaced(
 ) -> None:
     """The host still hears from the run, so the old connection has the lock until that
     connection is ended."""
-    monkeypatch.setattr(lock_module, "SILENCE", 2.0)
-    monkeypatch.setattr(lock_module, "BEAT", 0.3)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 2.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     first = run("A")
     first.take()
     connection = first.hosts["etcd02"].connection
@@ -738,8 +751,8 @@ def test_stalled_connection_is_replaced(
 def test_stalled_connection_that_does_not_end_is_not_another_run(
     run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lock_module, "SILENCE", 1.0)
-    monkeypatch.setattr(lock_module, "BEAT", 0.3)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     first = run("A")
     first.take()
     connection = first.hosts["etcd02"].connection
@@ -778,9 +791,9 @@ def test_run_keeps_the_lock_after_a_reboot_of_a_host(
     first = run("A")
     first.take()
     machines["etcd03"].kill()
-    for file in (machines["etcd03"].folder / "run").iterdir():
+    for file in (machines["etcd03"].directory / "run").iterdir():
         file.unlink()
-    first.hosts["etcd03"].connection.alive = False
+    first.hosts["etcd03"].connection.is_alive = False
     first.hosts["etcd03"].hold_lock()
     assert first.lock.hosts == ["etcd01", "etcd02", "etcd03"]
     with pytest.raises(Refused, match="etcd01, etcd02, etcd03"):
@@ -794,7 +807,7 @@ def test_break_lock(run: Make, machines: dict[str, Machine]) -> None:
     assert second.lock.hosts == ["etcd01", "etcd02", "etcd03"]
     assert first.hosts["etcd01"].run("echo done").returncode == 75
     # it notices when its process there has ended, or it asks
-    first.hosts["etcd01"].connection.alive = False
+    first.hosts["etcd01"].connection.is_alive = False
     with pytest.raises(LockLost):
         first.hosts["etcd01"].hold_lock()
     assert machines["etcd01"].journal == [

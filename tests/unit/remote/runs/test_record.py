@@ -27,27 +27,27 @@ HEAD = {
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / ".etcdops" / "runs"
 
 
 @pytest.fixture
-def begin(folder: Path) -> Callable[..., RunRecord]:
+def begin(directory: Path) -> Callable[..., RunRecord]:
     def make(run: str = "20261128T160450Z-restart-332a", **head: Any) -> RunRecord:
-        return RunRecord(folder, run, lambda: {**HEAD, **head}, pytest.fail)
+        return RunRecord(directory, run, lambda: {**HEAD, **head}, pytest.fail)
 
     return make
 
 
 def test_record_is_private_and_written_at_once(
-    begin: Callable[..., RunRecord], folder: Path
+    begin: Callable[..., RunRecord], directory: Path
 ) -> None:
     made = begin()
     made.close(code=0)
-    assert not folder.exists(), "a run that did nothing has none"
+    assert not directory.exists(), "a run that did nothing has none"
     made = begin()
     made.write("said", text="==> Look")
-    (path,) = folder.iterdir()
+    (path,) = directory.iterdir()
     with made.call("etcd01", "etcd"):
         assert [
             json.loads(line)["event"] for line in path.read_text().splitlines()
@@ -55,7 +55,7 @@ def test_record_is_private_and_written_at_once(
     assert [json.loads(line)["event"] for line in path.read_text().splitlines()][
         3:
     ] == ["done"]
-    assert (path.stat().st_mode & 0o777, folder.stat().st_mode & 0o777) == (
+    assert (path.stat().st_mode & 0o777, directory.stat().st_mode & 0o777) == (
         0o600,
         0o700,
     )
@@ -77,13 +77,15 @@ def test_record_is_private_and_written_at_once(
     }
 
 
-def test_record_of_a_killed_run(begin: Callable[..., RunRecord], folder: Path) -> None:
+def test_record_of_a_killed_run(
+    begin: Callable[..., RunRecord], directory: Path
+) -> None:
     made = begin()
     call = made.call("etcd01", "apply")
     call.__enter__()
     os.close(made._handle or 0)  # as the kernel does it
     made._ended = True
-    (path,) = folder.iterdir()
+    (path,) = directory.iterdir()
     with path.open("a") as file:
         file.write('{"event": "said", "te')  # half a line
     killed = past_run(path)
@@ -95,13 +97,13 @@ def test_record_of_a_killed_run(begin: Callable[..., RunRecord], folder: Path) -
     "fault", ["read-only", "full at once", "full later", "a file in its place"]
 )
 def test_run_goes_on_if_the_record_cannot_be_written(
-    fault: str, folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    fault: str, directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     said: list[str] = []
-    made = RunRecord(folder, "R", lambda: HEAD, said.append)
+    made = RunRecord(directory, "R", lambda: HEAD, said.append)
     real = os.write
     if fault == "a file in its place":
-        folder.parent.write_text("")
+        directory.parent.write_text("")
     elif fault == "read-only":
         monkeypatch.setattr(
             os,
@@ -133,49 +135,51 @@ def test_run_goes_on_if_the_record_cannot_be_written(
 
 
 def test_old_records_are_deleted(
-    begin: Callable[..., RunRecord], folder: Path, monkeypatch: pytest.MonkeyPatch
+    begin: Callable[..., RunRecord], directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(record, "MAX_RUNS", 3)
     for number in range(6):
         made = begin(f"2026112{number}-x")
         made.write("said", text="")
         made.close(code=0)
-    assert [past.run for past in past_runs(folder)] == [
+    assert [past.run for past in past_runs(directory)] == [
         "20261125-x",
         "20261124-x",
         "20261123-x",
     ]
-    monkeypatch.setattr(record, "MAX_TOTAL", 1)
+    monkeypatch.setattr(record, "MAX_TOTAL_BYTES", 1)
     made = begin("20261126-x")
     made.write("said", text="")
-    assert [past.run for past in past_runs(folder)] == ["20261126-x"], (
+    assert [past.run for past in past_runs(directory)] == ["20261126-x"], (
         "its own is never deleted"
     )
 
 
 def test_large_record_leaves_out_remote_calls(
-    begin: Callable[..., RunRecord], folder: Path, monkeypatch: pytest.MonkeyPatch
+    begin: Callable[..., RunRecord], directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(record, "MAX_CALLS", 1000)
+    monkeypatch.setattr(record, "MAX_BYTES_WITH_CALLS", 1000)
     made = begin()
     for _ in range(100):
         with made.call("etcd01", "etcd"):
             pass
     made.write("said", text="done")
     made.close(code=0)
-    (path,) = folder.iterdir()
+    (path,) = directory.iterdir()
     assert path.stat().st_size < 2000
     assert [event["event"] for event in reader.events(path)][-2:] == ["said", "end"]
     assert list(reader.events(path))[-1]["calls"] == 100
 
 
-def test_other_files_are_ignored(begin: Callable[..., RunRecord], folder: Path) -> None:
+def test_other_files_are_ignored(
+    begin: Callable[..., RunRecord], directory: Path
+) -> None:
     begin().write("said", text="")
-    (folder / "x.jsonl").write_text("no json\n")
-    (folder / "y.jsonl").write_text('["a list"]\n')
-    (folder / "z.jsonl").write_bytes(b"")
-    (folder / "notes.txt").write_text("")
-    assert len(past_runs(folder)) == 1
+    (directory / "x.jsonl").write_text("no json\n")
+    (directory / "y.jsonl").write_text('["a list"]\n')
+    (directory / "z.jsonl").write_bytes(b"")
+    (directory / "notes.txt").write_text("")
+    assert len(past_runs(directory)) == 1
 
 
 def call(n: int, host: str, what: str, s: float = 1.0, **fields: Any) -> dict[str, Any]:
@@ -300,7 +304,7 @@ def test_history_without_records(
 def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:
     """Also in the record: the plan, and how the run ended."""
     run = Run(tmp_path / "config.yaml", command="inv gen-ca")
-    with pytest.raises(OpsError), run.changing("gen-ca"):
+    with pytest.raises(OpsError), run.locked_operation("gen-ca"):
         run.ui.line("made")
         run.record_plan(["here  make ca.pem"])
         raise OpsError("broken", hint="mend it")

@@ -17,7 +17,7 @@ from etcdops.errors import (
     OpsError,
     Refused,
     Unreachable,
-    extended,
+    extend_error,
 )
 from etcdops.remote.runs.run import Run, password_prompt
 from tests.unit.build import NAMES, config, cut_short, serving, three
@@ -84,7 +84,7 @@ def test_explain_unreachable_names_the_configuration(
 def test_more_words_keep_the_exit_code() -> None:
     for error in (LockLost("stopped"), HostsFailed(AWAY), OpsError("no archive")):
         assert (
-            extended(error, "some keys are back", hint="inv status").exit_code
+            extend_error(error, "some keys are back", hint="inv status").exit_code
             == error.exit_code
         )
 

@@ -11,11 +11,11 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, carry_out, within
+from etcdops.remote.runs.steps import Step, execute_plan, within
 
-RESTARTS = [OnClients.RESTARTS]
+RESTARTS = [ClientImpact.RESTARTS]
 LINES = ["here  make ca.pem", "etcd01  restart", "etcd02  restart"]
 
 
@@ -51,21 +51,23 @@ def test_a_dry_run_prints_the_steps_and_does_none(
 ) -> None:
     done: list[str] = []
     run = run_with(done, dry_run=True)
-    assert carry_out(run, plan(done), pytest.fail, effects=RESTARTS * restarts) is None
+    assert (
+        execute_plan(run, plan(done), pytest.fail, effects=RESTARTS * restarts) is None
+    )
     assert capsys.readouterr().out.splitlines() == LINES
     assert done == ["warned"] * restarts
 
 
 def test_scripts_get_one_document(capsys: pytest.CaptureFixture[str]) -> None:
     run = run_with([], dry_run=True, json=True)
-    carry_out(run, plan([]), document={"stage": "trust"}, effects=())
+    execute_plan(run, plan([]), document={"stage": "trust"}, effects=())
     assert json.loads(capsys.readouterr().out) == {"stage": "trust", "plan": LINES}
 
 
 def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
     """A step without a host is not done."""
     done: list[str] = []
-    carry_out(
+    execute_plan(
         run_with(done), plan(done), lambda: done.append("asked"), effects=RESTARTS
     )
     assert done == [
@@ -80,5 +82,5 @@ def test_no_step_is_done_if_the_operator_says_no() -> None:
 
     done: list[str] = []
     with pytest.raises(Refused):
-        carry_out(run_with(done), plan(done), say_no, effects=())
+        execute_plan(run_with(done), plan(done), say_no, effects=())
     assert done == []

@@ -14,7 +14,12 @@ from hypothesis import strategies as st
 
 from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.time_args import is_time, parse_by_hosts, parse_time, show
+from etcdops.remote.runs.time_args import (
+    is_time,
+    parse_time,
+    parse_with_host_clocks,
+    show,
+)
 from tests.unit.fleet import Answering
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # a Sunday, 14:45 in Berlin
@@ -375,7 +380,7 @@ def test_the_word_after_restore(word, expected):
 def test_it_says_which_time_it_took(monkeypatch, capsys):
     run = Run(Path("config.yaml"), _fleet=Answering({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
-    parse_by_hosts(run, "14:50", "--since")
+    parse_with_host_clocks(run, "14:50", "--since")
     said = capsys.readouterr()
     assert said.err.strip() == "--since is 2026-12-19 14:50:00 CET, 23 h ago"
     assert not said.out

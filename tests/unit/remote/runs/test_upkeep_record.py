@@ -11,7 +11,7 @@ import pytest
 from etcdops.errors import OpsError, Reason
 from etcdops.output.markup import plain
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 
 CONFIG = """
 cluster: {name: prod, version: 3.6.16}
@@ -26,15 +26,17 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
     # Version 0.2.0 did not mark commands.
     failed = {"log": "lost writes; inv restore latest", "backup": "inv restore-undo"}
     failed["drill"] = "etcd01 holds other data; `inv check-data`"
-    LastRun(began=now, ended=now, exit_code=5, failed=failed).write(Run(path).config)
+    UpkeepRecord(began=now, ended=now, exit_code=5, failed=failed).write(
+        Run(path).config
+    )
 
     def left_after(task: str, *, fails: bool = False) -> list[str]:
         run = Run(path)
         config = run.config
-        with suppress(OpsError), run.changing(task):
+        with suppress(OpsError), run.locked_operation(task):
             if fails:
                 raise OpsError("no")
-        last = LastRun.read(config)
+        last = UpkeepRecord.read(config)
         assert last
         return [*last.failed]
 
@@ -47,7 +49,7 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
 def test_failed_job_is_reported_once(tick: str) -> None:
     now = datetime.now(UTC)
     left = f"error: it is full; {tick}inv space{tick}; then {tick}inv upkeep{tick}"
-    last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": left})
+    last = UpkeepRecord(began=now, ended=now, exit_code=5, failed={"backup": left})
     (reason,) = last.reasons(now)
     assert plain(reason.text) == (
         "the last upkeep left backup to you: it is full; inv space; then inv upkeep"

@@ -21,7 +21,7 @@ def test_the_time_is_that_of_most_hosts() -> None:
     clock = Clock()
     assert hours_ahead(clock) == 0
     for host, ahead in (("etcd01", -9 * HOUR), ("etcd02", HOUR), ("etcd03", HOUR)):
-        clock.compare(host, ahead)
+        clock.record_offset(host, ahead)
     assert hours_ahead(clock) == 1
 
 
@@ -30,9 +30,9 @@ def test_the_time_goes_on_when_this_machine_is_set_right(
 ) -> None:
     """What was issued a moment ago must not be from the future."""
     clock = Clock()
-    clock.compare("etcd01", -2 * HOUR)
+    clock.record_offset("etcd01", -2 * HOUR)
     before, real = clock.now(), time.time
     monkeypatch.setattr(time, "time", lambda: real() - 2 * HOUR)
-    clock.compare("etcd01", 0.0)
-    clock.compare("etcd02", 0.0)
+    clock.record_offset("etcd01", 0.0)
+    clock.record_offset("etcd02", 0.0)
     assert timedelta(0) <= clock.now() - before < timedelta(minutes=1)

@@ -12,8 +12,8 @@ import pytest
 
 from etcdops import host_scripts
 from etcdops.recovery.store.fetch_file import fetch_file
-from etcdops.remote.ssh import Completed, compression
-from etcdops.remote.ssh.compression import Unpacker, packed
+from etcdops.remote.ssh import CommandResult, compression
+from etcdops.remote.ssh.compression import BlockDecompressor, compress_file
 
 pytestmark = pytest.mark.linux
 
@@ -38,10 +38,10 @@ def shell(script: str, *words: object, stdin: bytes = b"") -> bytes:
 def unpacked(wire: bytes, step: int) -> bytes | None:
     """None if it is not whole."""
     pieces: list[bytes] = []
-    unpacker = Unpacker(pieces.append)
+    unpacker = BlockDecompressor(pieces.append)
     for start in range(0, len(wire), step):
-        unpacker.take(wire[start : start + step])
-    return b"".join(pieces) if unpacker.is_whole else None
+        unpacker.feed(wire[start : start + step])
+    return b"".join(pieces) if unpacker.is_complete else None
 
 
 @pytest.mark.parametrize(("content", "most"), FILES.values(), ids=FILES.keys())
@@ -51,7 +51,7 @@ def test_to_a_host(
     monkeypatch.setattr(compression, "BLOCK", BLOCK)
     (tmp_path / "file").write_bytes(content)
     told: list[int] = []
-    wire = b"".join(packed(tmp_path / "file", told.append))
+    wire = b"".join(compress_file(tmp_path / "file", told.append))
     assert len(wire) <= most
     assert told[-1] == len(content)
     script = "unpack && echo , && cat"
@@ -75,9 +75,9 @@ def test_the_size_of_several_files_is_known_from_the_first_byte(tmp_path: Path) 
     files[1].write_bytes(NOISE)
     size = 3 * len(TEXT) + len(NOISE)
 
-    def send(*, relay, **_) -> Completed:
+    def send(*, relay, **_) -> CommandResult:
         relay[0](shell('pack "$@"', *files))
-        return Completed(0, "", "", 0.1)
+        return CommandResult(0, "", "", 0.1)
 
     told = []
     host = SimpleNamespace(name="etcd01")

@@ -10,8 +10,10 @@ from etcdops.tasks.keys.etcdctl_task import mark_secrets
 
 
 def test_line_has_host_variables_script_and_arguments():
-    program = host_scripts.SERVICE.given(WAIT=4, NAMES="a b")
-    line = echo.describe("etcd01", program, ["start", "two words", echo.Hidden("x")])
+    program = host_scripts.SERVICE.with_variables(WAIT=4, NAMES="a b")
+    line = echo.describe(
+        "etcd01", program, ["start", "two words", echo.HiddenArgument("x")]
+    )
     assert line == "[etcd01] WAIT=4 NAMES='a b' service start 'two words' <hidden>"
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from etcdops.remote.ssh.login import InvalidKey, LockedKey, load_key
+from etcdops.remote.ssh.login import EncryptedKeyError, InvalidKey, load_key
 
 EC = ec.generate_private_key(ec.SECP256R1())
 ED25519 = ed25519.Ed25519PrivateKey.generate()
@@ -55,7 +55,7 @@ def test_every_form_is_read(
         f"{loaded.get_name()} {base64.b64encode(loaded.asbytes()).decode()}" == public
     )
     assert loaded.get_name() == name
-    with pytest.raises(LockedKey):
+    with pytest.raises(EncryptedKeyError):
         path.write_bytes(
             key.private_bytes(Encoding.PEM, form, BestAvailableEncryption(b"secret"))
         )

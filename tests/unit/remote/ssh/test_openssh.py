@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops.remote.ssh.login import KeyAgent, KeyLogin
+from etcdops.remote.ssh.login import KeyAgent, KeyAuthStrategy
 from etcdops.remote.ssh.openssh import parse
 from etcdops.remote.ssh.ssh_config import expand_path, tokens
 
@@ -29,9 +29,9 @@ def test_identity_file_none_leaves_out_the_usual_keys(
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh" / "id_rsa").touch()
     files = [expand_path(name, {}) for name in parse(lines)["identityfile"]]
-    login = KeyLogin("root", files, [], only=False, agent="")
+    login = KeyAuthStrategy("root", files, [], identities_only=False, agent="")
     told: list[str] = []
-    assert list(login._offers(KeyAgent(""), told, [])) == []
+    assert list(login._candidate_keys(KeyAgent(""), told, [])) == []
     assert told == [tried]
 
 

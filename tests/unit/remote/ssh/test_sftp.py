@@ -17,7 +17,7 @@ from paramiko.sftp import (
     CMD_STATUS,
 )
 
-from etcdops.remote.ssh.sftp import AHEAD, Sftp
+from etcdops.remote.ssh.sftp import READ_AHEAD, Sftp
 
 
 class Server(SFTPClient):  # type: ignore[misc]
@@ -64,7 +64,7 @@ class Server(SFTPClient):  # type: ignore[misc]
 
 
 def test_a_server_may_answer_in_any_order_and_with_less_than_was_asked_for() -> None:
-    content = os.urandom(AHEAD // 16 + 5)
+    content = os.urandom(READ_AHEAD // 16 + 5)
     sftp = object.__new__(Sftp)
     sftp._client = Server(content)
     assert b"".join(sftp.chunks("file")) == content

@@ -10,7 +10,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.tasks.adopt.running_etcd import EtcdProcess, FolderOnDisk, RunningMember
+from etcdops.tasks.adopt.running_etcd import DirectoryInfo, EtcdProcess, RunningMember
 from tests.unit.build import NAMES, address, member, status, view
 
 NOW = datetime.now(UTC)
@@ -113,10 +113,10 @@ def process(settings: dict[str, str], **known: Any) -> EtcdProcess:
     return replace(usual, **known)
 
 
-def folders(**known: FolderOnDisk) -> dict[str, FolderOnDisk]:
+def directories(**known: DirectoryInfo) -> dict[str, DirectoryInfo]:
     return {
-        DATA: FolderOnDisk(True, "8:1", "8"),
-        f"{DATA}/member/wal": FolderOnDisk(False, "8:2", "8"),
+        DATA: DirectoryInfo(True, "8:1", "8"),
+        f"{DATA}/member/wal": DirectoryInfo(False, "8:2", "8"),
         **known,
     }
 
@@ -148,6 +148,6 @@ def running(
         view=said,
         etcdctl="/usr/bin/etcdctl",
         files=FILES,
-        data_folders=folders(),
+        data_folders=directories(),
     )
     return replace(usual, **known)

@@ -32,7 +32,7 @@ from etcdops.config.settings import ClusterSection, Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_scripts import ShellProgram
+from etcdops.host_scripts import HostScript
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import desired
@@ -49,12 +49,12 @@ from etcdops.tasks.adopt import (
     preflight,
 )
 from etcdops.tasks.adopt.adopt import adopted_conf
-from etcdops.tasks.adopt.config_yaml import OldConfig
-from etcdops.tasks.adopt.imported_settings import most_common
+from etcdops.tasks.adopt.config_yaml import ExistingConfig
+from etcdops.tasks.adopt.imported_settings import most_common_value
 from etcdops.tasks.adopt.running_etcd import (
+    DirectoryInfo,
     EtcdHost,
     EtcdProcess,
-    FolderOnDisk,
     RunningMember,
     parse_host,
     parse_member,
@@ -73,7 +73,7 @@ from tests.unit.tasks.adopt.found_etcd import (
     SSL,
     UNIT,
     VERSION,
-    folders,
+    directories,
     guide,
     process,
     running,
@@ -159,17 +159,17 @@ def test_refusals_of_a_host(
 ) -> None:
     said = [
         reason.message
-        for reason in preflight.of_host(EtcdHost("h", processes, etcdctl))
+        for reason in preflight.host_refusals(EtcdHost("h", processes, etcdctl))
     ]
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
 
 
-EMPTY = FolderOnDisk(False, "8:0", "8")
-OTHER = FolderOnDisk(True, "9:1", "9")
+EMPTY = DirectoryInfo(False, "8:0", "8")
+OTHER = DirectoryInfo(True, "9:1", "9")
 ELSEWHERE = {
-    "/data/etcd": FolderOnDisk(True, "8:7", "8"),
-    "/data/etcd/member/wal": FolderOnDisk(False, "8:8", "8"),
+    "/data/etcd": DirectoryInfo(True, "8:7", "8"),
+    "/data/etcd/member/wal": DirectoryInfo(False, "8:8", "8"),
 }
 STRANGER = _PEER_CA.issue(
     LeafRequest("server", "x", (address("etcd01"),)),
@@ -254,21 +254,21 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         "/x is not a PEM certificate",
     ),
     "no data": (
-        running(data_folders=folders(**{DATA: EMPTY})),
+        running(data_folders=directories(**{DATA: EMPTY})),
         f"{DATA} has no member's data",
     ),
     "its log elsewhere": (
         running(
             wal_dir="/wal",
-            data_folders=folders(**{"/wal": FolderOnDisk(False, "8:9", "8")}),
+            data_folders=directories(**{"/wal": DirectoryInfo(False, "8:9", "8")}),
         ),
         "",
     ),
     "its log in the folder that moves": (
         running(
             wal_dir=f"{DATA}/member/log",
-            data_folders=folders(
-                **{f"{DATA}/member/log": FolderOnDisk(False, "8:9", "8")}
+            data_folders=directories(
+                **{f"{DATA}/member/log": DirectoryInfo(False, "8:9", "8")}
             ),
         ),
         f"its write-ahead log is in {DATA}/member/log, inside of {DATA}/member",
@@ -277,13 +277,14 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
     "its log mounted": (
         running(
             wal_dir="/wal",
-            data_folders=folders(**{"/wal": FolderOnDisk(False, "8:2", "8")}),
+            data_folders=directories(**{"/wal": DirectoryInfo(False, "8:2", "8")}),
         ),
         "",
     ),
     "data elsewhere": (
         running(
-            data_dir="/data/etcd", data_folders=folders(**ELSEWHERE, **{DATA: EMPTY})
+            data_dir="/data/etcd",
+            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
         ),
         "",
     ),
@@ -320,12 +321,12 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         running(
             data_dir="/data/etcd",
             links={"/data/etcd": "/d"},
-            data_folders=folders(**ELSEWHERE, **{DATA: EMPTY}),
+            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
         ),
         "",
     ),
     "data in both": (
-        running(data_dir="/data/etcd", data_folders=folders(**ELSEWHERE)),
+        running(data_dir="/data/etcd", data_folders=directories(**ELSEWHERE)),
         f"its data is in /data/etcd, but {DATA} has data, too",
     ),
     "a vendor's drop-in": (
@@ -355,18 +356,18 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
 
 @pytest.mark.parametrize(("member", "line"), MEMBERS.values(), ids=MEMBERS.keys())
 def test_refusals_of_a_member(member: RunningMember, line: str) -> None:
-    said = [reason.message for reason in preflight.of_member(member)]
+    said = [reason.message for reason in preflight.member_refusals(member)]
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
-    assert all(reason.hint for reason in preflight.of_member(member))
+    assert all(reason.hint for reason in preflight.member_refusals(member))
 
 
 @pytest.mark.parametrize("link", ["", "/member", "/member/wal", "/member/snap"])
 def test_a_symlink_is_reported_and_not_followed(tmp_path: Path, link: str) -> None:
     data, real = tmp_path / "data", tmp_path / "real"
     data.mkdir()
-    for folder in ("wal", "snap"):
-        (data / "member" / folder).mkdir(parents=True)
+    for directory in ("wal", "snap"):
+        (data / "member" / directory).mkdir(parents=True)
 
     def sh(body: str, *words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
@@ -455,7 +456,7 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
 
 @pytest.mark.parametrize(("all_", "lines"), CLUSTERS.values(), ids=CLUSTERS.keys())
 def test_refusals_of_the_cluster(all_: list[RunningMember], lines: list[str]) -> None:
-    said = [reason.message for reason in preflight.of_cluster(all_)]
+    said = [reason.message for reason in preflight.cluster_refusals(all_)]
     assert len(said) == len(lines), said
     assert all(any(message.startswith(line) for message in said) for line in lines), (
         said
@@ -674,9 +675,13 @@ def test_unit_lines() -> None:
 
 
 def test_most_common() -> None:
-    assert most_common(three(running("etcd02", log_level="debug")), "log-level") == ""
     assert (
-        most_common(three(running("etcd02"), log_level="debug"), "log-level") == "debug"
+        most_common_value(three(running("etcd02", log_level="debug")), "log-level")
+        == ""
+    )
+    assert (
+        most_common_value(three(running("etcd02"), log_level="debug"), "log-level")
+        == "debug"
     )
 
 
@@ -684,7 +689,7 @@ def test_most_common() -> None:
 
 
 def described(all_: list[RunningMember], old: str = "", **known: Any) -> str:
-    return config_yaml.describe(OldConfig(FILE, old), all_, members(), **known)[0]
+    return config_yaml.describe(ExistingConfig(FILE, old), all_, members(), **known)[0]
 
 
 def test_a_new_file() -> None:
@@ -761,44 +766,48 @@ def test_members_are_named_as_in_the_cluster() -> None:
 def test_the_disk_that_has_the_data_keeps_it() -> None:
     assert (
         running(
-            data_dir="/data/etcd", data_folders=folders(**ELSEWHERE, **{DATA: EMPTY})
-        ).data_folder
+            data_dir="/data/etcd",
+            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
+        ).data_path
         == paths.STATE_DIR
     )
     there = running(
         data_dir="/data/etcd",
         data_folders={**ELSEWHERE, "/data/etcd": OTHER, DATA: EMPTY},
     )
-    assert there.data_folder == "/data/etcd"
+    assert there.data_path == "/data/etcd"
     configured = [
-        member.model_copy(update={"data_dir": there.data_folder})
-        for member in members()
+        member.model_copy(update={"data_dir": there.data_path}) for member in members()
     ]
-    text, config = config_yaml.describe(OldConfig(FILE, NEW), three(), configured)
+    text, config = config_yaml.describe(ExistingConfig(FILE, NEW), three(), configured)
     assert text.count("data_dir: ") == 1
-    assert {member.data_folder for member in config.members} == {"/data/etcd"}
+    assert {member.data_path for member in config.members} == {"/data/etcd"}
 
 
 @pytest.mark.parametrize(
-    ("folder", "kept"),
+    ("directory", "kept"),
     [
-        (FolderOnDisk(False, "9:2", "9"), "/wal"),
-        (FolderOnDisk(False, "8:9", "8"), ""),
-        (folders()[f"{DATA}/member/wal"], ""),
+        (DirectoryInfo(False, "9:2", "9"), "/wal"),
+        (DirectoryInfo(False, "8:9", "8"), ""),
+        (directories()[f"{DATA}/member/wal"], ""),
     ],
     ids=["another disk", "another folder", "mounted in the data directory"],
 )
-def test_the_disk_that_has_the_log_keeps_it(folder: FolderOnDisk, kept: str) -> None:
+def test_the_disk_that_has_the_log_keeps_it(
+    directory: DirectoryInfo, kept: str
+) -> None:
     assert (
-        running(wal_dir="/wal", data_folders=folders(**{"/wal": folder})).log_folder
+        running(
+            wal_dir="/wal", data_folders=directories(**{"/wal": directory})
+        ).wal_path
         == kept
     )
 
 
 def test_the_loopback_of_ipv6_stays_for_the_api_server() -> None:
     old = running(listen_client_urls="https://[::1]:2379,https://127.0.0.1:2379")
-    assert old.listens_on == ["::1"]
-    new = Member(name="etcd01", address="2001:db8::1", listen=old.listens_on)
+    assert old.listen_addresses == ["::1"]
+    new = Member(name="etcd01", address="2001:db8::1", listen=old.listen_addresses)
     assert "https://[::1]:2379" in new.client_listeners(["https"])
     assert "::1" not in {*old.own_addresses, *new.own_addresses}
 
@@ -806,7 +815,7 @@ def test_the_loopback_of_ipv6_stays_for_the_api_server() -> None:
 def test_a_member_that_listens_at_all_addresses_goes_on_with_it() -> None:
     open_, *others = members()
     configured = [open_.model_copy(update={"listen": ["0.0.0.0"]}), *others]
-    _, config = config_yaml.describe(OldConfig(FILE, NEW), three(), configured)
+    _, config = config_yaml.describe(ExistingConfig(FILE, NEW), three(), configured)
     assert [member.own_or_default("listen") for member in config.members] == [
         ["0.0.0.0"],
         [],
@@ -817,7 +826,7 @@ def test_a_member_that_listens_at_all_addresses_goes_on_with_it() -> None:
 def test_a_cluster_that_config_yaml_cannot_describe_is_refused() -> None:
     with pytest.raises(Refused) as caught:
         config_yaml.describe(
-            OldConfig(FILE, ""),
+            ExistingConfig(FILE, ""),
             three(),
             [Member.model_construct(name="default", address="::1", ssh="", port=0)],
         )
@@ -903,7 +912,7 @@ def test_with_the_key_of_the_ca_no_certificate_is_copied() -> None:
     # they must be worthless once a member has left
     noted = {f"members/{name}/serials" for name in NAMES}
     assert set(made.files) == {"ca.pem", "ca-key.pem", *noted}
-    assert [(ca.stem, ca.key_at) for ca in made.cas] == [
+    assert [(ca.stem, ca.key_location) for ca in made.cas] == [
         ("ca", "etcd03:/root/ca-key.pem")
     ]
     assert made.refusals == ()
@@ -935,7 +944,7 @@ def test_a_ca_that_forbids_localhost_is_refused() -> None:
 
 def test_the_key_of_the_ca_may_be_in_pki_dir() -> None:
     made = certificates.find(three(), {"ca-key.pem": _CA.key_pem or b""}, NOW)
-    assert [ca.key_at for ca in made.cas] == ["pki.dir:ca-key.pem"]
+    assert [ca.key_location for ca in made.cas] == ["pki.dir:ca-key.pem"]
     assert "members/etcd01/server.pem" not in made.files
 
 
@@ -1032,10 +1041,10 @@ def test_an_address_that_no_certificate_will_have_is_left_out(
     keys: dict[str, bytes], left: list[str]
 ) -> None:
     urls = f"https://{address('etcd01')}:2379,https://10.1.0.11:2379"
-    members = certificates.without_unnamed_addresses(
+    members = certificates.without_uncertified_addresses(
         three(running(listen_client_urls=urls, keys=keys)), {}
     )
-    assert members[0].listens_on == [ip for ip in ["10.1.0.11"] if ip not in left]
+    assert members[0].listen_addresses == [ip for ip in ["10.1.0.11"] if ip not in left]
     assert certificates.find(members, {}, NOW).refusals == ()
     said = [
         str(warning)
@@ -1092,7 +1101,7 @@ def test_parse_reports() -> None:
     said = parse_member(
         host, one, f"data\t/d\tmember\t8:1\nmember\t/d\t9\nfile\t/f\t{b64('x')}\n"
     )
-    assert said.data_folders == {"/d": FolderOnDisk(True, "8:1", "9")}
+    assert said.data_folders == {"/d": DirectoryInfo(True, "8:1", "9")}
     assert said.files == {"/f": b"x"}
     assert said.name == "h"
 
@@ -1112,7 +1121,7 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
             Any,
             SimpleNamespace(config=config, files={}, records={}, text=new, script=()),
         )
-        adopt._write(run, OldConfig(path, path.read_text()), changes)
+        adopt._write_adoption(run, ExistingConfig(path, path.read_text()), changes)
         assert path.read_text() == new
         assert (tmp_path / "config.yaml.before-adopt").read_text() == "mine"
 
@@ -1145,7 +1154,7 @@ def adopt_with(
             work(host)
 
     fleet = SimpleNamespace(all=on_all)
-    monkeypatch.setattr(adopt, "_ask", ask)
+    monkeypatch.setattr(adopt, "_inspect_hosts", ask)
     monkeypatch.setattr(
         adopt,
         "_preview_deploy",
@@ -1268,7 +1277,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
         "etcd.service.j2",
         log_is_link=False,
         cluster=cluster,
-        log_folder="",
+        wal_path="",
         extra=partial(desired._unit_lines, unit),
     )
     ours = three(
@@ -1276,7 +1285,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
         files={
             **FILES,
             paths.IDENTITY: b'{"cluster": "prod"}',
-            paths.MOUNT: render("var-lib-etcd.mount.j2", folder="/disks/data"),
+            paths.MOUNT: render("var-lib-etcd.mount.j2", directory="/disks/data"),
         },
         links={f"{DATA}/member/wal": "/disks/log/etcd-20261220T143102Z/wal"},
         auto_compaction_mode="periodic",
@@ -1305,7 +1314,7 @@ def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
     report = "process\t700\t/usr/bin/etcd\troot\t/\tetcd.service\nunit\t700\tMainPID\t700\netcdctl\t/usr/bin/etcdctl\n"
     report += f"argv\t700\t{b64(chr(0).join((*running().argv, '')))}\n"
 
-    def run(script: ShellProgram, *args: str, stdin: bytes = b"") -> SimpleNamespace:
+    def run(script: HostScript, *args: str, stdin: bytes = b"") -> SimpleNamespace:
         if not args:
             return SimpleNamespace(stdout=report)
         assert stdin == b"root\nsecret\n"
@@ -1313,7 +1322,7 @@ def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
         return SimpleNamespace(stdout="complaint\thealth\t\n")
 
     host = SimpleNamespace(name="h", run=run, credentials=Credentials("root", "secret"))
-    member_ = adopt._ask_host(cast(Any, host))
+    member_ = adopt._inspect_host(cast(Any, host))
     assert (member_.etcdctl, member_.host) == ("/usr/bin/etcdctl", "h")
     ((script, args),) = sent
     flags = f"--cacert={SSL}/ca.pem --cert={SSL}/server.pem --key={SSL}/server-key.pem"
@@ -1394,4 +1403,4 @@ def test_limits_and_settings_that_config_yaml_changes_are_reported() -> None:
 def test_a_key_that_is_named_as_the_config_is_not_quoted() -> None:
     key = "-----BEGIN PRIVATE KEY-----\nMIIB\nsecret==\n-----END PRIVATE KEY-----\n"
     with pytest.raises(UsageError, match="must have the keys 'cluster' and 'members'"):
-        OldConfig(FILE, key).parse()
+        ExistingConfig(FILE, key).parse()

@@ -78,7 +78,7 @@ def test_who_runs_it(found: EtcdHost, manager: str) -> None:
     ],
 )
 def test_refusals(found: EtcdHost, message: str, hint: str) -> None:
-    reasons = preflight.of_host(found)
+    reasons = preflight.host_refusals(found)
     assert len(reasons) == bool(message), reasons
     assert all(message in str(reason) and hint in reason.hint for reason in reasons)
 

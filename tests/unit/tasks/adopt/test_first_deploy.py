@@ -21,7 +21,7 @@ from etcdops.remote.hosts.resources import (
     File,
     Release,
     Symlink,
-    TakenOver,
+    Takeover,
     User,
     diff,
 )
@@ -142,7 +142,7 @@ def test_deploy_is_refused_for_an_etcd_that_was_not_adopted() -> None:
     assert [*preflight.for_deploy(config(), three(adopted))] == []
     done = serving("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})
     assert [*preflight.for_deploy(config(), three(adopted, done))] == []
-    strange = adopted("etcd02", runtime=runtime.OWN, identity={})
+    strange = adopted("etcd02", runtime=runtime.MANAGED_UNIT, identity={})
     assert any(
         "did not set up" in reason.message
         for reason in preflight.for_deploy(config(), three(adopted, strange))
@@ -229,10 +229,10 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
 def test_a_deployed_member_is_not_taken_over() -> None:
     want = DesiredHost(config(), config().member("etcd01"), serving(), TOKEN)
     assert not any(
-        isinstance(resource, TakenOver) for resource in desired.configure(want)
+        isinstance(resource, Takeover) for resource in desired.configure(want)
     )
     assert isinstance(desired.configure(want)[0], User)
-    assert TakenOver().why(serving()) == ""
+    assert Takeover().why(serving()) == ""
 
 
 @pytest.mark.parametrize(
@@ -256,9 +256,7 @@ def test_a_deployed_member_is_not_taken_over() -> None:
     ],
 )
 def test_lines_of_the_takeover(changed: dict[str, str], why: str) -> None:
-    assert (
-        TakenOver().why(adopted(runtime=replace(adopted().runtime, **changed))) == why
-    )
+    assert Takeover().why(adopted(runtime=replace(adopted().runtime, **changed))) == why
 
 
 def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
@@ -277,10 +275,10 @@ def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
 
 
 def test_the_old_program_tests_the_configuration_of_its_own_release() -> None:
-    assert deploy.program_of_release(adopted(), "3.6.16") == "/usr/bin/etcd"
-    assert deploy.program_of_release(adopted(), "3.6.17") == ""
+    assert deploy.etcd_binary_path(adopted(), "3.6.16") == "/usr/bin/etcd"
+    assert deploy.etcd_binary_path(adopted(), "3.6.17") == ""
     replaced = adopted(executable="/usr/bin/etcd (deleted)")
-    assert deploy.program_of_release(replaced, "3.6.16") == ""
+    assert deploy.etcd_binary_path(replaced, "3.6.16") == ""
 
 
 def guard(facts: HostFacts, **cluster: Any) -> str:

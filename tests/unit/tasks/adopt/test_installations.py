@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from etcdops.config.settings import Config, Member
-from etcdops.formats.etcd.api_v2 import not_in_backups
+from etcdops.formats.etcd.api_v2 import v2_backup_warning
 from etcdops.tasks.adopt import config_yaml, differences, preflight, previous_installer
 from etcdops.tasks.adopt.running_etcd import RunningMember
 from tests.unit.build import NAMES, address, status, view
@@ -32,7 +32,7 @@ def cluster(version: str = "3.5.30", **settings: str) -> list[RunningMember]:
 
 def described(members: list[RunningMember], old: str = "") -> tuple[str, Config]:
     listed = [Member(name=name, address=address(name)) for name in NAMES]
-    return config_yaml.describe(config_yaml.OldConfig(FILE, old), members, listed)
+    return config_yaml.describe(config_yaml.ExistingConfig(FILE, old), members, listed)
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,9 @@ def test_flags_become_gates_also_at_a_second_adopt(version: str) -> None:
 
 
 def test_auto_tls_beside_a_certificate_is_no_reason_to_refuse() -> None:
-    assert preflight.of_member(running(auto_tls="true", peer_auto_tls="true")) == []
+    assert (
+        preflight.member_refusals(running(auto_tls="true", peer_auto_tls="true")) == []
+    )
 
 
 def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
@@ -89,7 +91,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
         member.listed, name="default", peer_urls=("http://localhost:2380",)
     )
     alone = replace(member, view=replace(member.view, members=(listed,)))
-    hints = {reason.kind: reason.hint for reason in preflight.of_member(alone)}
+    hints = {reason.kind: reason.hint for reason in preflight.member_refusals(alone)}
     assert "set name (ETCD_NAME) to etcd01" in hints["default-name"]
     assert "update 1 --peer-urls=http://192.0.2.11:2380`;" in hints["loopback-peer-url"]
 
@@ -117,4 +119,4 @@ def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:
     ],
 )
 def test_keys_of_the_api_v2(settings: dict[str, Any], is_said: bool) -> None:
-    assert bool(not_in_backups(settings)) == is_said
+    assert bool(v2_backup_warning(settings)) == is_said

@@ -18,10 +18,10 @@ from etcdops.remote.hosts.facts import PathFact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.adopt import migrate_from_kubeadm
 from etcdops.tasks.adopt.migrate_from_kubeadm import (
-    cannot_move,
-    command_for_kubeadm,
-    pki_folder,
-    why_not_ready,
+    external_etcd_command,
+    kubeadm_pki_dir,
+    migration_refusals,
+    not_ready_reason,
 )
 from tests.unit.build import VERSION, config, serving, three
 from tests.unit.fleet import FakeFleet
@@ -46,7 +46,7 @@ LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")
 )
 def test_which_pods_cannot_move(known: dict[str, Any], members: int, why: str) -> None:
     facts = replace(serving(runtime=POD, executable=IN_POD), **known)
-    reasons = [reason.message for reason in cannot_move(facts, members)]
+    reasons = [reason.message for reason in migration_refusals(facts, members)]
     assert len(reasons) == bool(why)
     assert why in "".join(reasons)
 
@@ -73,7 +73,7 @@ def test_no_member_leaves_its_pod_while_another_one_is_down(
     run = Run(Path("config.yaml"), _fleet=fleet)
     run.config = config()
     with pytest.raises(Unhealthy, match="etcd03"):
-        migrate_from_kubeadm.leave_kubeadm(run)
+        migrate_from_kubeadm.migrate_from_kubeadm(run)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_no_member_leaves_its_pod_while_another_one_is_down(
     ],
 )
 def test_when_an_api_server_is_ready(answer: str, why: str) -> None:
-    said = why_not_ready(answer)
+    said = not_ready_reason(answer)
     assert said == (why and f"its API server is not ready: {why}")
 
 
@@ -117,7 +117,7 @@ def test_kubeadm_s_configuration_gets_the_new_etcd(tmp_path: Path) -> None:
     text = CONFIG_MAP
     for _ in ("once", "again"):
         file.write_text(text)
-        script = f"FILE={file}\n{KUBECTL}\n{command_for_kubeadm(urls)}"
+        script = f"FILE={file}\n{KUBECTL}\n{external_etcd_command(urls)}"
         done = subprocess.run(["sh", "-c", script], capture_output=True, timeout=60)
         text = done.stdout.decode()
         inner = YAML(typ="safe").load(text)["data"]["ClusterConfiguration"]
@@ -129,5 +129,5 @@ def test_kubeadm_s_configuration_gets_the_new_etcd(tmp_path: Path) -> None:
 
 def test_the_command_names_kubeadm_s_own_folder_of_certificates() -> None:
     pod = runtime.parse({"MANAGER": "kubeadm", "CERTIFICATE": "/pki/etcd/server.crt"})
-    folder = pki_folder([runtime.OWN, pod])
-    assert '"caFile": "/pki/etcd/ca.crt"' in command_for_kubeadm([], folder)
+    directory = kubeadm_pki_dir([runtime.MANAGED_UNIT, pod])
+    assert '"caFile": "/pki/etcd/ca.crt"' in external_etcd_command([], directory)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.cli.task import CHANGING
+from etcdops.cli.task import MUTATING_FLAGS
 from etcdops.cli.tasks import ns
 from tests.lab.under_patroni import LEFT_OUT, TESTED
 
@@ -11,7 +11,7 @@ def test_a_changing_task_is_tested_under_patroni_or_left_out_with_a_reason() -> 
     changing = [
         name
         for name in ns.task_names
-        if CHANGING & {argument.name for argument in ns[name].get_arguments()}
+        if MUTATING_FLAGS & {argument.name for argument in ns[name].get_arguments()}
     ]
     left_out = " ".join(LEFT_OUT.values()).split()
     assert sorted([*TESTED, *left_out]) == sorted(changing)

@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from etcdops.cli.task import _Applications
+from etcdops.cli.task import _ApplicationListener
 from etcdops.errors import Refused
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.remote.runs.client_impact import OnClients, Revoked
+from etcdops.remote.runs.client_impact import ClientImpact, Revoked
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.patroni import Patroni
@@ -32,13 +32,13 @@ def calls(monkeypatch):
 
     def look(run):
         sent.append("look")
-        return state_keys.Reading(keys, 1)
+        return state_keys.KeyReading(keys, 1)
 
     def send(client, command, *operands):
         sent.append(command.split()[0])
         return {"header": {"revision": 2}, "count": 1, "deleted": 1}
 
-    monkeypatch.setattr(state_keys, "in_cluster", look)
+    monkeypatch.setattr(state_keys, "read_from_cluster", look)
     monkeypatch.setattr(key_tasks.KeyClient, "send", send)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: False)
     return sent
@@ -47,7 +47,7 @@ def calls(monkeypatch):
 @pytest.fixture
 def run(calls):
     run = run_of(Fleet(ended("nothing is sent to a host")))
-    run.listener = _Applications()
+    run.listener = _ApplicationListener()
     return run
 
 
@@ -107,13 +107,13 @@ def test_nobody_is_awaited_after_a_compaction_or_a_stop(run, monkeypatch, capsys
     waited = []
     for kind in (Patroni, Kubernetes):
         monkeypatch.setattr(kind, "wait", lambda one, run: waited.append(one) or ())
-    run.announce(OnClients.COMPACTION)
+    run.announce(ClientImpact.COMPACTION)
     run.listener.watch.report(run)
     assert (warned_of(capsys), waited) == (["Kubernetes"], [])
-    run.announce(OnClients.INTERRUPTION)  # as in space
+    run.announce(ClientImpact.INTERRUPTION)  # as in space
     run.listener.watch.report(run)
     assert len(waited) == 2
-    run.announce(OnClients.OUTAGE)  # stop announces both
+    run.announce(ClientImpact.OUTAGE)  # stop announces both
     run.listener.watch.report(run)
     assert len(waited) == 2
 
@@ -127,8 +127,8 @@ def test_a_revocation_names_only_the_application_of_that_prefix(run, capsys):
 
 @pytest.mark.parametrize(
     ("effect", "scheme"),
-    [(OnClients.CLOSED_HTTP, "https"), (OnClients.CLOSED_HTTPS, "http")],
+    [(ClientImpact.CLOSED_HTTP, "https"), (ClientImpact.CLOSED_HTTPS, "http")],
 )
 def test_api_servers_are_told_the_scheme_that_stays(run, effect, scheme):
-    (reason,) = Kubernetes("/registry/", ()).harm(run, effect)
+    (reason,) = Kubernetes("/registry/", ()).assess_impact(run, effect)
     assert reason.hint.startswith(f"add {scheme}://")

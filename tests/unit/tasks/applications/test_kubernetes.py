@@ -7,11 +7,11 @@ import pytest
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output import Reporter
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.api_server import ApiServer
-from etcdops.tasks.applications.kubernetes import Kubernetes, not_ready
+from etcdops.tasks.applications.kubernetes import Kubernetes, ca_rotation_refusals
 from tests.unit import snapshots
 
 NOW = datetime.now(UTC)
@@ -36,10 +36,11 @@ def test_a_restore_waits_for_the_servers_of_today():
 
 
 @pytest.mark.parametrize(
-    ("folder", "expected"), [("/srv/pki", "/srv/pki"), ("/a';b", "/etc/kubernetes/pki")]
+    ("directory", "expected"),
+    [("/srv/pki", "/srv/pki"), ("/a';b", "/etc/kubernetes/pki")],
 )
-def test_the_command_for_kubeadm_names_its_folder(tmp_path, folder, expected):
-    text = f"apiServer: {{}}\ncertificatesDir: {folder}\netcd:\n  local: {{}}\n"
+def test_the_command_for_kubeadm_names_its_folder(tmp_path, directory, expected):
+    text = f"apiServer: {{}}\ncertificatesDir: {directory}\netcd:\n  local: {{}}\n"
     config = KeyValue(b"", text.encode(), 1)
     restored = keys(a=1) | {"/k8s/configmaps/kube-system/kubeadm-config": config}
     run = Run(tmp_path, Reporter())
@@ -51,8 +52,8 @@ def test_the_command_for_kubeadm_names_its_folder(tmp_path, folder, expected):
 
 @pytest.mark.parametrize(("written", "works"), [(9, False), (10, True)])
 def test_a_key_from_before_does_not_count(monkeypatch, tmp_path, written, works):
-    reading = state_keys.Reading(keys(a=10, b=written), 9)
-    monkeypatch.setattr(state_keys, "below", lambda run, folders: reading)
+    reading = state_keys.KeyReading(keys(a=10, b=written), 9)
+    monkeypatch.setattr(state_keys, "read_prefixes", lambda run, directories: reading)
     (outcome,) = Kubernetes.find(keys(a=1, b=1)).wait(Run(tmp_path, Reporter()), 0)
     assert outcome.works is works
 
@@ -71,6 +72,6 @@ def test_stages_of_a_rotation(cas, issuer, has_read, refused):
     bundle = b"".join(ca.certificate_pem for ca in cas)
     server = ApiServer("own.crt", pair.certificate_pem, "ca.crt", bundle, "7", has_read)
     assert refused == [
-        bool(list(not_ready({"etcd01": server}, NEW.issuers[0], stage)))
-        for stage in (OnClients.NEW_CA_SIGNS, OnClients.OLD_CA_ENDS)
+        bool(list(ca_rotation_refusals({"etcd01": server}, NEW.issuers[0], stage)))
+        for stage in (ClientImpact.NEW_CA_SIGNS, ClientImpact.OLD_CA_ENDS)
     ]

@@ -11,10 +11,10 @@ import pytest
 from etcdops.errors import Refused, Unhealthy
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output.markup import plain
-from etcdops.remote.runs.client_impact import NewLogin, OldValues, OnClients, Revoked
+from etcdops.remote.runs.client_impact import ClientImpact, NewLogin, OldValues, Revoked
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.patroni import patroni, postgres, restore
-from etcdops.tasks.applications.patroni.patroni import Locks, Patroni
+from etcdops.tasks.applications.patroni.patroni import LeaderLockMonitor, Patroni
 
 PATRONICTL = "patronictl -c /etc/patroni/config.yml "
 DEMO = "/service/demo/"
@@ -22,7 +22,7 @@ PRIMARY = {"role": "master", "state": "running", "xlog_location": 90, "timeline"
 REPLICA = {"role": "replica", "state": "running", "xlog_location": 50, "timeline": 2}
 
 
-def keys(leader="", folder=DEMO, config=None, changed=5, **nodes):
+def keys(leader="", directory=DEMO, config=None, changed=5, **nodes):
     values = {
         "initialize": ("7445566778899001122", 0),
         "config": (json.dumps(config or {"ttl": 30}), 0),
@@ -32,8 +32,8 @@ def keys(leader="", folder=DEMO, config=None, changed=5, **nodes):
         **{f"members/{name}": (json.dumps(node), 7) for name, node in nodes.items()},
     }
     return {
-        folder + name: KeyValue(
-            (folder + name).encode(), value.encode(), changed, lease
+        directory + name: KeyValue(
+            (directory + name).encode(), value.encode(), changed, lease
         )
         for name, (value, lease) in values.items()
     }
@@ -45,25 +45,25 @@ def cluster(*arguments, **named):
 
 
 def test_other_programs_are_not_taken_for_patroni():
-    other = keys(folder="/app/")
+    other = keys(directory="/app/")
     other["/app/initialize"] = KeyValue(b"/app/initialize", b"yes", 1)
     assert Patroni.find(other) is None
     running = keys("a", a=PRIMARY | {"conn_url": "postgres://a"})
     del running[f"{DEMO}initialize"]  # somebody has just deleted it
     assert Patroni.find(running)
-    assert list(Patroni.find(other | keys(folder="/pg/x/")).clusters) == ["/pg/x/"]
+    assert list(Patroni.find(other | keys(directory="/pg/x/")).clusters) == ["/pg/x/"]
 
 
 @pytest.mark.parametrize(
-    ("folder", "command"),
+    ("directory", "command"),
     [
         ("/service/15/", "list 15"),
         ("/service/citus/1/", "list citus --group=1"),
         ("/service/a b;c/", "list 'a b;c'"),
     ],
 )
-def test_commands_name_the_scope(folder, command):
-    assert cluster(folder=folder).patronictl("list") == f"`{PATRONICTL}{command}`"
+def test_commands_name_the_scope(directory, command):
+    assert cluster(directory=directory).patronictl("list") == f"`{PATRONICTL}{command}`"
 
 
 @pytest.mark.parametrize("value", [True, "yes", "ON", "True", 1])
@@ -92,11 +92,13 @@ def restored(tmp_path: Path, present, past):
         return [change for change in changes if is_wanted(change.key)]
 
     with patch.object(state_keys, "read_changes", read_changes):
-        kept = restore.to_keep(present, state_keys.in_snapshot(tmp_path))
+        kept = restore.clusters_to_preserve(
+            present, state_keys.read_from_snapshot(tmp_path)
+        )
     values = {change.key: change.value for change in changes}
-    for folder, new in restore.keys_by_folder(kept).items():
+    for directory, new in restore.keys_by_prefix(kept).items():
         values = {
-            key: values[key] for key in values if not key.startswith(folder)
+            key: values[key] for key in values if not key.startswith(directory)
         } | new
     return {key.decode().removeprefix(DEMO): values[key].decode() for key in values}
 
@@ -126,7 +128,7 @@ def test_present_keys_win_but_nobody_leads(tmp_path, past):
     ids=["runs", "paused", "stopped", "unknown"],
 )
 def test_only_our_own_pause_is_ended(present, is_ours):
-    (kept,) = restore.to_keep(present, keys("a", a=PRIMARY))
+    (kept,) = restore.clusters_to_preserve(present, keys("a", a=PRIMARY))
     assert kept.is_paused_by_us is is_ours
 
 
@@ -208,7 +210,7 @@ PROMOTE = "failover demo --candidate=b --force"
     ],
 )
 def test_what_is_left_to_do(now, is_renewed, works, commands):
-    outcome = postgres.judge(now, ["a", "b"], is_renewed=is_renewed)
+    outcome = postgres.assess(now, ["a", "b"], is_renewed=is_renewed)
     assert outcome.works is works
     assert [
         plain(one.hint).removeprefix(PATRONICTL) for one in outcome.to_do
@@ -219,14 +221,14 @@ def test_what_is_left_to_do(now, is_renewed, works, commands):
     ("seconds_left", "leads"), [([28, 23, 18], False), ([28, 23, 29], True)]
 )
 def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads):
-    reading = state_keys.Reading(keys("a", a=PRIMARY), 5)
+    reading = state_keys.KeyReading(keys("a", a=PRIMARY), 5)
     answers = (json.dumps({"ttl": left}) for left in seconds_left)
-    monkeypatch.setattr(state_keys, "below", lambda run, folders: reading)
-    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: next(answers))
+    monkeypatch.setattr(state_keys, "read_prefixes", lambda run, directories: reading)
+    monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: next(answers))
     monkeypatch.setattr(
         patroni, "time", SimpleNamespace(monotonic=iter([0, 5, 10]).__next__)
     )
-    locks = Locks(None, postgres.clusters_in(reading.keys))
+    locks = LeaderLockMonitor(None, postgres.clusters_in(reading.keys))
     for _ in seconds_left:
         locks.look()
     assert locks.leads(DEMO) is leads
@@ -237,61 +239,71 @@ def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads)
     [
         (NewLogin(), PRIMARY, "refusal"),
         (NewLogin("/apisix"), PRIMARY, ""),
-        (OnClients.RESTARTS, PRIMARY | {"version": "3.0.2"}, "warning"),
-        (OnClients.RESTARTS, PRIMARY | {"version": "4.1.5"}, ""),
-        (OnClients.CLOSED_PORT, PRIMARY, "warning"),
+        (ClientImpact.RESTARTS, PRIMARY | {"version": "3.0.2"}, "warning"),
+        (ClientImpact.RESTARTS, PRIMARY | {"version": "4.1.5"}, ""),
+        (ClientImpact.CLOSED_PORT, PRIMARY, "warning"),
         (OldValues(frozenset({b"/shop"})), PRIMARY, ""),
         (Revoked("patroni", "/service/"), PRIMARY, "warning"),
         (Revoked("shop", "/shop/"), PRIMARY, ""),
-        (OnClients.OUTAGE, PRIMARY, "warning"),
-        (OnClients.INTERRUPTION, PRIMARY, ""),
+        (ClientImpact.OUTAGE, PRIMARY, "warning"),
+        (ClientImpact.INTERRUPTION, PRIMARY, ""),
     ],
 )
 def test_harm_unless_it_is_paused(monkeypatch, effect, node, kind):
-    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: "on\tyes")
-    harms = Patroni.find(keys("a", a=node)).harm(None, effect)
+    monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: "on\tyes")
+    harms = Patroni.find(keys("a", a=node)).assess_impact(None, effect)
     kinds = ["refusal" if isinstance(one, Refused) else "warning" for one in harms]
     assert "".join(kinds) == kind
-    assert not list(Patroni.find(keys("a", **PAUSED, a=node)).harm(None, effect))
+    assert not list(
+        Patroni.find(keys("a", **PAUSED, a=node)).assess_impact(None, effect)
+    )
 
 
 @pytest.mark.parametrize(
     "version", ["3.3.9", "4.0.8", "4.0.10", "4.1.1", "4.2.0", "5.0.0"]
 )
 def test_logs_in_again_by_itself(version):
-    assert postgres.keeps_login(version)
+    assert postgres.can_reauthenticate(version)
 
 
 @pytest.mark.parametrize(
     "version", ["", "3.0.2", "3.2.99", "3.3.8", "4.0.7", "4.1.0", "4.1"]
 )
 def test_loses_its_login(version):
-    assert not postgres.keeps_login(version)
+    assert not postgres.can_reauthenticate(version)
 
 
 def test_an_old_config_is_warned_of_also_while_paused():
     effect = OldValues(frozenset({f"{DEMO}config".encode()}))
-    assert list(Patroni.find(keys("a", **PAUSED, a=PRIMARY)).harm(None, effect))
-    assert not list(Patroni.find(keys()).harm(None, effect))
+    assert list(
+        Patroni.find(keys("a", **PAUSED, a=PRIMARY)).assess_impact(None, effect)
+    )
+    assert not list(Patroni.find(keys()).assess_impact(None, effect))
 
 
-@pytest.mark.parametrize("afterwards", [state_keys.Reading(keys(**PAUSED), 9), None])
+@pytest.mark.parametrize("afterwards", [state_keys.KeyReading(keys(**PAUSED), 9), None])
 def test_a_restore_fails_unless_its_own_pause_has_ended(monkeypatch, afterwards):
     running = keys("a", a=PRIMARY)
-    ours = restore.to_keep(running, {})
-    monkeypatch.setattr(state_keys, "below", lambda run, folders: afterwards)
-    restore.require_resumed(None, restore.to_keep(keys("a", **PAUSED, a=PRIMARY), {}))
+    ours = restore.clusters_to_preserve(running, {})
+    monkeypatch.setattr(
+        state_keys, "read_prefixes", lambda run, directories: afterwards
+    )
+    restore.require_resumed(
+        None, restore.clusters_to_preserve(keys("a", **PAUSED, a=PRIMARY), {})
+    )
     with pytest.raises(Unhealthy, match="the data is restored, but Patroni"):
         restore.require_resumed(None, ours)
-    monkeypatch.setattr(state_keys, "below", lambda *_: state_keys.Reading(running, 9))
+    monkeypatch.setattr(
+        state_keys, "read_prefixes", lambda *_: state_keys.KeyReading(running, 9)
+    )
     restore.require_resumed(None, ours)
 
 
 @pytest.mark.parametrize(("version", "number"), [("3.0.2", 1), ("4.1.5", 0)])
 def test_a_restore_warns_of_an_older_patroni(monkeypatch, version, number):
-    monkeypatch.setattr(state_keys, "ask_any", lambda run, ask: "on\tyes")
+    monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: "on\tyes")
     warnings = []
     run = SimpleNamespace(ui=SimpleNamespace(warn=warnings.append))
-    kept = restore.to_keep(keys("a", a=PRIMARY | {"version": version}), {})
+    kept = restore.clusters_to_preserve(keys("a", a=PRIMARY | {"version": version}), {})
     restore.warn_of_lost_login(run, kept)
     assert len(warnings) == number

@@ -52,8 +52,8 @@ class Member:
     def __init__(self, place: Path, number: int = 0, leader: int | None = 0) -> None:
         self.place, self.number = place, number
         self.dir = place / "backups"
-        for folder in (place / "bin", self.dir):
-            folder.mkdir()
+        for directory in (place / "bin", self.dir):
+            directory.mkdir()
         self.program("etcdctl", ETCDCTL)
         self.program("etcdutl", ETCDUTL)
         self.program(

@@ -16,7 +16,7 @@ from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
 from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store.fetch_file import MIN_FREE
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import collect
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NAMES, config, content, manifest
@@ -28,21 +28,21 @@ GOOD = manifest(DATA)
 def host(name: str) -> Any:
     """The disk of etcd02 has changed a bit of its backup, and etcd03 is down."""
 
-    def run(script: str, *paths: str, relay: Any = None, **_: Any) -> Completed:
+    def run(script: str, *paths: str, relay: Any = None, **_: Any) -> CommandResult:
         if not relay:  # it has no CA files
-            return Completed(0, "", "", 0.1)
+            return CommandResult(0, "", "", 0.1)
         if name == "etcd03":
             raise Unreachable("no answer", host=name)
         relay[0](b"plain %d\n" % len(DATA))
         relay[0](DATA if name == "etcd01" else DATA[:-1] + bytes([DATA[-1] ^ 1]))
-        return Completed(0, "", "", 0.1)
+        return CommandResult(0, "", "", 0.1)
 
     return SimpleNamespace(name=name, run=run)
 
 
-def collect_from(folder: Path, *names: str, **backup: Any) -> None:
+def collect_from(directory: Path, *names: str, **backup: Any) -> None:
     run = run_of(FakeFleet(host))  # type: ignore[arg-type]
-    run.config = config(folder, **backup)
+    run.config = config(directory, **backup)
     collect.collect(run, [(name, GOOD) for name in names])
 
 

@@ -14,8 +14,8 @@ import pytest
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.host_results import Answers
-from etcdops.recovery.replay.etcd_locator import EtcdFailed, Site, Sites
+from etcdops.host_results import HostResults
+from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator, ReplaySite
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.compare_data import MemberData
@@ -34,23 +34,25 @@ def answer(revision: int = 36, hash_: int = 7, compacted: int = 33) -> SimpleNam
 
 
 def drilled(
-    folder: Path,
+    directory: Path,
     monkeypatch: pytest.MonkeyPatch,
     said: SimpleNamespace,
     manifest: Manifest | None = None,
     views: dict[str, View | OpsError] | None = None,
     live: MemberData | OpsError | None = None,
 ) -> dict[str, Any]:
-    monkeypatch.setattr(Sites, "find", lambda _, version: Site(version, "", ""))
-    monkeypatch.setattr(drill, "etcd_replayer", lambda *_: nullcontext(said))
-    monkeypatch.setattr(drill, "ask_members", lambda run: Answers(views or {}))
-    run = Run(
-        folder / "config.yaml", _fleet=Answering(dict.fromkeys(views or {}, live))
+    monkeypatch.setattr(
+        EtcdLocator, "find", lambda _, version: ReplaySite(version, "", "")
     )
-    run.config = snapshots.config(folder, dir="store")
-    path = snapshots.put(folder / "a.db", WHOLE)
+    monkeypatch.setattr(drill, "etcd_replayer", lambda *_: nullcontext(said))
+    monkeypatch.setattr(drill, "query_members", lambda run: HostResults(views or {}))
+    run = Run(
+        directory / "config.yaml", _fleet=Answering(dict.fromkeys(views or {}, live))
+    )
+    run.config = snapshots.config(directory, dir="store")
+    path = snapshots.put(directory / "a.db", WHOLE)
     snapshot = Snapshot("a", path, verify_snapshot(path), manifest)
-    return drill.drill(Sites(run, folder), snapshot, keys=20)
+    return drill.drill(EtcdLocator(run, directory), snapshot, keys=20)
 
 
 def of(**known: Any) -> Manifest:
@@ -177,10 +179,12 @@ def test_the_release_is_that_of_the_backup(in_manifest, in_database, release) ->
 def test_no_older_etcd_stands_in_for_an_unknown_release(tmp_path, monkeypatch) -> None:
     run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
     run.config = snapshots.config(tmp_path)
-    sites = {run.config.cluster.version: Site(run.config.cluster.version, "", "")}
-    monkeypatch.setattr(Sites, "_here", lambda _, version: sites.get(version))
+    sites = {run.config.cluster.version: ReplaySite(run.config.cluster.version, "", "")}
+    monkeypatch.setattr(
+        EtcdLocator, "_find_local", lambda _, version: sites.get(version)
+    )
     with pytest.raises(
         EtcdFailed, match=r"cannot restore backups of etcd 3\.99"
     ) as why:
-        Sites(run, tmp_path)._nearest("3.99.0")
+        EtcdLocator(run, tmp_path)._nearest("3.99.0")
     assert why.value.hint == "update etcdops"

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.remote.hosts import backup_units
-from etcdops.tasks.backup.schedule import FIND_CALLER
+from etcdops.tasks.backup.schedule import FIND_HTTP_CLIENT
 from tests.unit.build import serving
 from tests.unit.tasks.backup.schedule_config import config_with_schedule
 
@@ -115,7 +115,7 @@ def test_a_wget_that_cannot_read_the_url_does_not_count(
     if program:
         (tmp_path / "wget").write_text(f"#!/bin/sh\n{program}\n")
         (tmp_path / "wget").chmod(0o755)
-    argv = ["/bin/sh", "-c", FIND_CALLER]
+    argv = ["/bin/sh", "-c", FIND_HTTP_CLIENT]
     done = subprocess.run(
         argv, env={"PATH": str(tmp_path)}, capture_output=True, check=True, timeout=60
     )

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.errors import HostError
 from etcdops.recovery.repository import new_backup, repository
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
 from etcdops.tasks.backup.backup import NotStored, backup
@@ -42,9 +42,9 @@ def run(tmp_path, monkeypatch):
 
 @pytest.fixture(params=["files", "add"], ids=["listing", "upload"])
 def store_is_down(request, tmp_path, monkeypatch):
-    store = FolderStore(tmp_path / "store")
+    store = LocalStore(tmp_path / "store")
     setattr(store, request.param, fail)
-    monkeypatch.setattr(repository, "store_of", lambda _: store)
+    monkeypatch.setattr(repository, "create_store", lambda _: store)
 
 
 def test_plain_backup_fails_and_suggests_a_file(run, store_is_down, tmp_path):
@@ -78,9 +78,9 @@ def test_file_is_encrypted_without_the_store(run, store_is_down, tmp_path):
 def test_backup_for_a_repair_is_kept_locally(run, store_is_down, tmp_path):
     with pytest.raises(NotStored):
         backup(run, for_repair=True)
-    (kept,) = (tmp_path / repository.RESCUES).glob("*.db")
+    (kept,) = (tmp_path / repository.RESCUE_DIR).glob("*.db")
     assert kept.read_bytes() == WHOLE
-    assert not repository.Repository(run).rescues_here()  # it undoes no restore
+    assert not repository.Repository(run).local_rescues()  # it undoes no restore
 
 
 def test_failure_after_the_upload_does_not_stop_a_repair(run, monkeypatch, capsys):

@@ -19,7 +19,7 @@ from etcdops.remote.hosts import backup_units
 from etcdops.remote.hosts.facts import PathFact
 from etcdops.remote.hosts.resources import File
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import schedule
 from tests.unit import golden
 from tests.unit.build import config, path, serving, three
@@ -169,8 +169,8 @@ def test_only_one_account_can_read_the_folder_and_the_script_is_executable(
         config_with_schedule(), serving(runtime=runtime.parse(adopted))
     )
     by_path = {resource.path: resource for resource in files}  # type: ignore[union-attr]
-    folder, script = by_path["/var/backups/etcd"], by_path[paths.BACKUP]
-    assert (folder.mode, folder.owner) == (0o700, owner)  # type: ignore[union-attr]
+    directory, script = by_path["/var/backups/etcd"], by_path[paths.BACKUP]
+    assert (directory.mode, directory.owner) == (0o700, owner)  # type: ignore[union-attr]
     assert (script.mode, script.owner) == (0o755, "root:root")  # type: ignore[union-attr]
     # the unit of the first release starts it without a shell
     assert script.content.startswith(b"#!/bin/sh\n")  # type: ignore[union-attr]
@@ -209,7 +209,7 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
 
 
 @pytest.mark.parametrize(
-    ("folder", "owner", "content", "message"),
+    ("directory", "owner", "content", "message"),
     [
         ("/srv/etcd", "root:root", "", ""),
         ("/srv/etcd", "etcd:etcd", "/srv/etcd/a.db", ""),
@@ -229,14 +229,16 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
     ],
 )
 def test_no_folder_of_others_is_taken(
-    folder: str, owner: str, content: str, message: str
+    directory: str, owner: str, content: str, message: str
 ) -> None:
-    run = run_of(Fleet(Completed(0, content, "", 0.0)))
-    run.config = config_with_schedule(dir=folder)
+    run = run_of(Fleet(CommandResult(0, content, "", 0.0)))
+    run.config = config_with_schedule(dir=directory)
     facts = {
-        "etcd01": serving("etcd01", paths={folder: PathFact("directory", 0o755, owner)})
+        "etcd01": serving(
+            "etcd01", paths={directory: PathFact("directory", 0o755, owner)}
+        )
     }
-    said = [str(reason) for reason in schedule._folders_of_others(run, facts)]
+    said = [str(reason) for reason in schedule._foreign_dir_refusals(run, facts)]
     assert said == [f"etcd01: {message}scheduled backups need their own folder"] * bool(
         message
     )
@@ -281,4 +283,4 @@ def test_a_larger_quota_gives_a_backup_more_time(
         "backup": {"schedule": {"every": every}},
     }
     settings = parse_config(json.dumps(text), tmp_path / "config.yaml")
-    assert backup_units.longest_run(settings) // 60 == minutes
+    assert backup_units.backup_timeout(settings) // 60 == minutes

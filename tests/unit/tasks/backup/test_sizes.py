@@ -15,9 +15,9 @@ from etcdops.tasks.backup.sizes import sizes
 from tests.unit import made_up, snapshots
 
 
-def show(folder: Path, capsys: Any, prefix: str = "", name: str = "3.6.16") -> Any:
-    path = snapshots.put(folder / "a.db", snapshots.content(name))
-    sizes(Run(folder / "none", json=True), str(path), prefix)
+def show(directory: Path, capsys: Any, prefix: str = "", name: str = "3.6.16") -> Any:
+    path = snapshots.put(directory / "a.db", snapshots.content(name))
+    sizes(Run(directory / "none", json=True), str(path), prefix)
     printed = capsys.readouterr().out
     assert printed == json.dumps(json.loads(printed), indent=2) + "\n"
     return json.loads(printed)

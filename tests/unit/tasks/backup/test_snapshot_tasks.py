@@ -13,16 +13,16 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output.markup import plain
 from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, parse_stored
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, parse_snapshot_ref
 from etcdops.recovery.store.factory import open_store
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.run import Run
@@ -63,13 +63,13 @@ def store(run: Run, hours: float = 0, data: bytes = WHOLE, **known: Any) -> Mani
         "members": verify_snapshot(source).members,
         **known,
     }
-    backups = FolderStore(run.config.resolve(run.config.backup.dir))
+    backups = LocalStore(run.config.resolve(run.config.backup.dir))
     return backups.add(source, manifest(data, **known), lambda *bar: None)
 
 
 def backups(run: Run, id_: str = "") -> Backups:
-    folder = run.config.resolve("store")
-    return Backups(Repository(run, id_), folder.parent)
+    directory = run.config.resolve("store")
+    return Backups(Repository(run, id_), directory.parent)
 
 
 def printed(capsys: pytest.CaptureFixture[str]) -> list[str]:
@@ -247,8 +247,10 @@ def test_prune_keeps_the_last_backup_of_each_cluster_id(
 ) -> None:
     store(run, 50, cluster_id="a", members=at("192.0.2.1"))
     real = store(run, 40, cluster_id="a", members=at("192.0.2.1"))
-    store(run, 2, cluster_id="b", revision=RAISED, members=at("192.0.2.1"))
-    restored = store(run, 1, cluster_id="b", revision=RAISED, members=at("192.0.2.1"))
+    store(run, 2, cluster_id="b", revision=MIN_BUMPED_REVISION, members=at("192.0.2.1"))
+    restored = store(
+        run, 1, cluster_id="b", revision=MIN_BUMPED_REVISION, members=at("192.0.2.1")
+    )
     prune(run)
     assert printed(capsys)[2:] == [
         f"{restored.name}  kept: one of the newest 1",
@@ -377,14 +379,14 @@ def test_a_backup_in_use_stays_when_another_run_deletes_it(
 ) -> None:
     """A restore shows a backup and waits for an answer, while cron makes new ones."""
     old = store(run, 30)
-    folder = run.config.resolve("store")
-    (folder / "latest").symlink_to(old.file)
-    monkeypatch.chdir(folder.parent)
+    directory = run.config.resolve("store")
+    (directory / "latest").symlink_to(old.file)
+    monkeypatch.chdir(directory.parent)
     if not has_links:
         monkeypatch.setattr("os.link", Mock(side_effect=OSError(errno.EPERM, "")))
     with open_store(run.config) as store_, workspace(run.config.resolve(at)) as work:
         chosen = Backups(Repository(run, store=store_), work).find(
-            parse_stored(which.format(old=old.name))
+            parse_snapshot_ref(which.format(old=old.name))
         )
         store_.remove(old)
         assert chosen.path.read_bytes() == WHOLE
@@ -392,11 +394,11 @@ def test_a_backup_in_use_stays_when_another_run_deletes_it(
 
 def test_a_run_can_fetch_a_backup_twice(run: Run, tmp_path: Path) -> None:
     old = store(run, 30)
-    elsewhere = FolderStore(run.config.resolve("store").rename(tmp_path / "elsewhere"))
+    elsewhere = LocalStore(run.config.resolve("store").rename(tmp_path / "elsewhere"))
     with workspace(tmp_path / "work") as work:
         same = Backups(Repository(run, store=elsewhere), work)
         for _ in range(2):
-            assert same.find(parse_stored(old.name)).path.read_bytes() == WHOLE
+            assert same.find(parse_snapshot_ref(old.name)).path.read_bytes() == WHOLE
 
 
 def test_verify_takes_a_name_or_a_file(
@@ -404,8 +406,8 @@ def test_verify_takes_a_name_or_a_file(
 ) -> None:
     old = store(run, 30)
     store(run, 1)
-    folder = run.config.resolve("store")
-    for which in (old.name, old.file, str(folder / old.file)):
+    directory = run.config.resolve("store")
+    for which in (old.name, old.file, str(directory / old.file)):
         verify(run, which)
         assert "verified: revision 36, 20 keys, 56 KiB, 30 h old" in printed(capsys)[0]
 
@@ -450,10 +452,10 @@ def test_json_of_other_tools_beside_a_snapshot_is_passed_over(
 
 def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
     stored = store(run)
-    folder = run.config.resolve("store")
-    put(folder / f"{stored.name}.json", b"{}")
+    directory = run.config.resolve("store")
+    put(directory / f"{stored.name}.json", b"{}")
     with pytest.raises(OpsError, match="is not a manifest"):
-        verify(run, str(folder / stored.file))
+        verify(run, str(directory / stored.file))
 
 
 def test_verify_prints_what_the_drill_found(
@@ -572,14 +574,14 @@ def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
         put(path, WHOLE)
         return manifest(WHOLE, taken=datetime.now(UTC))
 
-    def remove(store: FolderStore, old: Manifest) -> None:
+    def remove(store: LocalStore, old: Manifest) -> None:
         if old == older:
             raise OpsError("no permission", hint="look at the folder")
 
     run = Run(config, json=True, _fleet=Answering({}))
     oldest, older = (store(run, hours, members=at("192.0.2.1")) for hours in (50, 40))
     monkeypatch.setattr(new_backup, "snapshot_cluster", from_cluster)
-    monkeypatch.setattr(FolderStore, "remove", remove)
+    monkeypatch.setattr(LocalStore, "remove", remove)
     with pytest.raises(
         OpsError,
         match="the backup is complete, but old ones were not deleted: no permission",
@@ -643,4 +645,4 @@ def test_no_name_is_no_backup(run: Run, which: str) -> None:
     """Such as from a script whose variable is not set."""
     store(run, 1)
     with pytest.raises(UsageError, match="names no backup"):
-        backups(run).find(parse_stored(which))
+        backups(run).find(parse_snapshot_ref(which))

@@ -29,7 +29,7 @@ def test_certificates_are_sorted_and_revoked_ones_only_counted(
         leaf = ca.issue(LeafRequest("client", name), "ecdsa-p256", timedelta(days), now)
         (pki / f"{name}.pem").write_bytes(leaf.pem)
     revoked = revocation.serials_of((pki / "c.pem").read_bytes())
-    monkeypatch.setattr(revocation, "read", lambda folder: frozenset(revoked))
+    monkeypatch.setattr(revocation, "read", lambda directory: frozenset(revoked))
     certs(Run(config))
     out, err = capsys.readouterr()
     assert [word for word in out.split() if word.endswith(".pem")] == ["b.pem", "a.pem"]

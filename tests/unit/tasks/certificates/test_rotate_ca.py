@@ -12,8 +12,8 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import HostError, Refused
-from etcdops.host_results import Answers
-from etcdops.pki.ca import Pair
+from etcdops.host_results import HostResults
+from etcdops.pki.ca import CertPair
 from etcdops.pki.ca_rollover import RolloverStage
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.layout import CaFiles
@@ -22,9 +22,9 @@ from etcdops.remote.hosts.desired import DesiredHost, distribute
 from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, fingerprints
 from etcdops.remote.hosts.resources import Directory, File, Symlink
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import do_all
+from etcdops.remote.runs.steps import run_steps
 from etcdops.tasks.certificates import rotate_ca
-from etcdops.tasks.certificates.rotate_ca import CaRotation, Rotation, find_missing
+from etcdops.tasks.certificates.rotate_ca import CaRotation, Rotation, find_pending
 from tests.unit.build import NAMES, TOKEN, config, path, serving, view
 from tests.unit.keystore import make_ca, make_leaves
 
@@ -41,7 +41,7 @@ def pki(*cas: str, leaves: str = "old") -> MemberPki:
     """The files of a member in pki.dir: the CAs ``cas``, and certificates
     ``leaves``."""
     pairs = {
-        role: Pair(f"{leaves} {role}\n".encode(), b"key")
+        role: CertPair(f"{leaves} {role}\n".encode(), b"key")
         for role in ("server", "peer", "client")
     }
     bundles = [pem(*(f"{ca} {role}" for ca in cas)) for role in ("client", "peer")]
@@ -164,7 +164,7 @@ def test_progress(
         name: DesiredHost(config(), member, facts, TOKEN, wanted)
         for name, member, facts in zip(NAMES, config().members, hosts, strict=True)
     }
-    progress = CaRotation(stage, find_missing(wants))
+    progress = CaRotation(stage, find_pending(wants))
     assert str(progress) == words
     assert progress.document == {
         "stage": stage,
@@ -187,7 +187,7 @@ def rotation(
     run.keystore = cast(
         Any,
         SimpleNamespace(
-            folder=Path(),
+            directory=Path(),
             member_files=lambda member, now: pki,
             cas=lambda: [CaFiles("ca", None)],
         ),
@@ -270,7 +270,7 @@ class Hosts:
         self.files = {name: self.current(name) for name in NAMES}
         self.loaded = dict(self.files)
         run._fleet = cast(
-            Any, SimpleNamespace(all=self.facts, try_all=lambda work: Answers({}))
+            Any, SimpleNamespace(all=self.facts, try_all=lambda work: HostResults({}))
         )
         monkeypatch.setattr(
             host_changes, "push", lambda run, changes: self.push(*changes)
@@ -299,7 +299,7 @@ class Hosts:
         )
         monkeypatch.setattr(rotate_ca.health_gate, "wait_healthy", lambda run: {})
         monkeypatch.setattr(
-            rotate_ca.compare_data, "check_same", lambda run, views: None
+            rotate_ca.compare_data, "require_same_data", lambda run, views: None
         )
         monkeypatch.setattr(
             rotate_ca.tls_checks,
@@ -348,7 +348,7 @@ RESTARTS = [
 def test_all_three_stages(hosts: Hosts, tmp_path: Path) -> None:
     old = (tmp_path / "ca.pem").read_bytes()
     rotation = Rotation(hosts.run)
-    do_all(rotation.steps(hosts.facts(None)))
+    run_steps(rotation.steps(hosts.facts(None)))
     assert [step["stage"] for step in rotation.done] == ["trust", "leaves", "retire"]
     all_ = " ".join(NAMES)
     assert hosts.log == [
@@ -368,7 +368,7 @@ def test_all_three_stages(hosts: Hosts, tmp_path: Path) -> None:
 
 def test_with_expired_cas_all_members_restart_together(hosts: Hosts) -> None:
     rotation = Rotation(hosts.run, expired=True)
-    do_all(rotation.steps(hosts.facts(None)))
+    run_steps(rotation.steps(hosts.facts(None)))
     all_ = " ".join(NAMES)
     assert hosts.log[:3] == [f"push {all_}", f"restart {all_}", "test"]
     assert [step["stage"] for step in rotation.done] == ["retire"]

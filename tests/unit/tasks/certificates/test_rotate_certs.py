@@ -26,9 +26,11 @@ def test_a_dry_run_names_every_certificate(
     run._fleet = Answering(facts)
     make_ca(run.keystore, yesterday)
     make_leaves(run.keystore, run.config.members, yesterday)
-    monkeypatch.setattr(deploy, "look_and_check", lambda run: facts)
+    monkeypatch.setattr(deploy, "inspect_and_check", lambda run: facts)
     monkeypatch.setattr(
-        deploy, "refuse_unfit_pki_folder", lambda wanted, restarts, is_sent: None
+        deploy,
+        "require_matching_pki_dir",
+        lambda wanted, restarts, sends_certificates: None,
     )
     monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
     rotate_certs.rotate_certs(run)

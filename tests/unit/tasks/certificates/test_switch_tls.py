@@ -13,7 +13,7 @@ import pytest
 
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.desired import DesiredHost
@@ -21,12 +21,12 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.runs.steps import plan_lines
 from etcdops.tasks.certificates import switch_tls
 from etcdops.tasks.certificates.switch_tls import TlsChange
 from etcdops.tasks.members.join import Join
-from etcdops.tasks.members.join_state import Entry
-from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.members.join_state import JoinState
+from etcdops.tasks.members.member_list import ClusterSurvey
 from tests.unit.build import NAMES, TOKEN, config, fresh, member, three, view
 from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.tls_stages import at
@@ -49,7 +49,7 @@ def plan(
     return TlsChange(
         run,
         goal,
-        Answers(
+        HostResults(
             {name: at(stage, name) for name, stage in zip(NAMES, stages, strict=True)}
         ),
     )
@@ -123,10 +123,12 @@ def test_member_that_was_not_restarted_yet_is_put_back_without_a_restart(
     )
 
     def on_each(work: Callable[[Any], Any], names: Any, *_: Any) -> Any:
-        return Answers({FIRST: answer if work is switch_tls.read_facts else work(None)})
+        return HostResults(
+            {FIRST: answer if work is switch_tls.read_facts else work(None)}
+        )
 
     monkeypatch.setattr(here.run.fleet, "try_all", on_each)
-    here._put_back(FIRST, PLAIN)
+    here._roll_back(FIRST, PLAIN)
     assert len(done) == restarts
 
 
@@ -163,15 +165,15 @@ def test_plan_says_what_an_interrupted_change_has_left(
     """Nothing else is left to do: no certificate is renewed then."""
     monkeypatch.setattr(TlsChange, "config_changes", lambda *_: ("etcd.conf",))
     here = plan(goal=PLAIN)
-    assert lines_of(here.steps()) == []
+    assert plan_lines(here.steps()) == []
     changed_file = at(PLAIN, "etcd02", conf=at(BOTH, "etcd02").conf)
     facts = {**here.facts, "etcd01": at(PLAIN, dialled="https"), "etcd02": changed_file}
-    assert lines_of(replace(here, facts=Answers(facts)).steps()) == [
+    assert plan_lines(replace(here, facts=HostResults(facts)).steps()) == [
         "etcd01  etcdctl member update --peer-urls=http://192.0.2.11:2380",
         "etcd02  etcd.conf",
     ]
-    failed = replace(here, facts=Answers(facts), failed={"etcd01": PLAIN})
-    assert lines_of(failed.steps()) == [
+    failed = replace(here, facts=HostResults(facts), failed={"etcd01": PLAIN})
+    assert plan_lines(failed.steps()) == [
         "etcd01  is down since an interrupted change, and first returns to its old"
         " settings",
         "etcd02  etcd.conf",
@@ -253,7 +255,7 @@ def test_closing_a_scheme_needs_confirmation_while_a_member_serves_it(
         return replace(plan(goal=goal, stages=stages), run=run)
 
     monkeypatch.setattr(switch_tls, "plan", make_plan)
-    monkeypatch.setattr(switch_tls, "_change", lambda _: None)
+    monkeypatch.setattr(switch_tls, "_apply_change", lambda _: None)
     monkeypatch.setattr(switch_tls.auth_state, "is_on", lambda run: False)
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: False))
     run = plan().run
@@ -331,11 +333,11 @@ def test_move_is_refused_between_plain_http_and_tls(stage: TlsStage) -> None:
 
 
 def test_hint_for_a_wrong_peer_url_has_the_etcdctl_command() -> None:
-    (reason,) = preflight.tls.peers_use_other_scheme(at(BOTH, dialled="https"))
+    (reason,) = preflight.tls.peer_scheme_mismatch(at(BOTH, dialled="https"))
     assert reason.hint.endswith(
         ": `inv etcdctl member update 1 --peer-urls=http://192.0.2.11:2380`"
     )
-    (reason,) = preflight.tls.peers_use_other_scheme(at(PEERS, dialled="http"))
+    (reason,) = preflight.tls.peer_scheme_mismatch(at(PEERS, dialled="http"))
     assert reason.hint.endswith(
         ": `inv etcdctl member update 1 --peer-urls=https://192.0.2.11:2380`"
     )
@@ -373,8 +375,8 @@ def test_initial_cluster_of_a_new_member_has_the_schemes_of_the_member_list() ->
     join = Join(
         run,
         run.config.member("etcd03"),
-        Survey(Answers(facts), members),
-        Entry(),
+        ClusterSurvey(HostResults(facts), members),
+        JoinState(),
         TOKEN,
         None,
     )
@@ -389,8 +391,10 @@ def test_initial_cluster_of_a_new_member_has_the_schemes_of_the_member_list() ->
 def test_member_left_down_by_an_interrupted_change_is_found_even_if_the_quota_is_full(
     answer: dict[str, Any],
 ) -> None:
-    facts = Answers({name: at(BOTH, name, view=view(name, **answer)) for name in NAMES})
+    facts = HostResults(
+        {name: at(BOTH, name, view=view(name, **answer)) for name in NAMES}
+    )
     facts[FIRST] = at(PEERS, FIRST, view=View(error="etcd does not answer"))
     run = Run(Path("config.yaml"))
     run.config = config(tls=False)
-    assert switch_tls._find_failed(run, facts) == {FIRST: BOTH}
+    assert switch_tls._find_failed_member(run, facts) == {FIRST: BOTH}

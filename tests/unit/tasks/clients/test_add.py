@@ -16,7 +16,7 @@ from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.clients.users_and_roles import Access, Command, needed_by
+from etcdops.tasks.clients.users_and_roles import Access, Command, required_permissions
 from tests.unit.build import config, serving
 from tests.unit.keystore import make_ca
 
@@ -27,11 +27,11 @@ class Cluster:
     """etcd with the application ``OLD``; ``asked`` has the commands of each run, of
     which the first one fails."""
 
-    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.asked: list[list[Command]] = []
         settings = config()
         ui = SimpleNamespace(result=lambda text: None)
-        keystore = Keystore(folder, settings.pki)
+        keystore = Keystore(directory, settings.pki)
         self.cas: dict[str, str] = {}  # on the hosts
         fleet = SimpleNamespace(on=lambda name, work: serving(name, ca_files=self.cas))
         self.run: Any = SimpleNamespace(
@@ -43,7 +43,7 @@ class Cluster:
             dry_run=False,
             record_plan=lambda lines, document: None,
         )
-        known = Access(users={"app": ["app"]}, roles={"app": needed_by(OLD)})
+        known = Access(users={"app": ["app"]}, roles={"app": required_permissions(OLD)})
         monkeypatch.setattr(
             users_and_roles, "read", lambda run, names: ("etcd01", known)
         )

@@ -23,7 +23,7 @@ HOSTILE = '/a "b" {{ c }}: #\\$`/'
 def chosen(
     name: str, prefix: str = "", program: str = "", known: Application | None = None
 ) -> Application:
-    return application.choose(config(), name, prefix, program, known)
+    return application.from_options(config(), name, prefix, program, known)
 
 
 @pytest.mark.parametrize(
@@ -68,11 +68,11 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
     tmp_path: Path,
 ) -> None:
     keystore = Keystore(tmp_path, PkiSection())
-    folder = application.folder_of(keystore, "shop")
-    folder.mkdir(parents=True)
+    directory = application.client_dir(keystore, "shop")
+    directory.mkdir(parents=True)
     shop = Application(name="shop", prefix="/shop/")
-    (folder / "application.json").write_text(shop.model_dump_json())
-    (folder.parent / "Shop").symlink_to("shop")
+    (directory / "application.json").write_text(shop.model_dump_json())
+    (directory.parent / "Shop").symlink_to("shop")
     assert application.read(keystore, "shop") == shop
     with pytest.raises(
         UsageError, match="Shop has the same folder as the application shop"
@@ -119,13 +119,13 @@ def test_who_has_the_addresses_of_former_members(tmp_path: Path) -> None:
         Application(name="shop", prefix="/shop/"),
         Application(name="db", prefix="/service/", program="patroni"),
     ):
-        folder = application.folder_of(keystore, made.name)
-        folder.mkdir(parents=True)
-        for file in application.files(before, folder, made, "", False):
+        directory = application.client_dir(keystore, made.name)
+        directory.mkdir(parents=True)
+        for file in application.files(before, directory, made, "", False):
             file.path.write_bytes(file.data)
-    assert application.with_old_addresses(before, keystore) == []
+    assert application.with_stale_endpoints(before, keystore) == []
     after = config(members=("etcd01", "etcd02"))
-    assert application.with_old_addresses(after, keystore) == ["db", "shop"]
+    assert application.with_stale_endpoints(after, keystore) == ["db", "shop"]
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.upgrade import rolling_upgrade
 from tests.unit.build import NAMES, config, view
 from tests.unit.fleet import FakeFleet
@@ -35,8 +35,8 @@ LATE = "Error: context deadline exceeded"
 def run(tmp_path: Path) -> Run:
     """Hosts whose etcdctl prints the content of a file, and fails if there is any."""
 
-    def client(name: str) -> Callable[..., Completed]:
-        def ask(script: str, **_: object) -> Completed:
+    def client(name: str) -> Callable[..., CommandResult]:
+        def ask(script: str, **_: object) -> CommandResult:
             program = tmp_path / name / "etcdctl"
             program.parent.mkdir(exist_ok=True)
             said = (tmp_path / "said" / name).read_text()
@@ -53,7 +53,7 @@ def run(tmp_path: Path) -> Run:
                 text=True,
                 timeout=60,
             )
-            return Completed(done.returncode, done.stdout, done.stderr, 0.0)
+            return CommandResult(done.returncode, done.stdout, done.stderr, 0.0)
 
         return ask
 
@@ -69,9 +69,9 @@ def run(tmp_path: Path) -> Run:
     return made
 
 
-def says(folder: Path, **other: str) -> None:
+def says(directory: Path, **other: str) -> None:
     for name in NAMES:
-        (folder / "said" / name).write_text(other.get(name, ""))
+        (directory / "said" / name).write_text(other.get(name, ""))
 
 
 def test_authentication_is_on_if_an_unknown_user_is_refused(run: Run) -> None:
@@ -87,11 +87,11 @@ def test_upgrade_to_3_5_is_refused_with_authentication_on(run: Run) -> None:
     rolling = rolling_upgrade.RollingUpgrade(
         run, VersionStep("3.4.44", "3.5.35"), run.config, {}
     )
-    rolling._require_possible(VIEWS, NAMES)
+    rolling._require_supported(VIEWS, NAMES)
     says(run.path.parent, etcd01=DENIED)
     with pytest.raises(Refused, match="authentication is on, and 3"):
-        rolling._require_possible(VIEWS, NAMES)
+        rolling._require_supported(VIEWS, NAMES)
     says(run.path.parent, etcd01=LATE)
     with pytest.raises(HostsFailed) as caught:
-        rolling._require_possible(VIEWS, NAMES)
+        rolling._require_supported(VIEWS, NAMES)
     assert "deadline exceeded" in str(caught.value.reasons[0])

@@ -14,11 +14,11 @@ from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.list import list_
-from etcdops.tasks.clients.users_and_roles import Access, needed_by
+from etcdops.tasks.clients.users_and_roles import Access, required_permissions
 from tests.unit.build import config
 
 SHOP = Application(name="shop", prefix="/shop/")
-ROLES = {"shop": needed_by(SHOP)}
+ROLES = {"shop": required_permissions(SHOP)}
 
 
 @pytest.mark.parametrize(
@@ -54,13 +54,13 @@ def test_an_application_that_has_missed_a_new_ca(
     )
 
 
-def listed(folder: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
+def listed(directory: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
     monkeypatch.setattr(users_and_roles, "read", lambda run, names: ("etcd01", known))
     shown: list[tuple[str, ...]] = []
     ui = SimpleNamespace(table=lambda header, lines: shown.extend(lines))
     run: Any = SimpleNamespace(
         now=Clock().now,
-        keystore=Keystore(folder, config().pki),
+        keystore=Keystore(directory, config().pki),
         ui=ui,
         config=config(),
         emit=lambda document, show: show(),

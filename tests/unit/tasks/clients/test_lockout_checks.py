@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.ssh import Clock, Completed
+from etcdops.remote.ssh import Clock, CommandResult
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.clients.lockout_checks import InUse
+from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access, Permission
 from tests.unit.build import config
 
@@ -48,7 +48,7 @@ class Fleet(dict[str, Any]):
         return {}
 
 
-def run_here(program: str, *arguments: str, **_: object) -> Completed:
+def run_here(program: str, *arguments: str, **_: object) -> CommandResult:
     """Run the script with ``CLIENT`` instead of etcdctl."""
     program = CLIENT + program
     done = subprocess.run(
@@ -57,24 +57,24 @@ def run_here(program: str, *arguments: str, **_: object) -> Completed:
         text=True,
         check=True,
     )
-    return Completed(0, done.stdout, done.stderr, 0.0)
+    return CommandResult(0, done.stdout, done.stderr, 0.0)
 
 
 @pytest.mark.parametrize(
     ("used", "known", "says"),
     [
-        (InUse([], KUBERNETES), ROOT, ["kubernetes has keys in this cluster"]),
-        (InUse([], KUBERNETES), Access(users={"k8s": ["root"]}), []),
-        (InUse([], SERVICE), ROOT, ["patroni has keys"]),
-        (InUse([], SERVICE), PATRONI, []),
-        (InUse(), ROOT, []),
+        (ClusterUsage([], KUBERNETES), ROOT, ["kubernetes has keys in this cluster"]),
+        (ClusterUsage([], KUBERNETES), Access(users={"k8s": ["root"]}), []),
+        (ClusterUsage([], SERVICE), ROOT, ["patroni has keys"]),
+        (ClusterUsage([], SERVICE), PATRONI, []),
+        (ClusterUsage(), ROOT, []),
         (
-            InUse(applications=[SHOP]),
+            ClusterUsage(applications=[SHOP]),
             ROOT,
             ["shop would be refused: etcd has no user for it"],
         ),
         (
-            InUse([], MILVUS),
+            ClusterUsage([], MILVUS),
             Access(users={"m": ["m"]}, roles={"m": [BY_DEV]}),
             ["milvus has keys in this cluster"],
         ),
@@ -89,9 +89,11 @@ def run_here(program: str, *arguments: str, **_: object) -> Completed:
         "a role for half of the keys",
     ],
 )
-def test_who_would_be_refused(used: InUse, known: Access, says: list[str]) -> None:
+def test_who_would_be_refused(
+    used: ClusterUsage, known: Access, says: list[str]
+) -> None:
     reasons = [
-        reason.message for reason in lockout_checks.programs_cut_off(used, known)
+        reason.message for reason in lockout_checks.program_lockouts(used, known)
     ]
     assert len(reasons) == len(says)
     assert all(begin in reason for begin, reason in zip(says, reasons, strict=True))
@@ -100,26 +102,26 @@ def test_who_would_be_refused(used: InUse, known: Access, says: list[str]) -> No
 def test_the_role_root_counts_only_for_a_program_that_needs_it() -> None:
     """And not if the tasks themselves log in as that user."""
     used, known = (
-        InUse([], [*KUBERNETES, "/apisix/routes/1"]),
+        ClusterUsage([], [*KUBERNETES, "/apisix/routes/1"]),
         Access(users={"boss": ["root"]}),
     )
     messages = [
-        reason.message for reason in lockout_checks.programs_cut_off(used, known)
+        reason.message for reason in lockout_checks.program_lockouts(used, known)
     ]
     assert [message.split()[0] for message in messages] == ["apisix"]
     messages = [
         reason.message
-        for reason in lockout_checks.programs_cut_off(used, known, own_users=["boss"])
+        for reason in lockout_checks.program_lockouts(used, known, own_users=["boss"])
     ]
     assert [message.split()[0] for message in messages] == ["apisix", "kubernetes"]
 
 
 def test_every_program_is_found(tmp_path: Path) -> None:
     for name in ("a", "b"):
-        folder = tmp_path / "clients" / name
-        folder.mkdir(parents=True)
+        directory = tmp_path / "clients" / name
+        directory.mkdir(parents=True)
         record = Application(name=name, prefix=f"/{name}/", program="patroni")
-        (folder / "application.json").write_text(record.model_dump_json())
+        (directory / "application.json").write_text(record.model_dump_json())
     fleet = Fleet(etcd01=SimpleNamespace(run_with_credentials=run_here))
     run: Any = SimpleNamespace(
         names=["etcd01"],
@@ -128,6 +130,6 @@ def test_every_program_is_found(tmp_path: Path) -> None:
         now=Clock().now,
         keystore=Keystore(tmp_path, config().pki),
     )
-    used = lockout_checks.look(run, {})
+    used = lockout_checks.read_usage(run, {})
     assert used.keys == KUBERNETES
     assert [client.name for client in used.applications] == ["a", "b"]

@@ -17,8 +17,8 @@ from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts import backup_units, revision_times
-from etcdops.remote.hosts.resources import Change, File, Reloaded, Resource
-from etcdops.remote.runs.client_impact import OnClients, Revoked
+from etcdops.remote.hosts.resources import Change, DaemonReload, File, Resource
+from etcdops.remote.runs.client_impact import ClientImpact, Revoked
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
@@ -35,7 +35,7 @@ UNSENT = {"etcd02": "client-crl-file", "etcd03": "client-crl-file"}
 
 
 def planned(
-    folder: Path,
+    directory: Path,
     monkeypatch: pytest.MonkeyPatch,
     restarts: dict[str, str],
     *,
@@ -53,15 +53,17 @@ def planned(
     members that do not run.
     """
     settings, lines, announced = config(), [], []
-    store = Keystore(folder, settings.pki)
+    store = Keystore(directory, settings.pki)
     make_ca(store, NOW)
     if certified:
         certificate.issue(replace(store, since=NOW), SHOP, NOW)
-    (folder / "clients/shop").mkdir(parents=True, exist_ok=True)
-    (folder / "clients/shop/application.json").write_text(SHOP.model_dump_json())
+    (directory / "clients/shop").mkdir(parents=True, exist_ok=True)
+    (directory / "clients/shop/application.json").write_text(SHOP.model_dump_json())
     if listed:
-        (folder / "revoked.crl").write_bytes(
-            revocation.make(revocation.serials_in(folder / "clients/shop") | {1}, NOW)
+        (directory / "revoked.crl").write_bytes(
+            revocation.build_crl(
+                revocation.serials_in(directory / "clients/shop") | {1}, NOW
+            )
         )
     facts = {
         member: fresh(
@@ -78,10 +80,10 @@ def planned(
         users_and_roles, "read", lambda run, names: ("etcd01", Access())
     )
     monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
-    monkeypatch.setattr(deploy, "look_and_check", lambda run: {})
+    monkeypatch.setattr(deploy, "inspect_and_check", lambda run: {})
     monkeypatch.setattr(
         deploy,
-        "decide",
+        "plan_deploy",
         lambda *known: DeployPlan(facts, "", [], changes, {}, start, restarts),
     )
 
@@ -98,7 +100,7 @@ def planned(
     )
     revoke.revoke(run, name)
     restarted = [line.split()[0] for line in lines if "systemctl restart" in line]
-    assert announced.count(OnClients.RESTARTS) == bool(restarted)
+    assert announced.count(ClientImpact.RESTARTS) == bool(restarted)
     revoked = [effect.name for effect in announced if isinstance(effect, Revoked)]
     assert revoked == ([] if name == "prometheus" else [name])
     return restarted
@@ -123,7 +125,7 @@ def test_prometheus_is_shut_out_as_an_application(
     """Once inv monitoring has noted its certificate."""
     with pytest.raises(UsageError, match="no application is called 'prometheus'"):
         planned(tmp_path, monkeypatch, {}, name="prometheus")
-    revocation.note_serials(tmp_path / "clients/prometheus", [5])
+    revocation.record_serials(tmp_path / "clients/prometheus", [5])
     assert planned(tmp_path, monkeypatch, {}, name="prometheus") == [*NAMES]
 
 
@@ -167,7 +169,11 @@ def test_a_cluster_of_an_older_release_gets_the_record_of_times_with_the_list(
 
     Other changes are for the operator to see first.
     """
-    times = [*revision_times.resources(config()), backup_units.program(), Reloaded()]
+    times = [
+        *revision_times.resources(config()),
+        backup_units.program(),
+        DaemonReload(),
+    ]
     assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=times) == []
     with pytest.raises(Refused):
         planned(

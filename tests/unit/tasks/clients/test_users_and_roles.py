@@ -11,7 +11,11 @@ import pytest
 
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.clients.users_and_roles import Access, Permission, needed_by
+from etcdops.tasks.clients.users_and_roles import (
+    Access,
+    Permission,
+    required_permissions,
+)
 
 SHOP = Application(name="shop", prefix="/shop/")
 PATRONI = Application(name="patroni", prefix="/service/", program="patroni")
@@ -125,7 +129,10 @@ GRANT = (
         ),
         (
             Application(name="milvus", prefix="by-dev/"),
-            Access(users={"milvus": ["milvus"]}, roles={"milvus": needed_by(MILVUS)}),
+            Access(
+                users={"milvus": ["milvus"]},
+                roles={"milvus": required_permissions(MILVUS)},
+            ),
             {"old": MILVUS},
             [
                 (
@@ -192,7 +199,9 @@ def test_somebody_elses_rights(
     current: Access, reasons: list[str], difference: str
 ) -> None:
     assert users_and_roles.difference(SHOP, current) == difference
-    said = [reason.message for reason in users_and_roles.reasons_against(SHOP, current)]
+    said = [
+        reason.message for reason in users_and_roles.conflict_refusals(SHOP, current)
+    ]
     assert len(said) == len(reasons)
     assert all(reason in message for reason, message in zip(reasons, said, strict=True))
 
@@ -201,7 +210,7 @@ def test_who_may_write_and_should_only_read_has_more_rights() -> None:
     reader = Application(name="shop", prefix="/shop/", read_only=True)
     more = "gives it more: the right to write"
     assert users_and_roles.difference(reader, GOOD) == more
-    reads = Access(users=GOOD.users, roles={"shop": needed_by(reader)})
+    reads = Access(users=GOOD.users, roles={"shop": required_permissions(reader)})
     assert users_and_roles.difference(SHOP, reads) == "gives it fewer rights"
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from invoke.exceptions import Exit
 
-from etcdops.cli.task import boundary
+from etcdops.cli.task import error_boundary
 from etcdops.cli.tasks import cluster
 from etcdops.config import keys
 from etcdops.config.load import load_config
@@ -77,7 +77,7 @@ class User:
         task = inspect.unwrap(cluster.config.body)
         code = 0
         try:
-            with boundary(run):
+            with error_boundary(run):
                 task(run, key, value, "--unset" in words, "--dry-run" in words)
         except Exit as end:
             code = end.code

@@ -16,13 +16,13 @@ from etcdops.config.settings import PkiSection
 from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import host_changes, start_order
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
-from etcdops.remote.runs.client_impact import OnClients
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy, start_stop_restart
 from tests.unit.build import (
@@ -106,11 +106,11 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     monkeypatch.setattr(
         deploy.health_gate,
         "wait_healthy",
-        lambda run, **known: Answers({name: view(name) for name in NAMES}),
+        lambda run, **known: HostResults({name: view(name) for name in NAMES}),
     )
     monkeypatch.setattr(
         deploy.compare_data,
-        "check_same",
+        "require_same_data",
         lambda run, views: done.append(("compare", "")),
     )
     monkeypatch.setattr(
@@ -186,7 +186,7 @@ def test_members_restart_with_the_programs_of_another_archive(
     monkeypatch.setattr(deploy.desired, "restart_reason", lambda want, sends_cas: "")
     run = run_with({})
     run.config = config(tls=False, release={"sha256": sha256})
-    plan = deploy.decide(run, three(plain))
+    plan = deploy.plan_deploy(run, three(plain))
     assert [*plan.restart.values()] == ["its release comes from another archive"] * (
         3 if sha256 else 0
     )
@@ -232,7 +232,7 @@ def test_hosts_without_data_come_after_the_others(
     alone = replace(plain("etcd01"), view=View(False, error=messages.TIMED_OUT))
     down = replace(cut_short("etcd03", identity=identity("etcd03")), unit=UnitFact())
     missing = silent(is_new=True)
-    views = Answers(
+    views = HostResults(
         {"etcd01": view("etcd01"), "etcd02": missing, "etcd03": view("etcd03")}
     )
     run = run_with({"etcd01": alone, "etcd02": fresh("etcd02"), "etcd03": down})
@@ -265,7 +265,7 @@ def test_start_leaves_out_a_member_that_has_lost_its_data(
 ) -> None:
     monkeypatch.setattr(
         start_stop_restart,
-        "start_others",
+        "start_existing_members",
         lambda run, away: log.append(("start all but", away)),
     )
     down = {
@@ -285,12 +285,12 @@ def test_only_what_sends_certificates_needs_the_newest_ones(tmp_path: Path) -> N
     run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
     cas = Keystore(tmp_path / "theirs", run.config.pki)
     make_ca(cas, run.now())
-    ca = (cas.folder / "ca.pem").read_text()
+    ca = (cas.directory / "ca.pem").read_text()
     facts = three(lambda name: serving(name, ca_files={paths.CLIENT_CA: ca}))
     for step in (desired.start, desired.configure, desired.install):
-        assert deploy.decide(run, facts, step)
+        assert deploy.plan_deploy(run, facts, step)
     with pytest.raises(Refused, match="nothing was changed"):
-        deploy.decide(run, facts, desired.distribute)
+        deploy.plan_deploy(run, facts, desired.distribute)
 
 
 def test_start_is_refused_on_a_host_without_etcd(log: Log) -> None:
@@ -384,7 +384,7 @@ def test_members_that_hang_are_restarted_one_after_the_other(
         serving("etcd02", view=hanging()),
     )
     run = run_with(facts)
-    deploy.start_stopped_members(run, deploy.decide(run, facts))
+    deploy.start_stopped_members(run, deploy.plan_deploy(run, facts))
     assert log == [("start", ["etcd01"]), ("start", ["etcd02"])]
 
 
@@ -396,11 +396,11 @@ def test_only_a_member_that_has_failed_before_is_watched_for_a_while(
     monkeypatch.setattr(
         deploy.health_gate,
         "wait_healthy",
-        lambda run, settle: waits.append(settle) or Answers({}),
+        lambda run, settle: waits.append(settle) or HostResults({}),
     )
     stopped = serving("etcd02", unit=UnitFact(), view=silent(result=result))
     run = run_with(three(serving, stopped))
-    deploy.check_cluster(run, deploy.decide(run, three(serving, stopped)))
+    deploy.check_cluster(run, deploy.plan_deploy(run, three(serving, stopped)))
     assert waits == [seconds]
 
 
@@ -434,4 +434,4 @@ def test_a_client_port_that_closes_is_warned_of(log: Log, port: int) -> None:
     announced = set()
     listener = SimpleNamespace(announce=lambda run, effects: announced.update(effects))
     deploy.deploy(run_with(three(listening), dry_run=True, listener=listener))
-    assert (OnClients.CLOSED_PORT in announced) == (port != 2379)
+    assert (ClientImpact.CLOSED_PORT in announced) == (port != 2379)

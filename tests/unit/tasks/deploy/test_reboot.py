@@ -15,10 +15,10 @@ from etcdops.errors import ConnectionLost, Refused
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import lines_of
-from etcdops.remote.ssh import Completed
+from etcdops.remote.runs.steps import plan_lines
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.deploy import reboot
-from etcdops.tasks.deploy.reboot import unfinished
+from etcdops.tasks.deploy.reboot import pending_hosts
 from etcdops.tasks.deploy.start_stop_restart import restart
 from tests.unit.build import config, member, serving, three, view
 from tests.unit.fleet import Answering, FakeFleet
@@ -43,14 +43,14 @@ def test_the_hosts_that_are_left(noted: str, rebooted: str, rest: list[str]) -> 
     facts = {
         name: serving(boot_id="new" if name in rebooted else "old") for name in "abc"
     }
-    assert unfinished(notes, facts) == rest
+    assert pending_hosts(notes, facts) == rest
 
 
 def test_the_note_of_an_older_release_does_not_count() -> None:
     """It stayed there after its run had ended."""
     older = '{"run": "1797903002", "hosts": ["a", "b"], "boot": "older"}'
     facts = {name: serving(boot_id="old") for name in "ab"}
-    assert unfinished({"a": older, "b": "old"}, facts) == []
+    assert pending_hosts({"a": older, "b": "old"}, facts) == []
 
 
 def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
@@ -59,19 +59,19 @@ def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
     boots = iter(["second", "second", "second", "third"])
     looks: list[str] = []
 
-    def answer(script: str) -> Completed:
+    def answer(script: str) -> CommandResult:
         looks.append(script)
         if script == reboot.REBOOT:
             raise ConnectionLost("it has gone down before it answered")
-        return Completed(0, f"{next(boots)}\n", "", 0.0)
+        return CommandResult(0, f"{next(boots)}\n", "", 0.0)
 
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
-    monkeypatch.setattr(reboot, "PAUSE", 0)
+    monkeypatch.setattr(reboot, "POLL_INTERVAL", 0)
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run, settle: None)
     reboot._reboot_host(run, "etcd01")
-    assert looks == [reboot.READ_BOOT, reboot.REBOOT, *[reboot.READ_BOOT] * 3]
+    assert looks == [reboot.READ_BOOT_ID, reboot.REBOOT, *[reboot.READ_BOOT_ID] * 3]
 
 
 def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
@@ -80,20 +80,20 @@ def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
     scripts: list[str] = []
     ended = threading.Event()
 
-    def answer(script: str) -> Completed:
+    def answer(script: str) -> CommandResult:
         scripts.append(script)
         if len(scripts) < 4:
-            return Completed(0, "first\n", "", 0.0)
+            return CommandResult(0, "first\n", "", 0.0)
         os.kill(os.getpid(), signal.SIGINT)
         ended.wait(20)
-        return Completed(0, "second\n", "", 0.0)
+        return CommandResult(0, "second\n", "", 0.0)
 
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
     run.interrupts.planned = True
-    monkeypatch.setattr(reboot, "PAUSE", 0)
-    monkeypatch.setattr(reboot.health_gate, "FIRST_MESSAGE", 0)
+    monkeypatch.setattr(reboot, "POLL_INTERVAL", 0)
+    monkeypatch.setattr(reboot.health_gate, "MESSAGE_DELAY", 0)
     with run.interrupts, run.interrupts.defer(), pytest.raises(Interrupted):
         reboot._reboot_host(run, "etcd01")
     ended.set()
@@ -128,8 +128,8 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
 
 def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
     facts = three(serving, serving("etcd02", wants_reboot="linux-image"))
-    plan = reboot.Reboots(Run(Path("config.yaml")), facts, True, "apt-get upgrade")
-    assert lines_of(plan.steps(["etcd02", "etcd01"])) == [
+    plan = reboot.RebootPlan(Run(Path("config.yaml")), facts, True, "apt-get upgrade")
+    assert plan_lines(plan.steps(["etcd02", "etcd01"])) == [
         "etcd02  apt-get upgrade",
         "etcd02  systemctl reboot  (linux-image)",
         "etcd01  apt-get upgrade",

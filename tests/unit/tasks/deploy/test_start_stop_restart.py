@@ -35,7 +35,7 @@ def stopped(name: str, **known: Any) -> HostFacts:
 
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Start:
-    """Calls ``start_others`` for a cluster of which only these hosts answer; returns
+    """Calls ``start_existing_members`` for a cluster of which only these hosts answer; returns
     what was started, and how."""
 
     def on(*answering: HostFacts, **options: Any) -> list[tuple[str, Sequence[str]]]:
@@ -58,7 +58,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Start:
             "control_etcd",
             lambda host, action, seconds: done.append((action, [host.name])),
         )
-        start_stop_restart.start_others(run, {*NAMES} - {*facts})
+        start_stop_restart.start_existing_members(run, {*NAMES} - {*facts})
         return done
 
     return on

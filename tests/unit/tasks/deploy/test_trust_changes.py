@@ -42,7 +42,7 @@ def run_with(sync: SyncState, *, yes: bool = False) -> Run:
 )
 def test_cas_of_a_majority_are_a_new_decision(hosts, file, is_new) -> None:
     changes = plan_for(hosts, file).changes
-    assert trust_changes.is_new_decision(changes, FACTS) == is_new
+    assert trust_changes.is_new_trust_decision(changes, FACTS) == is_new
 
 
 @pytest.mark.parametrize("file", [paths.CLIENT_CA, paths.REVOKED])
@@ -62,6 +62,6 @@ def test_unattended_deploy_without_the_store_is_refused(file: str) -> None:
     ],
 )
 def test_rotate_certs_changes_trust_only_if_current(monkeypatch, sync, yes, sent):
-    monkeypatch.setattr(deploy, "decide", lambda *_: plan_for(NAMES, *FILES))
+    monkeypatch.setattr(deploy, "plan_deploy", lambda *_: plan_for(NAMES, *FILES))
     changes = rotate_certs._plan(run_with(sync, yes=yes), FACTS).changes
     assert tuple(change.resource.path for change in changes["etcd01"]) == sent

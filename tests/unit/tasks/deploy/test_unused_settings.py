@@ -11,9 +11,9 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.remote.firewall.rules import Firewall
 from etcdops.remote.firewall.ufw import Ufw
-from etcdops.remote.runs.local_units import Units
+from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.tasks.deploy import unused_settings
-from etcdops.tasks.monitoring.prometheus_files import files
+from etcdops.tasks.monitoring.prometheus_files import render_files
 from etcdops.tasks.upkeep.schedule import unit_files
 from tests.unit.build import config, serving
 from tests.unit.remote.firewall.samples import firewalld, keeping, zone
@@ -21,9 +21,9 @@ from tests.unit.remote.firewall.samples import firewalld, keeping, zone
 MEMBERS = "members: [{name: etcd01, address: 192.0.2.11, port: 22, peer_port: 2390}]"
 
 
-def parsed(folder: Path, cluster: str, rest: str) -> Config:
+def parsed(directory: Path, cluster: str, rest: str) -> Config:
     text = f"cluster: {{name: a, version: 3.6.14, {cluster}}}\n{MEMBERS}\n{rest}\n"
-    return parse_config(text, folder / "config.yaml")
+    return parse_config(text, directory / "config.yaml")
 
 
 @pytest.mark.parametrize(
@@ -53,22 +53,24 @@ def parsed(folder: Path, cluster: str, rest: str) -> Config:
 def test_keys(tmp_path: Path, cluster: str, rest: str, keys: list[str]) -> None:
     settings = parsed(tmp_path, cluster, rest)
     unused = [
-        *unused_settings.in_file(settings),
-        *unused_settings.on_hosts(settings, {"etcd01": serving()}),
-        *unused_settings.on_this_machine(settings),
+        *unused_settings.unused_in_config(settings),
+        *unused_settings.unused_on_hosts(settings, {"etcd01": serving()}),
+        *unused_settings.unused_on_control_machine(settings),
     ]
     assert [one.key for one in unused] == keys
 
 
 def here(settings: Config) -> list[str]:
-    return [one.key for one in unused_settings.on_this_machine(settings)]
+    return [one.key for one in unused_settings.unused_on_control_machine(settings)]
 
 
 def test_a_timer_with_another_interval(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    units = Units(tmp_path / "service", tmp_path / "timer", tmp_path / "archiver", ())
-    monkeypatch.setattr(Units, "of", lambda config: units)
+    units = LocalUnits(
+        tmp_path / "service", tmp_path / "timer", tmp_path / "archiver", ()
+    )
+    monkeypatch.setattr(LocalUnits, "of", lambda config: units)
     scheduled = parsed(tmp_path, "", "upkeep: {every: 12h}")
     atomic_file.write(unit_files(scheduled, ["inv", "upkeep"], units))
     assert here(scheduled) == []
@@ -84,7 +86,7 @@ def test_alerts_with_another_runbook(tmp_path: Path) -> None:
     rules = tmp_path / "monitoring/rules.yml"
     rules.parent.mkdir()
     by_hand = "# geändert\n".encode("latin-1")
-    rules.write_bytes(files(written)["rules.yml"] + by_hand)
+    rules.write_bytes(render_files(written)["rules.yml"] + by_hand)
     assert here(written) == []
     assert here(with_url("https://a.example/etcd")) == ["monitoring.runbook_url"]
 
@@ -103,5 +105,5 @@ def test_alerts_with_another_runbook(tmp_path: Path) -> None:
 )
 def test_firewall_clients(firewall: Firewall | None, why: str) -> None:
     settings = keeping(config(), "10.0.0.0/24", "fd00::/64")
-    unused = unused_settings.in_firewall(settings, "etcd01", firewall)
+    unused = unused_settings.unused_in_firewall(settings, "etcd01", firewall)
     assert "".join(one.why for one in unused) == why

@@ -28,9 +28,9 @@ def test_packages(tmp_path: Path, program: str, script: str, packages: str) -> N
     (tmp_path / program).write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / program).chmod(0o755)
     # without the lines that look at this machine
-    functions = host_scripts.ShellProgram(("wants-reboot",)).text.partition(
-        "\nupdates="
-    )[0]
+    functions = host_scripts.HostScript(("wants-reboot",)).text.partition("\nupdates=")[
+        0
+    ]
     done = subprocess.run(
         ["sh", "-c", f"{functions}\nupdated_packages"],
         env={"PATH": f"{tmp_path}:{os.defpath}"},

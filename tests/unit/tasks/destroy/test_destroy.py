@@ -8,9 +8,9 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts, Listener
-from etcdops.tasks.destroy.destroy import Destruction, belongs_to_other_tool, destroy
+from etcdops.tasks.destroy.destroy import DestroyPlan, belongs_to_other_tool, destroy
 from etcdops.tasks.restore import restore_preflight
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import NAMES, config, fresh, path, serving
@@ -44,9 +44,9 @@ def test_running_member_that_config_lacks_is_refused(monkeypatch) -> None:
     run.config = config(members=NAMES[:2])
     facts = {name: replace(serving(name), unit_text=OURS.unit_text) for name in NAMES}
     del facts["etcd03"]
-    plan = Destruction(run, OldCluster(Answers(facts)), {}, True, None)
-    monkeypatch.setattr(Destruction, "plan", lambda *_: plan)
-    monkeypatch.setattr(restore_preflight, "_answers", lambda *_: True)
+    plan = DestroyPlan(run, OldCluster(HostResults(facts)), {}, True, None)
+    monkeypatch.setattr(DestroyPlan, "plan", lambda *_: plan)
+    monkeypatch.setattr(restore_preflight, "_responds", lambda *_: True)
     with pytest.raises(Refused) as refused:
         destroy(run, delete_data=True)
     assert [reason.kind for reason in refused.value.reasons] == ["not-in-config"]

@@ -94,13 +94,13 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> StoppedCluster:
 
 @pytest.mark.parametrize("revisions", [(9, 7, 8), (7, 9, 8), (8, 7, 9)])
 def test_most_advanced_member_becomes_an_ordinary_backup(cluster, revisions) -> None:
-    assert cluster.store(*revisions).restore_by == "latest"
+    assert cluster.store(*revisions).restore_target == "latest"
     assert cluster.stored == [("backup", 9)]
 
 
 def test_member_left_by_an_interrupted_run_does_not_become_latest(cluster) -> None:
     cluster.store(7, 9, 8)
-    assert cluster.store(7).restore_by == "latest"
+    assert cluster.store(7).restore_target == "latest"
     assert cluster.stored == [("backup", 9), ("rescue", 7)]
 
 

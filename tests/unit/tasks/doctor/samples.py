@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.tasks.doctor.etcd_metrics import Metrics, slowest_in_hundred
+from etcdops.tasks.doctor.etcd_metrics import Metrics, percentile_99
 from tests.unit.build import NAMES, address
 
 NOW = datetime(2026, 8, 20, 12, tzinfo=UTC)
@@ -35,7 +35,7 @@ def histogram(**counts: int) -> float:
     for name, count in counts.items():
         total += count
         buckets.append((int(name.removeprefix("ms")) / 1000, float(total)))
-    return slowest_in_hundred([*buckets, (float("inf"), float(total))]) or 0.0
+    return percentile_99([*buckets, (float("inf"), float(total))]) or 0.0
 
 
 FIGURES = Metrics(

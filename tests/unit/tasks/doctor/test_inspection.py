@@ -12,15 +12,15 @@ import pytest
 from etcdops import paths
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
-from etcdops.remote.cluster.handshake import Served
+from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.doctor import check_hosts, doctor, etcd_metrics, inspection
-from etcdops.tasks.doctor.etcd_metrics import ENOUGH
+from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
 from etcdops.tasks.doctor.inspection import (
     WRITE_SECONDS,
     Connection,
-    HostCheckup,
+    HostInspection,
     parse,
 )
 from etcdops.tasks.doctor.rules.rule import Finding
@@ -32,7 +32,7 @@ from tests.unit.tasks.doctor.samples import FIGURES, GOOD
 JSON = Path(__file__).resolve().parents[4] / "docs" / "json.md"
 
 
-def answer(*rows: str) -> HostCheckup:
+def answer(*rows: str) -> HostInspection:
     """Parse rows whose fields are separated by spaces; '_' stands for a space in a
     field."""
     return parse(
@@ -58,7 +58,7 @@ def test_answer_of_a_host_is_parsed() -> None:
 
 def test_empty_fields_of_an_answer_are_accepted() -> None:
     host = answer("hostname h", "account ", "restarts ", "filesystem ")
-    assert host == HostCheckup(**vars(fresh()), hostname="h")
+    assert host == HostInspection(**vars(fresh()), hostname="h")
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_metrics_are_parsed() -> None:
     # those to both peers are enough to tell
     assert metrics.p99 == {"wal fsync": 0.002, "round trip to its peers": 0.0001}
     assert (metrics.leader_changes, metrics.uptime) == (3, 60)
-    assert (metrics.open_files, metrics.most_files) == (25, 65536)
+    assert (metrics.open_files, metrics.max_files) == (25, 65536)
     assert etcd_metrics.parse_metrics("", 0) == etcd_metrics.Metrics()
     assert (
         etcd_metrics.parse_metrics("<html>\nnot metrics {at} all\n", 0)
@@ -159,13 +159,13 @@ def test_metrics_are_parsed() -> None:
         (((1.0, 50), (2.0, 100), (float("inf"), 100)), 1.98),
         (((1.0, 100), (2.0, 100), (float("inf"), 100)), 0.99),
         (((1.0, 50), (float("inf"), 100)), 1.0),  # no more is known of it
-        (((1.0, ENOUGH - 1), (float("inf"), ENOUGH - 1)), None),
+        (((1.0, MIN_SAMPLES - 1), (float("inf"), MIN_SAMPLES - 1)), None),
         ((), None),
     ],
 )
 def test_p99_of_a_histogram(buckets: Any, value: float | None) -> None:
     expected = value if value is None else pytest.approx(value)
-    assert etcd_metrics.slowest_in_hundred(buckets) == expected
+    assert etcd_metrics.percentile_99(buckets) == expected
 
 
 @pytest.mark.parametrize(
@@ -227,7 +227,7 @@ def test_every_key_of_json_is_documented(
             connections=connections,
             write_seconds=(0.1,),
             metrics=FIGURES,
-            served={paths.SERVER: Served(GOOD["etcd01"])},
+            served={paths.SERVER: HandshakeResult(GOOD["etcd01"])},
         ),
         "etcd02": examined(fresh("etcd02")),
         "etcd03": OpsError("away"),
@@ -276,7 +276,7 @@ def test_as_many_errors_are_counted_as_the_table_shows(
     assert raised.value.label == "error"
 
     warns = {"disk": lambda cluster: iter([Finding("warning", "slow")])}
-    monkeypatch.setattr(doctor, "DOCTOR", warns)
+    monkeypatch.setattr(doctor, "DOCTOR_RULES", warns)
     with pytest.raises(Unhealthy, match=r"^1 warning: disk$") as raised:
         doctor.doctor(run)
     assert (raised.value.label, raised.value.exit_code) == ("warning", 5)

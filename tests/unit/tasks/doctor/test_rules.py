@@ -20,33 +20,33 @@ from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.output.markup import plain
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
 from etcdops.recovery.lost_writes.rollback import ClusterRollback
-from etcdops.recovery.plan.high_water_mark import Reached
-from etcdops.recovery.repository.last_seen import MOUNT_IT
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
+from etcdops.recovery.repository.last_seen import MOUNT_HINT
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.remote.cluster.handshake import Served
+from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts import backup_units
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
-from etcdops.remote.hosts.restart_state import NextStart
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.tls_stage import TlsStage
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.applications.kubernetes import Kubernetes
-from etcdops.tasks.applications.patroni.postgres import Postgres
-from etcdops.tasks.deploy.unused_settings import Unused
-from etcdops.tasks.doctor.check_hosts import CHECK
-from etcdops.tasks.doctor.doctor import DOCTOR
+from etcdops.tasks.applications.patroni.postgres import PostgresCluster
+from etcdops.tasks.deploy.unused_settings import UnusedSetting
+from etcdops.tasks.doctor.check_hosts import CHECK_RULES
+from etcdops.tasks.doctor.doctor import DOCTOR_RULES
 from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
-from etcdops.tasks.doctor.inspection import Checkup, Connection, HostCheckup
+from etcdops.tasks.doctor.inspection import Connection, HostInspection, Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
-from etcdops.tasks.doctor.rules.applications import NO_API_SERVER, NO_NODE
-from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER
+from etcdops.tasks.doctor.rules.applications import NO_API_SERVER_HINT, NO_NODE_HINT
+from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER_HINT
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
 from tests.unit import snapshots, stored_log
 from tests.unit.build import (
@@ -76,7 +76,7 @@ USUAL = config()
 MIB = 1 << 20
 GIB = 1 << 30
 DATA = paths.DATA_DIR
-RULES = DOCTOR | {f"check {name}": rule for name, rule in CHECK.items()}
+RULES = DOCTOR_RULES | {f"check {name}": rule for name, rule in CHECK_RULES.items()}
 AWAY = HostError(
     "192.0.2.13:22: no answer within 10 s", hint="is the host up?", host="etcd03"
 )
@@ -102,12 +102,13 @@ def without_last_backup():
     why = "the last backup is no longer in /mnt/nas"
     health = stored_log.health()
     catalog = replace(
-        health.catalog, listing=replace(health.catalog.listing, why_gone=why)
+        health.catalog,
+        listing=replace(health.catalog.listing, missing_backup_reason=why),
     )
-    return replace(health, catalog=catalog, shortfall=Reason(why, MOUNT_IT))
+    return replace(health, catalog=catalog, shortfall=Reason(why, MOUNT_HINT))
 
 
-def host(facts: HostFacts, **known: Any) -> HostCheckup:
+def host(facts: HostFacts, **known: Any) -> HostInspection:
     """A host on which nothing is wrong; if a member runs there, it serves its
     certificates and metrics."""
     name = facts.name
@@ -130,8 +131,8 @@ def host(facts: HostFacts, **known: Any) -> HostCheckup:
         )
         usual |= {
             "served": {
-                paths.SERVER: Served(GOOD[name]),
-                paths.PEER: Served(GOOD[name]),
+                paths.SERVER: HandshakeResult(GOOD[name]),
+                paths.PEER: HandshakeResult(GOOD[name]),
             },
             "metrics": FIGURES,
         }
@@ -146,33 +147,35 @@ def healthy(name: str, **known: Any) -> HostFacts:
 
 
 def cluster(
-    *others: HostCheckup | HostFacts | HostError, config: Config = USUAL, **known: Any
-) -> Checkup:
+    *others: HostInspection | HostFacts | HostError,
+    config: Config = USUAL,
+    **known: Any,
+) -> Inspection:
     """Three healthy members; ``others`` replace those of the same name."""
-    states: dict[str, HostCheckup | OpsError] = {
+    states: dict[str, HostInspection | OpsError] = {
         name: host(healthy(name)) for name in NAMES
     }
     for other in others:
         if isinstance(other, HostError):
             states[other.host] = other
         else:
-            checkup = other if isinstance(other, HostCheckup) else host(other)
+            checkup = other if isinstance(other, HostInspection) else host(other)
             states[checkup.name] = checkup
     backup = snapshots.manifest(taken=NOW - timedelta(hours=2))
-    return Checkup(
+    return Inspection(
         config,
-        Answers(states),
+        HostResults(states),
         NOW,
         **{"newest_backup": backup, "store": "backups", "postgres": [], **known},
     )
 
 
-def hosts(*others: HostCheckup | HostFacts | HostError, **known: Any) -> Checkup:
+def hosts(*others: HostInspection | HostFacts | HostError, **known: Any) -> Inspection:
     """Three new hosts; ``others`` replace those of the same name."""
     return cluster(*(host(fresh(name)) for name in NAMES), *others, **known)
 
 
-def on_all(change: Callable[[str], HostFacts]) -> list[HostCheckup]:
+def on_all(change: Callable[[str], HostFacts]) -> list[HostInspection]:
     return [host(change(name)) for name in NAMES]
 
 
@@ -188,7 +191,7 @@ def rejecting(rejection: Rejection) -> Callable[[str], HostFacts]:
     return lambda name: healthy(name, view=view(name, probed={REJECTIONS: [rejection]}))
 
 
-def said(rule: str, seen: Checkup) -> list[str]:
+def said(rule: str, seen: Inspection) -> list[str]:
     (result,) = apply({rule: RULES[rule]}, seen)
     return [
         plain(
@@ -200,15 +203,15 @@ def said(rule: str, seen: Checkup) -> list[str]:
 
 def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
     for results, state in (
-        (apply(DOCTOR, cluster()), "a healthy cluster"),
-        (apply(CHECK, hosts()), "new hosts"),
+        (apply(DOCTOR_RULES, cluster()), "a healthy cluster"),
+        (apply(CHECK_RULES, hosts()), "new hosts"),
     ):
         assert {
             result.rule: result.findings for result in results if result.findings
         } == {}, state
     assert all(
         result.summary
-        for result in apply(DOCTOR, cluster())
+        for result in apply(DOCTOR_RULES, cluster())
         if result.rule not in {"config", "trust", "pki", "folder"}
     )
 
@@ -221,16 +224,16 @@ def test_what_is_not_known_yet_is_not_ok() -> None:
 def test_a_slow_answer_is_not_taken_for_a_clock_that_differs() -> None:
     fast = [healthy(name, clock=(-0.1, 0.1)) for name in NAMES[1:]]
     checkup = cluster(healthy(NAMES[0], clock=(-1.0, 5.0)), *fast)
-    (result,) = apply({"clock": DOCTOR["clock"]}, checkup)
+    (result,) = apply({"clock": DOCTOR_RULES["clock"]}, checkup)
     assert result.lines == [("ok", "clock", "at most 6000 ms apart")]
 
 
 def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
-    ill = {result.rule for result in apply(DOCTOR, hosts()) if result.findings}
+    ill = {result.rule for result in apply(DOCTOR_RULES, hosts()) if result.findings}
     assert ill == {"service"}
     unseen = {
         result.rule
-        for result in apply(DOCTOR, hosts())
+        for result in apply(DOCTOR_RULES, hosts())
         if not result.findings and not result.summary
     }
     assert {"leader", "lag", "alarms", "database", "disk", "peers", "backup"} <= unseen
@@ -252,7 +255,7 @@ def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> Non
     running = fresh(
         "etcd02", running={"ETCD_DATA_DIR": "/var/lib/etcd/default"}, view=answer, **own
     )
-    for rules in (CHECK, DOCTOR):
+    for rules in (CHECK_RULES, DOCTOR_RULES):
         findings = {
             result.rule: result.findings
             for result in apply(rules, hosts(host(running)))
@@ -266,7 +269,7 @@ def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> Non
 
 def test_only_one_rule_reports_hosts_that_do_not_answer() -> None:
     away = [HostError("no route", hint="is it up?", host=name) for name in NAMES]
-    for rules in (DOCTOR, CHECK):
+    for rules in (DOCTOR_RULES, CHECK_RULES):
         results = apply(rules, cluster(*away))
         assert [result.rule for result in results if result.findings] == ["hosts"]
         assert {
@@ -287,13 +290,15 @@ def test_only_one_rule_reports_hosts_that_do_not_answer() -> None:
 def test_a_file_that_changes_the_unit_is_named() -> None:
     path = "/etc/systemd/system/etcd.service.d/override.conf"
     fact = healthy("etcd02", unit=replace(ACTIVE, drop_ins=(path,)))
-    results = {result.rule: result for result in apply(DOCTOR, cluster(host(fact)))}
+    results = {
+        result.rule: result for result in apply(DOCTOR_RULES, cluster(host(fact)))
+    }
     (finding,) = results["config"].findings
     assert finding.message.startswith(f"{path} changes the unit of etcd")
     assert f"mv {path} {path}.off" in finding.hint
 
 
-def with_metrics(**known: Any) -> Checkup:
+def with_metrics(**known: Any) -> Inspection:
     """A cluster whose second member has these metrics."""
     return cluster(host(healthy("etcd02"), metrics=replace(FIGURES, **known)))
 
@@ -320,15 +325,15 @@ def database(
     )
 
 
-def on_disk(pem: str, where: str = paths.PEER) -> Checkup:
+def on_disk(pem: str, where: str = paths.PEER) -> Inspection:
     return cluster(healthy("etcd02", certificates={where: pem}))
 
 
-def shown(served: Served) -> Checkup:
+def shown(served: HandshakeResult) -> Inspection:
     return cluster(host(healthy("etcd02"), served={paths.PEER: served}))
 
 
-def linked(others: Mapping[tuple[str, str], Connection]) -> Checkup:
+def linked(others: Mapping[tuple[str, str], Connection]) -> Inspection:
     """Three members that reach each other in 2 ms, but for these connections."""
     usual = Connection("open", seconds=0.002)
     return cluster(
@@ -346,12 +351,12 @@ def linked(others: Mapping[tuple[str, str], Connection]) -> Checkup:
     )
 
 
-def connecting(port: int, *result: str) -> HostCheckup:
+def connecting(port: int, *result: str) -> HostInspection:
     """A new host with this result of its attempt to reach the first member."""
     return host(fresh("etcd02"), connections={("etcd01", port): Connection(*result)})
 
 
-def wanting(pki: MemberPki | None = None, **known: Any) -> Checkup:
+def wanting(pki: MemberPki | None = None, **known: Any) -> Inspection:
     """A cluster of which the desired state of the second member is known."""
     facts = healthy("etcd02", **known)
     want = DesiredHost(config(), config().member("etcd02"), facts, TOKEN, pki)
@@ -394,7 +399,7 @@ SOON = leaf("etcd02", -300 * DAY, 20 * DAY)
 LATER = leaf("etcd02", DAY, 300 * DAY)
 OTHER_PAIR = leaf("etcd02", -100 * DAY, 100 * DAY)
 
-FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
+FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     # hosts
     "host away": (
         "hosts",
@@ -476,9 +481,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "room",
         hosts(
             host(
-                fresh(
-                    "etcd02", log_folder="/srv/log", free_space={"/srv/log": 100 << 20}
-                )
+                fresh("etcd02", wal_path="/srv/log", free_space={"/srv/log": 100 << 20})
             )
         ),
         [
@@ -750,7 +753,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
     "a log is deleted under its member": (
         "restart",
-        cluster(healthy("etcd02", next_start=NextStart(data_dir=DATA, lost=("log",)))),
+        cluster(
+            healthy("etcd02", next_start=RestartState(data_dir=DATA, lost=("log",)))
+        ),
         [
             "error etcd02: do not stop or restart it, or reboot its host: a start would"
             f" not find its write-ahead log in {DATA}, and only the running etcd has all"
@@ -1146,7 +1151,11 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "a setting without effect": (
         "settings",
-        cluster(unused_settings=[Unused("a", "b", "c", "etcd02", needs_care=True)]),
+        cluster(
+            unused_settings=[
+                UnusedSetting("a", "b", "c", "etcd02", needs_attention=True)
+            ]
+        ),
         ["warning etcd02: a has no effect: b; c"],
     ),
     "a client that tries again and again": (
@@ -1207,7 +1216,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "files": (
         "peers",
-        with_metrics(open_files=900, most_files=1000),
+        with_metrics(open_files=900, max_files=1000),
         [
             "warning etcd02: has 900 of 1000 files open; check which clients open so"
             " many connections; or raise LimitNOFILE in cluster.unit, then inv deploy"
@@ -1238,7 +1247,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "warning etcd02: /etc/kubernetes/pki/etcd/server.crt expires on 2026-09-09,"
-            f" days left: 20; {runtime.KubeadmPods.way_to_change}"
+            f" days left: 20; {runtime.KubeadmPods.change_hint}"
         ],
     ),
     "begins later": (
@@ -1286,7 +1295,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "another one is served": (
         "served",
-        shown(Served(OTHER_PAIR)),
+        shown(HandshakeResult(OTHER_PAIR)),
         [
             "warning etcd02: port 2380 shows another certificate than the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2026-05-12 to 2026-11-28, days left:"
@@ -1295,7 +1304,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "one that has ended is served": (
         "served",
-        shown(Served(ENDED)),
+        shown(HandshakeResult(ENDED)),
         [
             "error etcd02: port 2380 shows another certificate than the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2025-10-24 to 2026-08-19, days left:"
@@ -1304,7 +1313,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "none is served": (
         "served",
-        shown(Served(trouble="it closed the connection in the TLS handshake")),
+        shown(HandshakeResult(trouble="it closed the connection in the TLS handshake")),
         [
             "warning etcd02: port 2380 shows no certificate: it closed the connection"
             " in the TLS handshake; inv status"
@@ -1312,7 +1321,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "ports that cannot be seen": (
         "served",
-        shown(Served(unseen="its sshd does not allow forwarding")),
+        shown(HandshakeResult(unseen="its sshd does not allow forwarding")),
         [
             "note etcd02: the certificates on its ports could not be read: its sshd"
             " does not allow forwarding; set AllowTcpForwarding local in its"
@@ -1409,7 +1418,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "one CA for clients and members": (
         "trust",
-        cluster(lets_clients_in=True),
+        cluster(peers_accept_client_certificates=True),
         [
             "note -: one CA signs for clients and members, so a client's certificate"
             " is also accepted between members; to create a CA for each, after which"
@@ -1420,7 +1429,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "applications",
         cluster(
             postgres=[
-                Postgres("/a/b/", {"config": KeyValue(b"", b'{"pause":true}', 1)})
+                PostgresCluster(
+                    "/a/b/", {"config": KeyValue(b"", b'{"pause":true}', 1)}
+                )
             ]
         ),
         [
@@ -1432,15 +1443,17 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "Patroni without a node": (
         "applications",
-        cluster(postgres=[Postgres("/a/b/", {"config": KeyValue(b"", b"{}", 1)})]),
-        [f"error -: Patroni /a/b: no node is running; {NO_NODE}"],
+        cluster(
+            postgres=[PostgresCluster("/a/b/", {"config": KeyValue(b"", b"{}", 1)})]
+        ),
+        [f"error -: Patroni /a/b: no node is running; {NO_NODE_HINT}"],
     ),
     "Kubernetes without an API server": (
         "applications",
         cluster(postgres=[], kubernetes=Kubernetes("/registry/", ())),
         [
             "warning -: Kubernetes: no API server renews its lease in etcd;"
-            f" {NO_API_SERVER}"
+            f" {NO_API_SERVER_HINT}"
         ],
     ),
     "a member cannot read its own key": (
@@ -1453,7 +1466,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(rejecting(replace(PLAIN_HTTP, is_at_peer_port=True))("etcd01")),
         [
             "note -: rejected 1 connection from 10.0.0.7, the last 5 s ago:"
-            f" {PLAIN_HTTP.why}; {NOT_A_MEMBER}"
+            f" {PLAIN_HTTP.why}; {NOT_A_MEMBER_HINT}"
         ],
     ),
     "a client leaks watchers": (
@@ -1501,7 +1514,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "leaves are being replaced": (
         "pki",
-        cluster(leaf_rotation_began=NOW - timedelta(hours=1)),
+        cluster(leaf_rotation_started=NOW - timedelta(hours=1)),
         [
             "warning -: a rotation of all certificates, begun on"
             f" {NOW - timedelta(hours=1):%Y-%m-%d %H:%M} UTC, is not finished; to"
@@ -1593,7 +1606,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "upkeep that failed, and stopped": (
         "upkeep",
         cluster(
-            last_upkeep=LastRun(
+            last_upkeep=UpkeepRecord(
                 began=NOW - 3 * DAY,
                 ended=NOW - 3 * DAY,
                 exit_code=4,
@@ -1631,7 +1644,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "data",
         cluster(
             rollback=ClusterRollback(
-                106, Reached(1, 211, "data of etcd03"), "inv restore etcd03"
+                106, HighWaterMark(1, 211, "data of etcd03"), "inv restore etcd03"
             )
         ),
         [
@@ -1655,7 +1668,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
 
 
 @pytest.mark.parametrize(("rule", "seen", "expected"), FOUND.values(), ids=FOUND.keys())
-def test_rule_finds(rule: str, seen: Checkup, expected: list[str]) -> None:
+def test_rule_finds(rule: str, seen: Inspection, expected: list[str]) -> None:
     assert said(rule, seen) == [plain(line) for line in expected]
 
 
@@ -1663,7 +1676,7 @@ def test_every_rule_has_a_case() -> None:
     tried = {
         rule.removeprefix("check ") for rule, _, expected in FOUND.values() if expected
     }
-    assert tried | {"config"} >= {*DOCTOR, *CHECK}
+    assert tried | {"config"} >= {*DOCTOR_RULES, *CHECK_RULES}
 
 
 def test_difference_from_config_yaml_is_found() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.formats.etcd.credentials import PASSWORD
+from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.tasks.doctor import verify
 
 
@@ -22,6 +22,6 @@ def test_the_checks_need_no_password_of_etcd(
         " 192.0.2.1}]\nauth: {user: ada}\n"
     )
     monkeypatch.setenv("ETCDOPS_VERIFY", str(file))
-    monkeypatch.delenv(PASSWORD, raising=False)
+    monkeypatch.delenv(PASSWORD_ENV_VAR, raising=False)
     checks = runpy.run_path(str(Path(verify.__file__).with_name("conftest.py")))
     assert checks["RUN"].fleet["m1"].credentials.user == ""

@@ -14,7 +14,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import copy_config
 from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.copy_config import copy_text, write_copy
-from etcdops.tasks.init.from_store import FoundFolder
+from etcdops.tasks.init.from_store import StoredProject
 
 RECIPIENT = "age190xgcznzk6md0qedst54dn8m7zne0qdu6pfa2gllq9s629j5wprse7g74t"
 PRODUCTION = f"""
@@ -44,9 +44,9 @@ notify: {{url: 'https://hc.example.net/prod'}}
 BUCKET = {"s3": {"bucket": "backups", "prefix": "prod"}}
 
 
-def copy_of(folder: Path, login: str, store: dict[str, object] = BUCKET) -> Config:
-    source = FoundFolder(store, folder / "key.txt", {CONFIG: PRODUCTION.encode()})
-    path = folder / "config.yaml"
+def copy_of(directory: Path, login: str, store: dict[str, object] = BUCKET) -> Config:
+    source = StoredProject(store, directory / "key.txt", {CONFIG: PRODUCTION.encode()})
+    path = directory / "config.yaml"
     return parse_config(copy_text(path, source, [login], "staging"), path)
 
 
@@ -85,7 +85,7 @@ def test_addresses_and_hooks_are_left_out_and_named(
     own = {"cluster.settings.listen-client-http-urls": "https://{address}:2382"}
     for key, value in (leading_there | own).items():
         production = production.with_value(key, value)
-    source = FoundFolder(BUCKET, None, {CONFIG: production.text.encode()})
+    source = StoredProject(BUCKET, None, {CONFIG: production.text.encode()})
     monkeypatch.setattr(copy_config, "read_source", lambda *_: source)
     write_copy(run, "s3://backups/prod", "", "prod", "10.0.9.11", "staging")
     assert "10.0.0." not in run.path.read_text().replace("10.0.0.0", "")

@@ -13,21 +13,21 @@ import pytest
 
 from etcdops import atomic_file
 from etcdops.config.load import ConfigError, load_config, parse_config
-from etcdops.errors import NeedsCare, Refused, Unhealthy, UsageError
+from etcdops.errors import NeedsAttention, Refused, Unhealthy, UsageError
 from etcdops.pki import passwords, revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.pki_metadata import PublicFacts
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import FolderRecord
+from etcdops.recovery.project_dir.records import ProjectRecord
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.store.address import address_of, settings_of
+from etcdops.recovery.store.address import parse_address, store_address
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.fetch import fetch_directory
-from etcdops.tasks.restore.application_cutover import Handover
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.status.collect import _read_store
 from tests.unit import keystore, snapshots
@@ -43,7 +43,7 @@ def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
     run = machines.fetch("new")
     assert run.path.read_text() == machines.text
     assert machines.pki("new") == machines.pki("first")
-    assert (run.keystore.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o600
+    assert (run.keystore.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o600
     assert "ssh.key names" in capsys.readouterr().err
     assert push(run) and len(machines.records) == 1
     assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
@@ -106,7 +106,7 @@ def test_status_has_the_address_of_a_store_without_a_copy(machines) -> None:
     machines.write("first/config.yaml", machines.text.partition("  include_")[0])
     run = machines.run("first")
     line, _ = _read_store(Repository(run))
-    assert line.endswith(f": `etcdops init --from={address_of(run.config)}`")
+    assert line.endswith(f": `etcdops init --from={store_address(run.config)}`")
     shutil.rmtree(machines.root / "store")
     assert _read_store(Repository(run)) == ("", None)
 
@@ -118,7 +118,9 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         """Authentication is on only in 'large', whose one user is root."""
         run = machines.run(name)
         path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
-        handover = Handover(run, None, SimpleNamespace(path=path), {}, as_it_is=False)
+        handover = ApplicationCutover(
+            run, None, SimpleNamespace(path=path), {}, as_it_is=False
+        )
         StaleDirectory(run, machines.stored(name)).require_access(handover)
 
     def add(name: str) -> None:
@@ -134,10 +136,10 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         add(name)
     push(machines.run("first"))
     machines.write("old/config.yaml", machines.text.replace("true", "false"))
-    assert "lacks laptop, root, shop" in machines.stored("old").why_outdated.message
-    serials = revocation.serials_in(first.folder / "clients/laptop")
-    revocation.add(first.folder, serials, keystore.NOW, for_members=False)
-    shutil.rmtree(first.folder / "clients/laptop")
+    assert "lacks laptop, root, shop" in machines.stored("old").outdated_reason.message
+    serials = revocation.serials_in(first.directory / "clients/laptop")
+    revocation.add(first.directory, serials, keystore.NOW, for_members=False)
+    shutil.rmtree(first.directory / "clients/laptop")
     push(machines.run("first"))
     restore("old", "3.6.16")
     restore("first")
@@ -156,16 +158,16 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
 
 
 def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
-    stored = PublicFacts(applications={"A": "shop"})
-    stored = PublicFacts(applications={"B": "shop"}).added_to(stored)
-    assert PublicFacts().lacks_applications_of(stored) == ["shop"]
-    assert PublicFacts(revoked=("B",)).lacks_applications_of(stored) == []
+    stored = PkiMetadata(applications={"A": "shop"})
+    stored = PkiMetadata(applications={"B": "shop"}).merged_with(stored)
+    assert PkiMetadata().missing_applications(stored) == ["shop"]
+    assert PkiMetadata(revoked=("B",)).missing_applications(stored) == []
 
 
 def test_password_set_last_is_the_newest_without_copies(machines: Machines) -> None:
     def renew(name: str, password: str) -> None:
         with machines.task(name) as run:
-            atomic_file.write([passwords.history(run.keystore.folder, "patroni")])
+            atomic_file.write([passwords.history(run.keystore.directory, "patroni")])
             machines.write(f"{name}/pki/clients/patroni/password", password)
 
     machines.set("first", "backup.include_folder", False)
@@ -182,18 +184,20 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     first = machines.run("first")
     machines.write("first/pki/clients/shop/password", "new")
     machines.write("first/config.yaml", f"{machines.text}  compress: true\n")
-    shutil.rmtree(first.keystore.folder / "members/etcd02")
-    revocation.add(first.keystore.folder, [1], keystore.NOW, for_members=False)
+    shutil.rmtree(first.keystore.directory / "members/etcd02")
+    revocation.add(first.keystore.directory, [1], keystore.NOW, for_members=False)
     push(first)
 
     old = machines.run("old")
     machines.write("old/pki/clients/own/client.pem", "only here")
-    revocation.add(old.keystore.folder, [2], keystore.NOW, for_members=False)
+    revocation.add(old.keystore.directory, [2], keystore.NOW, for_members=False)
     before = machines.pki("old")
     push(old)
-    assert "init --from=" in machines.stored("old").why_outdated.hint
+    assert "init --from=" in machines.stored("old").outdated_reason.hint
     assert machines.stored("old").stored_facts.revoked == ("1", "2")
-    with pytest.raises(NeedsCare, match="that copy lacks the revocation of 1 cert"):
+    with pytest.raises(
+        NeedsAttention, match="that copy lacks the revocation of 1 cert"
+    ):
         machines.fetch("new")
     assert "clients/own/client.pem" not in machines.pki("new")
 
@@ -202,10 +206,10 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
         *machines.pki("first"),
         "clients/own/client.pem",
     }
-    assert revocation.read(old.keystore.folder) == {1, 2}
+    assert revocation.read(old.keystore.directory) == {1, 2}
     (aside,) = machines.root.glob("old/replaced-*/pki")
     assert {name: (aside / name).read_bytes() for name in before} == before
-    assert machines.stored("old").why_outdated is None
+    assert machines.stored("old").outdated_reason is None
 
 
 def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> None:
@@ -225,9 +229,9 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     push(first)
     for name in ("before", "midway"):
         push(machines.run(name))
-        message = machines.stored(name).why_outdated.message
+        message = machines.stored(name).outdated_reason.message
         assert "lacks the CAs" in message and "old password of shop" in message
-    assert machines.stored("first").why_outdated is None
+    assert machines.stored("first").outdated_reason is None
 
 
 def test_a_folder_that_was_copied_by_hand_is_no_application(machines) -> None:
@@ -246,15 +250,15 @@ def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
     assert push(first)
     assert [path.suffix for path in machines.records] == [".jsonl", ".jsonl"]
     machines.write("first/pki/notes.txt", "newer")
-    assert machines.stored("first").why_outdated is None
+    assert machines.stored("first").outdated_reason is None
 
 
 def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
     """As after a rehearsal without pki.dir."""
     machines.write("anew/config.yaml", machines.text)
-    anew = machines.run("anew")
-    keystore.make_ca(anew.keystore, keystore.NOW)
-    push(anew)
+    fresh = machines.run("anew")
+    keystore.make_ca(fresh.keystore, keystore.NOW)
+    push(fresh)
     assert "different CAs" in machines.stored("anew").warning.message
     assert machines.stored("first").warning is None
     machines.fetch("new")
@@ -278,7 +282,7 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
 
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("builtins.input", lambda: "no")
-    with pytest.raises(NeedsCare, match="were not used"):
+    with pytest.raises(NeedsAttention, match="were not used"):
         machines.fetch("new")
     assert not machines.run("new").config.notify
     monkeypatch.setattr("builtins.input", lambda: "yes")
@@ -291,7 +295,7 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
 @pytest.mark.parametrize("name", ["pki/../../x", "/x", "inv", "pki/.git/x", "pki//x"])
 def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
     machines.forge({"config.yaml": machines.text.encode(), name: b"x"})
-    with pytest.raises(NeedsCare):
+    with pytest.raises(NeedsAttention):
         machines.fetch("new")
     assert machines.pki("new") == machines.pki("first")
     assert not [*machines.root.rglob("x")]
@@ -299,13 +303,13 @@ def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
 
 def test_a_forged_config_with_mistakes_does_not_hide_the_folder(machines) -> None:
     machines.forge({"config.yaml": b"cluster: ["})
-    with pytest.raises(NeedsCare, match="000001"):
+    with pytest.raises(NeedsAttention, match="000001"):
         machines.fetch("new")
     assert machines.pki("new") == machines.pki("first")
 
 
 def test_a_forged_high_number_does_not_hide_later_copies(machines) -> None:
-    record = FolderRecord(cluster="test", number=10**18 - 1, facts=PublicFacts())
+    record = ProjectRecord(cluster="test", number=10**18 - 1, facts=PkiMetadata())
     records.add_record(machines.store, record, AgeKeys(None, Path))
     machines.write("first/pki/notes.txt", "new")
     push(machines.run("first"))
@@ -319,10 +323,10 @@ def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
     push(machines.run("first"))
     shutil.copy(old, old.with_name(old.name.replace("000001", "000007")))
     line, seals = old.read_bytes().splitlines()
-    record = FolderRecord.model_validate({**json.loads(line), "number": 8})
+    record = ProjectRecord.model_validate({**json.loads(line), "number": 8})
     path = records.add_record(machines.store, record, AgeKeys(None, Path))
     machines.store.put(path, record.model_dump_json().encode() + b"\n" + seals)
-    with pytest.raises(NeedsCare, match="000002"):
+    with pytest.raises(NeedsAttention, match="000002"):
         machines.fetch("new")
     assert machines.pki("new") == machines.pki("first")
 
@@ -347,7 +351,7 @@ def test_a_store_without_a_folder_gives_what_its_manifests_know(machines) -> Non
         manifest.etcd_version,
     )
     assert [member.address for member in config.members] == ["192.0.2.7"]
-    assert address_of(config) == machines.store.where
+    assert store_address(config) == machines.store.where
     assert (
         config.backup.age.recipients
         == machines.run("first").config.backup.age.recipients
@@ -382,8 +386,10 @@ def test_wrong_input_is_named(machines: Machines) -> None:
 )
 def test_an_address_leads_to_its_store(machines: Machines, address: str) -> None:
     text = ConfigText(machines.text, load_config(machines.run("first").path).path)
-    elsewhere = text.with_store(settings_of("sftp://other/place")[0])
-    assert address_of(elsewhere.with_store(settings_of(address)[0]).config) == address
+    elsewhere = text.with_store(parse_address("sftp://other/place")[0])
+    assert (
+        store_address(elsewhere.with_store(parse_address(address)[0]).config) == address
+    )
 
 
 @pytest.mark.parametrize(
@@ -397,9 +403,9 @@ def test_an_sftp_address_has_the_login_that_is_used(
     monkeypatch.setenv("HOME", str(machines.root / "home"))
     text = machines.text.replace("dir: ../store", "sftp: {host: store, path: prod}")
     old = ConfigText(text, machines.run("first").path).with_value("ssh.user", "ops")
-    address = address_of(old.config)
+    address = store_address(old.config)
     assert address == f"sftp://{login}/prod"
-    assert old.with_store(settings_of(address)[0]) == old
+    assert old.with_store(parse_address(address)[0]) == old
 
     machines.write("home/.ssh/config", "")  # as on a new machine
-    assert address_of(old.with_store(settings_of(address)[0]).config) == address
+    assert store_address(old.with_store(parse_address(address)[0]).config) == address

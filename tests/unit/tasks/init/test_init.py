@@ -8,13 +8,13 @@ import pytest
 
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
-from etcdops.tasks.init.new_config import EXAMPLE, offered_name, write_new
+from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES, suggested_name, write_new
 
 
 @pytest.mark.parametrize(
     ("hosts", "addresses"),
     [
-        ("", EXAMPLE),
+        ("", EXAMPLE_ADDRESSES),
         ("192.0.2.1", ("192.0.2.1",)),
         ("192.0.2.1, 2001:db8::1,", ("192.0.2.1", "2001:db8::1")),
     ],
@@ -94,4 +94,4 @@ def test_a_wrong_name_is_named_and_nothing_written(tmp_path: Path) -> None:
     ],
 )
 def test_the_offered_name_is_that_of_the_folder(path: str, name: str) -> None:
-    assert offered_name(Path(path)) == name
+    assert suggested_name(Path(path)) == name

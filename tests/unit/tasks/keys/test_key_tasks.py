@@ -22,7 +22,7 @@ from etcdops.remote import ssh
 from etcdops.remote.cluster import cluster_etcdctl
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.keys import etcdctl_task, key_tasks
 from etcdops.tasks.keys.history.historical_keys import read_document
 from tests.unit.build import config
@@ -162,7 +162,7 @@ def test_an_empty_time_never_means_for_ever() -> None:
 def test_the_way_to_look_after_an_uncertain_put_with_a_lease(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(key_tasks, "_new_lease", lambda *_: "7")
+    monkeypatch.setattr(key_tasks, "_grant_lease", lambda *_: "7")
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(Fleet(LOST)), "/a", "1", "1h")
     assert caught.value.hint == "to see it: `inv get /a`"
@@ -197,7 +197,7 @@ def test_watch_ends_with_the_connection(
     monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
     monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
     etcdctl_task.watch(run_of(Fleet(ended(""))), prefix)
-    assert scripts == [cluster_etcdctl.LASTING]
+    assert scripts == [cluster_etcdctl.LONG_RUNNING]
 
 
 @pytest.mark.parametrize(
@@ -324,7 +324,7 @@ def test_keys_come_in_pages(
         ]
         return {"kvs": page, "count": len(names)} if page else {}
 
-    monkeypatch.setattr(key_tasks, "PAGE", 3)
+    monkeypatch.setattr(key_tasks, "PAGE_SIZE", 3)
     monkeypatch.setattr(KeyClient, "send", answer)
     run = run_of(Fleet(ended("")))
     key_tasks.keys(run, "", limit, after)
@@ -517,7 +517,7 @@ def test_request_returns_the_answer_of_etcd() -> None:
         "succeeded": True,
         "responses": [{"Response": {"response_put": {"header": {"revision": 7}}}}],
     }
-    answer = Completed(0, json.dumps(said), "", 0.0)
+    answer = CommandResult(0, json.dumps(said), "", 0.0)
     assert KeyClient(run_of(Fleet(answer))).send("put", b"/a", b"1") == {
         "header": {"revision": 7}
     }
@@ -535,7 +535,7 @@ def test_request_returns_the_answer_of_etcd() -> None:
 )
 def test_unexpected_output_is_an_error(said: str) -> None:
     with pytest.raises(OpsError, match="etcdctl ended with 0"):
-        key_tasks.get(run_of(Fleet(Completed(0, said, "", 0.0))), "/a")
+        key_tasks.get(run_of(Fleet(CommandResult(0, said, "", 0.0))), "/a")
 
 
 @pytest.mark.parametrize(
@@ -550,15 +550,15 @@ def test_host_that_says_nothing_is_not_waited_for(
     settings, end = config(), threading.Event()
 
     def host(name: str, rc: int | None) -> SimpleNamespace:
-        def run(*words: object, **how: object) -> Completed:
+        def run(*words: object, **how: object) -> CommandResult:
             if rc is None:
                 end.wait(0.2 if chosen == "etcd01" else 30)
                 raise Unreachable("no answer", host=name)
-            return Completed(rc, "", "", 0.0)
+            return CommandResult(rc, "", "", 0.0)
 
         return SimpleNamespace(name=name, is_connected=False, run_with_credentials=run)
 
-    monkeypatch.setattr(cluster_etcdctl, "PATIENCE", 0.01)
+    monkeypatch.setattr(cluster_etcdctl, "STAGGER_DELAY", 0.01)
     monkeypatch.setattr(cluster_etcdctl.health_gate, "require_quorum", lambda run: None)
     fleet = ssh.Fleet(settings.members, settings.ssh, Path, ask=None)
     fleet._hosts = {

@@ -15,7 +15,7 @@ from etcdops.formats.kubernetes.encryption import (
     decrypt,
     parse_keys,
 )
-from etcdops.formats.kubernetes.object_names import place_in_any_cluster
+from etcdops.formats.kubernetes.object_names import parse_any_object_key
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.snapshot_reader import Source, open_reader
 from tests.unit import snapshots
@@ -67,5 +67,5 @@ def test_a_wrong_configuration_is_not_quoted(text: str) -> None:
 
 
 def test_the_keys_of_openshift() -> None:
-    place = place_in_any_cluster(b"/kubernetes.io/secrets/shop/db")
+    place = parse_any_object_key(b"/kubernetes.io/secrets/shop/db")
     assert place == ("secrets", "shop", "db")

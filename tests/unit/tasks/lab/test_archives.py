@@ -28,7 +28,7 @@ from etcdops.remote.hosts import release_archives
 from etcdops.tasks.lab import apt, archives, debian
 from etcdops.tasks.lab.process import ENVIRONMENT
 
-REALLY_ASK = archives._official_answers.__wrapped__  # without its memory
+REALLY_ASK = archives._is_official_server_reachable.__wrapped__  # without its memory
 
 # Each fake writes programs that answer as etcd does; $log, $refuse (what to fail at)
 # come from the environment.
@@ -69,7 +69,7 @@ FAKES = {
 class Machine:
     """A Debian machine without a network, and what its programs were asked to do."""
 
-    folder: Path
+    directory: Path
     log: Path
     said: list[str]
 
@@ -79,7 +79,7 @@ class Machine:
 
     def lose(self, *names: str) -> None:
         for name in names:
-            (self.folder / name).unlink()
+            (self.directory / name).unlink()
 
 
 @pytest.fixture
@@ -106,12 +106,12 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         lambda: {"ID": "debian", "VERSION_CODENAME": "bookworm"},
     )
     monkeypatch.setattr(archives, "RELEASES", tmp_path / "releases")
-    monkeypatch.setattr(go_modules, "GO_FOLDER", "/nowhere")
+    monkeypatch.setattr(go_modules, "GO_BIN_DIR", "/nowhere")
     monkeypatch.setattr(
-        archives, "NEWEST", {"3.5": "3.5.35", "3.6": "3.6.16", "3.7": "3.7.3"}
+        archives, "LATEST_PATCHES", {"3.5": "3.5.35", "3.6": "3.6.16", "3.7": "3.7.3"}
     )
-    monkeypatch.setattr(archives, "_official_answers", lambda: False)
-    monkeypatch.setattr(apt, "FOLDER", tmp_path / "apt")
+    monkeypatch.setattr(archives, "_is_official_server_reachable", lambda: False)
+    monkeypatch.setattr(apt, "APT_DIR", tmp_path / "apt")
     return Machine(fakes, log, [])
 
 
@@ -201,12 +201,12 @@ def test_the_same_programs_make_the_same_archive(
     made = []
     for age in (1, 2):
         monkeypatch.setattr(time, "time", functools.partial(float, age))
-        folder = tmp_path / str(age)
-        folder.mkdir()
+        directory = tmp_path / str(age)
+        directory.mkdir()
         for name in ("etcd", "etcdctl"):
-            (folder / name).write_text(name)
-            os.utime(folder / name, (age, age))
-        made.append(archives.pack("3.4.23", "amd64", folder, folder).read_bytes())
+            (directory / name).write_text(name)
+            os.utime(directory / name, (age, age))
+        made.append(archives.pack("3.4.23", "amd64", directory, directory).read_bytes())
     assert made[0] == made[1]
 
 
@@ -262,7 +262,7 @@ def test_what_was_built_is_taken_without_asking_anybody(
 ) -> None:
     for version in ("3.7.3", "3.6.16", "3.5.35"):
         obtain_etcd(version, machine.said.append)
-    monkeypatch.setattr(archives, "_available", lambda: pytest.fail("asked"))
+    monkeypatch.setattr(archives, "_available_versions", lambda: pytest.fail("asked"))
     assert archives.newest(pytest.fail)[0] == "3.7.3"
 
 
@@ -283,7 +283,7 @@ def test_nothing_at_all(machine: Machine) -> None:
 
 class Server(http.server.ThreadingHTTPServer):
     daemon_threads = True
-    folder: Path
+    directory: Path
     silent: threading.Event | None = None
 
 
@@ -291,7 +291,7 @@ class Handler(http.server.SimpleHTTPRequestHandler):
     server: Server
 
     def __init__(self, request: object, client: object, server: Server) -> None:
-        super().__init__(request, client, server, directory=str(server.folder))  # type: ignore[arg-type]
+        super().__init__(request, client, server, directory=str(server.directory))  # type: ignore[arg-type]
 
     def do_GET(self) -> None:
         if self.server.silent:
@@ -307,15 +307,15 @@ def server(
     tmp_path: Path, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Server]:
     with Server(("127.0.0.1", 0), Handler) as server:
-        server.folder = tmp_path / "site"
-        server.folder.mkdir()
+        server.directory = tmp_path / "site"
+        server.directory.mkdir()
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         settings = ReleaseSection(
             url=f"http://127.0.0.1:{server.server_address[1]}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
         )
         monkeypatch.setattr(archives, "ReleaseSection", lambda: settings)
-        monkeypatch.setattr(archives, "_official_answers", REALLY_ASK)
+        monkeypatch.setattr(archives, "_is_official_server_reachable", REALLY_ASK)
         yield server
         if server.silent:
             server.silent.set()
@@ -324,15 +324,15 @@ def server(
 
 
 def publish(server: Server, version: str) -> bytes:
-    programs = server.folder / "programs"
+    programs = server.directory / "programs"
     programs.mkdir(exist_ok=True)
     for name in ("etcd", "etcdctl", "etcdutl"):
         (programs / name).write_bytes(
             b"\x7fELF\x02\x01\x01" + bytes(9) + b"\x02\x00\x3e\x00"
         )
-    path = archives.pack(version, "amd64", programs, server.folder)
+    path = archives.pack(version, "amd64", programs, server.directory)
     data = path.read_bytes()
-    with (server.folder / "SHA256SUMS").open("a") as sums:
+    with (server.directory / "SHA256SUMS").open("a") as sums:
         sums.write(f"{hashlib.sha256(data).hexdigest()}  {path.name}\n")
     return data
 
@@ -341,7 +341,9 @@ def test_the_official_release_is_taken_where_it_answers(
     server: Server, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = publish(server, "3.7.3")
-    monkeypatch.setattr(release_archives, "official_sums", dict)  # this one is made up
+    monkeypatch.setattr(
+        release_archives, "official_checksums", dict
+    )  # this one is made up
     version, path = archives.newest(machine.said.append)
     assert (version, path.read_bytes()) == ("3.7.3", data)
     assert machine.said == ["etcd 3.7.3: downloading the official release"]
@@ -356,7 +358,7 @@ def test_the_next_best_when_the_newest_fails(
     publish(server, "3.7.3")
     monkeypatch.setattr(
         release_archives,
-        "official_sums",
+        "official_checksums",
         lambda: {"etcd-v3.7.3-linux-amd64.tar.gz": 64 * "0"},
     )
     version, path = archives.newest(machine.said.append)
@@ -375,7 +377,7 @@ def test_a_server_that_says_nothing_is_not_waited_for(
 ) -> None:
     publish(server, "3.7.3")
     server.silent = threading.Event()
-    monkeypatch.setattr(archives, "ANSWER_SECONDS", 0.1)
+    monkeypatch.setattr(archives, "PROBE_TIMEOUT", 0.1)
     begin = time.monotonic()
     assert archives.newest(machine.said.append)[0] == "3.5.30"
     assert time.monotonic() - begin < 10
@@ -406,7 +408,7 @@ def test_every_release_comes_from_the_mirror_of_this_machine(machine: Machine) -
 def test_a_mirror_may_sign_with_its_own_key(
     machine: Machine, source: str, options: str
 ) -> None:
-    (machine.folder / "debian.sources").write_text(source)
+    (machine.directory / "debian.sources").write_text(source)
     assert debian.sources(["trixie"]).startswith(f"deb {options} http://mirror.invalid")
 
 
@@ -414,7 +416,7 @@ def test_ubuntu_gets_debian_from_its_public_mirror_with_its_keys(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "ubuntu"})
-    keyring = machine.folder / "debian.gpg"
+    keyring = machine.directory / "debian.gpg"
     monkeypatch.setattr(debian, "KEYRING", str(keyring))
     debian.install_missing(machine.said.append, {})
     keyring.touch()
@@ -434,10 +436,10 @@ def test_apt_is_kept_apart_from_the_machines_own(machine: Machine) -> None:
         "3.8.0~rc1-1",
     ]
     for line in machine.asked("apt-"):
-        assert "indextargets" in line or f"--config-file={apt.FOLDER}/apt.conf" in line
-    conf = (apt.FOLDER / "apt.conf").read_text()
-    assert f'Dir::State "{apt.FOLDER}";' in conf
-    sources = (apt.FOLDER / "sources" / "lab.list").read_text()
+        assert "indextargets" in line or f"--config-file={apt.APT_DIR}/apt.conf" in line
+    conf = (apt.APT_DIR / "apt.conf").read_text()
+    assert f'Dir::State "{apt.APT_DIR}";' in conf
+    sources = (apt.APT_DIR / "sources" / "lab.list").read_text()
     assert sources.count("http://mirror.invalid/debian/") == len(apt.SUITES)
 
 
@@ -446,7 +448,7 @@ def test_lists_are_fetched_once_a_day(machine: Machine) -> None:
         apt.versions("etcd-server")
     assert len(machine.asked("update")) == 1
     yesterday = time.time() - apt.DAY - 1
-    os.utime(apt.FOLDER / "fresh", (yesterday, yesterday))
+    os.utime(apt.APT_DIR / "fresh", (yesterday, yesterday))
     apt.versions("etcd-server")
     assert len(machine.asked("update")) == 2
 
@@ -455,11 +457,11 @@ def test_a_mirror_that_fails(machine: Machine, monkeypatch: pytest.MonkeyPatch) 
     """Without any list that is an error; with the lists of some suites those are
     used."""
     refuse(monkeypatch, "apt-get")
-    (apt.FOLDER / "sources").mkdir(parents=True)
+    (apt.APT_DIR / "sources").mkdir(parents=True)
     monkeypatch.setattr(debian, "sources", lambda suites: "")
     with pytest.raises(OpsError, match="apt-get is out of order"):
         apt.versions("etcd-server")
-    (apt.FOLDER / "lists" / "x_Packages").touch()
+    (apt.APT_DIR / "lists" / "x_Packages").touch()
     assert "3.5.16-4" in apt.versions("etcd-server")
 
 

@@ -28,11 +28,11 @@ from etcdops.tasks.lab.process import ENVIRONMENT
 class Computer:
     """At first a Mac with Apple's processor, an ordinary user, and no programs."""
 
-    folder: Path
+    directory: Path
     monkeypatch: pytest.MonkeyPatch
 
     def install(self, program: str, script: str = "") -> None:
-        path = self.folder / "bin" / program
+        path = self.directory / "bin" / program
         path.write_text(f"#!/bin/sh\n{script}\n")
         path.chmod(0o755)
 
@@ -52,8 +52,8 @@ class Computer:
         self.monkeypatch.setattr(os, "geteuid", lambda: user)
 
     def has_lab(self, engine: str) -> None:
-        (self.folder / engine).mkdir()
-        (self.folder / engine / "project").write_text("/some/lab\n")
+        (self.directory / engine).mkdir()
+        (self.directory / engine / "project").write_text("/some/lab\n")
 
 
 @pytest.fixture
@@ -144,7 +144,7 @@ def test_without_any_it_says_what_to_install(
     with pytest.raises(Refused, match="needs Podman or Docker") as caught:
         choose_engine()
     assert hint in caught.value.hint
-    assert [path.name for path in computer.folder.iterdir()] == ["bin"]
+    assert [path.name for path in computer.directory.iterdir()] == ["bin"]
 
 
 @pytest.mark.parametrize("name", ["podman", "docker"])
@@ -170,7 +170,7 @@ def first_port(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
     with socket.socket() as port:
         port.bind(("127.0.0.1", 0))
         monkeypatch.setattr(containers, "FIRST_PORT", port.getsockname()[1])
-        monkeypatch.setattr(containers, "PORT_SECONDS", 0)
+        monkeypatch.setattr(containers, "PORT_RELEASE_TIMEOUT", 0)
         yield port
 
 
@@ -185,10 +185,10 @@ def test_a_port_that_is_taken_is_refused_before_the_build(
 
 @pytest.mark.usefixtures("first_port")
 def test_image_and_hosts_get_this_machine_s_processor(computer: Computer) -> None:
-    calls = computer.folder / "calls"
+    calls = computer.directory / "calls"
     computer.install("docker", f'echo "$@" >>{calls}')
     docker = containers.Docker()
-    docker.folder.mkdir()
+    docker.directory.mkdir()
     docker.create(1, "trixie", "plain", print)
     _, build, create = map(str.split, calls.read_text().splitlines())
     assert {"build", "--platform=linux/arm64", "--build-arg=RELEASE=trixie"} < {*build}
@@ -208,10 +208,10 @@ def test_an_intel_mac_needs_docker(
 
 @pytest.mark.usefixtures("first_port")
 def test_podman_lets_sshd_write_to_the_audit_log(computer: Computer) -> None:
-    calls = computer.folder / "calls"
+    calls = computer.directory / "calls"
     computer.install("podman", f'echo "$@" >>{calls}')
     podman = containers.Podman()
-    podman.folder.mkdir()
+    podman.directory.mkdir()
     podman.create(1, "trixie", "plain", print)
     create = calls.read_text().splitlines()[-1].split()
     assert {"create", "--cap-add=AUDIT_WRITE", "--cap-add=AUDIT_CONTROL"} < {*create}

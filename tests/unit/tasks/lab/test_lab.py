@@ -16,7 +16,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.lab import lab_tasks
 from etcdops.tasks.lab.containers import Podman
 from etcdops.tasks.lab.host_kind import KINDS
-from etcdops.tasks.lab.nspawn import allow_inotify
+from etcdops.tasks.lab.nspawn import raise_inotify_limit
 from tests.unit.build import config
 
 Act = Callable[[Run, str], None]
@@ -170,9 +170,9 @@ def test_inotify_instances_are_never_fewer_than_before(
 ) -> None:
     path = tmp_path / "max_user_instances"
     path.write_text(f"{allowed}\n")
-    allow_inotify(path)
+    raise_inotify_limit(path)
     assert path.read_text().strip() == then
 
 
 def test_a_kernel_that_lets_nobody_change_it_is_no_error(tmp_path: Path) -> None:
-    allow_inotify(tmp_path / "not there")
+    raise_inotify_limit(tmp_path / "not there")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.lab import lab_tasks
 from etcdops.tasks.lab.containers import Podman
 from tests.unit import snapshots
@@ -22,7 +22,7 @@ def test_new_hosts_have_no_upkeep_yet(
 ) -> None:
     config = snapshots.config(tmp_path)
     now = datetime.now(UTC)
-    last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": "refused"})
+    last = UpkeepRecord(began=now, ended=now, exit_code=5, failed={"backup": "refused"})
     last.write(config)
     lab = SimpleNamespace(
         status=lambda: old_hosts, up=lambda *_, **__: [], engine=Podman()
@@ -30,7 +30,7 @@ def test_new_hosts_have_no_upkeep_yet(
     monkeypatch.setattr(lab_tasks, "_write_config", lambda *_: None)
     monkeypatch.setattr(lab_tasks, "load_config", lambda path: config)
     lab_tasks._up(Run(tmp_path / "config.yaml"), lab, 3)
-    assert bool(LastRun.read(config)) == bool(old_hosts)
+    assert bool(UpkeepRecord.read(config)) == bool(old_hosts)
 
 
 def test_a_changed_config_is_kept_and_named(

@@ -7,26 +7,26 @@ import pytest
 from etcdops.errors import HostError
 from etcdops.output.markup import plain
 from etcdops.tasks.members import clean_host
-from etcdops.tasks.members.clean_host import why_not
+from etcdops.tasks.members.clean_host import skip_reason
 from tests.unit.build import config, fresh, identity, serving
 from tests.unit.fleet import Fleet, ended, run_of
 
 
 def test_host_of_another_member_is_not_cleaned() -> None:
-    assert why_not(config(), serving("etcd03")) == ""
-    assert why_not(config(), fresh("etcd03")) == ""
+    assert skip_reason(config(), serving("etcd03")) == ""
+    assert skip_reason(config(), fresh("etcd03")) == ""
     assert (
-        why_not(config(), serving("etcd03", identity=identity("etcd04")))
+        skip_reason(config(), serving("etcd03", identity=identity("etcd04")))
         == "is member etcd04 of this cluster"
     )
     other = {**identity("etcd03"), "cluster": "other"}
     assert (
-        why_not(config(), serving("etcd03", identity=other))
+        skip_reason(config(), serving("etcd03", identity=other))
         == "is a member of another cluster, other"
     )
     foreign = serving("etcd03", running={}, executable="/usr/bin/etcd")
     assert (
-        why_not(config(), foreign)
+        skip_reason(config(), foreign)
         == "runs an etcd that etcdops did not set up (/usr/bin/etcd)"
     )
 
@@ -60,4 +60,4 @@ def test_a_host_that_cannot_be_cleaned_stops_nothing(
     )
     said = capsys.readouterr().err
     assert "Read-only file system; so its etcd may still be installed" in said
-    assert plain(clean_host.BY_HAND) in said
+    assert plain(clean_host.MANUAL_CLEANUP) in said

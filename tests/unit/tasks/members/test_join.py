@@ -16,14 +16,14 @@ from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import OpsError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.runs.steps import plan_lines
 from etcdops.tasks.members import add
 from etcdops.tasks.members.join import Join, Learner
-from etcdops.tasks.members.join_state import Entry
-from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.members.join_state import JoinState
+from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.members.move import Move
 from etcdops.tasks.members.replace import Replacement, _replace, replace_member
 from tests.unit import golden
@@ -75,9 +75,11 @@ def runs(name: str, **known: Any) -> HostFacts:
     return serving(name, **{"running": running, "view": answer, **known})
 
 
-def survey_of(*facts: HostFacts, half: tuple[ClusterMember, ...] = ()) -> Survey:
+def survey_of(*facts: HostFacts, half: tuple[ClusterMember, ...] = ()) -> ClusterSurvey:
     cluster = tuple(plain(name) for name in NAMES)
-    return Survey(Answers({fact.name: fact for fact in facts}), (*cluster, *half))
+    return ClusterSurvey(
+        HostResults({fact.name: fact for fact in facts}), (*cluster, *half)
+    )
 
 
 def shown(name: str, lines: list[str]) -> None:
@@ -90,7 +92,7 @@ def test_plan_to_add_a_new_member() -> None:
     survey = survey_of(*map(runs, NAMES), fresh("etcd04"))
     join = Join.plan(run_of(), NEW, survey, survey.members, EDIT)
     assert not join.is_done
-    shown("add", lines_of(join.steps("")))
+    shown("add", plan_lines(join.steps("")))
 
 
 def test_member_is_added_while_another_one_in_config_yaml_waits(
@@ -98,7 +100,7 @@ def test_member_is_added_while_another_one_in_config_yaml_waits(
 ) -> None:
     survey = survey_of(*map(runs, NAMES), fresh("etcd04"), fresh("etcd05"))
     planned: list[Join] = []
-    monkeypatch.setattr(add.member_list, "look", lambda run, name: survey)
+    monkeypatch.setattr(add.member_list, "survey_cluster", lambda run, name: survey)
     monkeypatch.setattr(add, "_add", planned.append)
     add.add_member(run_of(*NAMES, "etcd04", "etcd05"), "etcd04", "", "")
     (join,) = planned
@@ -112,7 +114,7 @@ def test_a_member_is_replaced_while_another_one_in_config_yaml_waits(
     survey = survey_of(*map(runs, NAMES), fresh("etcd04"), fresh("etcd05"))
     planned: list[Replacement] = []
     monkeypatch.setattr(
-        "etcdops.tasks.members.member_list.look", lambda run, name: survey
+        "etcdops.tasks.members.member_list.survey_cluster", lambda run, name: survey
     )
     monkeypatch.setattr(Run, "fleet", Answering({"etcd03": Unreachable("no route")}))
     monkeypatch.setattr("etcdops.tasks.members.replace._replace", planned.append)
@@ -123,7 +125,7 @@ def test_a_member_is_replaced_while_another_one_in_config_yaml_waits(
     replace_member(run_of(*NAMES, "etcd05"), "etcd03", "etcd04", address("etcd04"), "")
     (plan,) = planned
     assert plan.join.run.names == ["etcd01", "etcd02", "etcd04"]
-    assert not any("etcd05" in line for line in lines_of(plan.steps()))
+    assert not any("etcd05" in line for line in plan_lines(plan.steps()))
 
 
 @pytest.mark.parametrize(
@@ -145,9 +147,9 @@ def test_a_new_member_gets_no_keys_of_a_former_one(
     listed = ",".join(f"{name}=https://10.0.0.4:2380" for name in known)
     others = [serving(name, conf={"ETCD_INITIAL_CLUSTER": listed}) for name in NAMES]
     survey = survey_of(*others, fresh("etcd04"))
-    new = Join(run, NEW, survey, Entry(), "token", EDIT)
+    new = Join(run, NEW, survey, JoinState(), "token", EDIT)
     assert new.has_keys_of_former_member == was_member
-    lines = lines_of(add._steps(new))
+    lines = plan_lines(add._steps(new))
     made = f"here  make {tmp_path}/members/etcd04/peer.pem  (there is none yet)"
     assert (made in lines) == was_member
     revoked = [line for line in lines if "here  revoke the certificates" in line]
@@ -162,7 +164,7 @@ def test_plan_to_add_a_member_again_that_a_person_has_added_with_a_wrong_url() -
         half=(half,),
     )
     join = Join.plan(run_of(), NEW, survey, survey.members, EDIT)
-    shown("add-anew", lines_of(join.steps("")))
+    shown("add-anew", plan_lines(join.steps("")))
 
 
 def test_voter_needs_only_its_identity_file() -> None:
@@ -171,7 +173,7 @@ def test_voter_needs_only_its_identity_file() -> None:
     survey = survey_of(*map(runs, NAMES), fact, half=(known,))
     join = Join.plan(run_of(), NEW, survey, survey.members, None)
     assert not join.is_done  # it has no identity file yet
-    shown("guard", lines_of(join.steps("")))
+    shown("guard", plan_lines(join.steps("")))
     survey = survey_of(*map(runs, NAMES), runs("etcd04"), half=(known,))
     assert [
         str(change.resource)
@@ -188,7 +190,7 @@ def test_plan_to_replace_a_member_whose_host_answers() -> None:
     join = Join.plan(run_of("etcd01", "etcd02", "etcd04"), NEW, survey, voters, EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
     plan = Replacement(join.run, old, plain("etcd03"), host, join)
-    shown("replace", lines_of(plan.steps()))
+    shown("replace", plan_lines(plan.steps()))
 
 
 def on_release(name: str, version: str) -> HostFacts:
@@ -261,7 +263,7 @@ def test_host_of_another_member_is_not_cleaned_as_that_of_the_replaced_one(
     member = Member(name="etcd03", address=address("etcd04"))
     run = run_of("etcd01", "etcd02", member.model_dump())
     survey = survey_of(runs("etcd01"), runs("etcd02"), THERE)
-    join = Join(run, member, survey, Entry(listed=plain("etcd03")), "", EDIT)
+    join = Join(run, member, survey, JoinState(listed=plain("etcd03")), "", EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
     plan = Replacement(run, old, None, fact, join)
     cleaned: list[str] = []
@@ -271,7 +273,7 @@ def test_host_of_another_member_is_not_cleaned_as_that_of_the_replaced_one(
     )
     monkeypatch.setattr(Run, "fleet", Answering({"etcd03": fact}))
     plan.clean()
-    assert plan.why_not_clean(fact) == why
+    assert plan.cleanup_skip_reason(fact) == why
     assert cleaned == ([] if why else ["etcd03"])
     monkeypatch.setattr(Join, "steps", lambda self, undone: [])
     where = "etcd03 (192.0.2.13)"
@@ -280,7 +282,7 @@ def test_host_of_another_member_is_not_cleaned_as_that_of_the_replaced_one(
         f"{where}  set {paths.DATA_DIR} aside",
         f"{where}  remove {paths.IDENTITY}",
     ]
-    assert lines_of(plan.steps()) == ([] if why else cleaning)
+    assert plan_lines(plan.steps()) == ([] if why else cleaning)
 
 
 @pytest.mark.parametrize("away", [False, True])
@@ -300,7 +302,7 @@ def test_config_yaml_is_changed_when_nothing_else_is_left(away: bool) -> None:
     own = None if away else HOSTS["the old one's"][0]
     old = Member(name="etcd03", address=address("etcd03"))
     plan = Replacement(run, old, plain("etcd03"), own, join)
-    lines = lines_of(plan.steps())
+    lines = plan_lines(plan.steps())
     assert f"etcd04  {paths.BACKUP_TIMER}" in lines
     written = lines.index("here  config.yaml: etcd04 at 192.0.2.14")
     rest = [line.partition("  ")[0] for line in lines[written + 1 :]]
@@ -314,8 +316,8 @@ def test_plan_to_move_a_member(alone: bool) -> None:
     facts = {name: runs(name) for name in NAMES[:2]} | {
         "etcd03": cut_short("etcd03", identity=identity("etcd03"))
     }
-    move = Move(run, there, Answers(facts), plain("etcd03"), alone, EDIT)
-    shown(f"move-{'alone' if alone else 'others'}", lines_of(move.steps()))
+    move = Move(run, there, HostResults(facts), plain("etcd03"), alone, EDIT)
+    shown(f"move-{'alone' if alone else 'others'}", plan_lines(move.steps()))
 
 
 @pytest.mark.parametrize(
@@ -398,11 +400,11 @@ def test_a_copy_that_begins_again_and_again_is_no_progress(
         monkeypatch.setattr(Join, name, lambda *_: None)
     monkeypatch.setattr(
         Join,
-        "_look_at_learner",
+        "_poll_learner",
         lambda join: Learner(runs("etcd04"), next(sizes), None, None),
     )
     run = run_of()
-    join = Join(run, NEW, survey_of(*map(runs, NAMES)), Entry(), "", EDIT)
+    join = Join(run, NEW, survey_of(*map(runs, NAMES)), JoinState(), "", EDIT)
     with pytest.raises(OpsError, match="is not in sync after"):
         join._start_and_promote()
     assert clock.monotonic() < run.timeout + 10

@@ -12,7 +12,7 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight.member_list import at_unknown_addresses
-from etcdops.tasks.members.join_state import Entry, find_entry
+from etcdops.tasks.members.join_state import JoinState, find_join_state
 from tests.unit.build import (
     NAMES,
     address,
@@ -39,54 +39,54 @@ def learner(**known: Any) -> ClusterMember:
 
 # What is in the list beside three voters, what is on its host, and how it gets in from
 # there.
-WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
-    "new host": ((), fresh("etcd04"), Entry()),
+WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
+    "new host": ((), fresh("etcd04"), JoinState()),
     "prepared, and the run was killed": (
         (),
         fresh("etcd04", has_user=True, releases={"3.6.16": "aa"}),
-        Entry(),
+        JoinState(),
     ),
     "its host was another member, which has left": (
         (),
         cut_short("etcd04", identity=identity("etcd09")),
-        Entry(clean_first="what is left of member etcd09"),
+        JoinState(clean_first="what is left of member etcd09"),
     ),
     "its first start was interrupted, and somebody removed it": (
         (),
         cut_short("etcd04"),
-        Entry(clean_first="the data of an attempt that was interrupted"),
+        JoinState(clean_first="the data of an attempt that was interrupted"),
     ),
     "added, not started": (
         (unstarted("etcd04", learner=True),),
         fresh("etcd04"),
-        Entry(listed=unstarted("etcd04", learner=True)),
+        JoinState(listed=unstarted("etcd04", learner=True)),
     ),
     "added by a person, as a voter": (
         (unstarted("etcd04"),),
         fresh("etcd04"),
-        Entry(listed=unstarted("etcd04")),
+        JoinState(listed=unstarted("etcd04")),
     ),
     "added by a person, at http://": (
         (unstarted("etcd04", peer_urls=(HTTP,)),),
         fresh("etcd04"),
-        Entry(
+        JoinState(
             remove_first=unstarted("etcd04", peer_urls=(HTTP,)),
-            mistake=f"was added at {HTTP} instead of {URL}, and has never started",
+            misconfiguration=f"was added at {HTTP} instead of {URL}, and has never started",
         ),
     ),
     "added, and its start was interrupted": (
         (unstarted("etcd04", learner=True),),
         cut_short("etcd04"),
-        Entry(
+        JoinState(
             remove_first=unstarted("etcd04", learner=True),
             clean_first="the data of an attempt that was interrupted",
         ),
     ),
-    "learner that runs": ((learner(),), serving("etcd04"), Entry(listed=learner())),
+    "learner that runs": ((learner(),), serving("etcd04"), JoinState(listed=learner())),
     "learner that does not run": (
         (learner(),),
         cut_short("etcd04"),
-        Entry(
+        JoinState(
             remove_first=learner(),
             clean_first="the data of an attempt that was interrupted",
         ),
@@ -94,17 +94,17 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
     "learner that lost its data": (
         (learner(),),
         fresh("etcd04"),
-        Entry(remove_first=learner()),
+        JoinState(remove_first=learner()),
     ),
     "learner whose host runs as somebody else": (
         (learner(),),
         serving("etcd04", view=view("etcd04", status=status("etcd09"))),
-        Entry(remove_first=learner(), clean_first="what is left of member etcd04"),
+        JoinState(remove_first=learner(), clean_first="what is left of member etcd04"),
     ),
     "promoted already": (
         (member("etcd04"),),
         serving("etcd04"),
-        Entry(listed=member("etcd04")),
+        JoinState(listed=member("etcd04")),
     ),
 }
 
@@ -112,7 +112,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
 @pytest.mark.parametrize("way", WAYS)
 def test_entry_of_a_new_member(way: str) -> None:
     half, fact, expected = WAYS[way]
-    assert find_entry(config(), (*THREE, *half), NEW, fact) == expected
+    assert find_join_state(config(), (*THREE, *half), NEW, fact) == expected
     assert expected.is_voter == (way == "promoted already")
 
 
@@ -176,7 +176,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
 def test_entry_is_refused(wall: str) -> None:
     half, words, hint = WALLS[wall]
     with pytest.raises(Refused) as refused:
-        find_entry(config(), (*THREE, *half), NEW, fresh("etcd04"))
+        find_join_state(config(), (*THREE, *half), NEW, fresh("etcd04"))
     assert (str(refused.value), refused.value.hint) == (words, hint)
 
 
@@ -186,16 +186,16 @@ def test_data_on_a_mount_point_is_refused(data: str) -> None:
     with pytest.raises(
         Refused, match="is a mount point, so the data in it cannot be moved away"
     ):
-        find_entry(config(), THREE, NEW, there)
+        find_join_state(config(), THREE, NEW, there)
     with pytest.raises(Refused, match="is a mount point"):
-        find_entry(config(), (*THREE, learner()), NEW, there)
+        find_join_state(config(), (*THREE, learner()), NEW, there)
     emptied = fresh("etcd04", mounted=True, identity=identity("etcd04"))
-    assert find_entry(config(), THREE, NEW, emptied) == Entry(
+    assert find_join_state(config(), THREE, NEW, emptied) == JoinState(
         clean_first="what is left of member etcd04"
     )
-    assert find_entry(
+    assert find_join_state(
         config(), (*THREE, learner()), NEW, serving("etcd04", mounted=True)
-    ) == Entry(listed=learner())
+    ) == JoinState(listed=learner())
 
 
 @pytest.mark.parametrize(

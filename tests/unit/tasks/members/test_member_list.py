@@ -14,7 +14,7 @@ import pytest
 from etcdops import paths
 from etcdops.errors import HostError
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import health_gate, host_changes
@@ -51,7 +51,7 @@ class Cluster:
 
     def try_all(self, *_: object) -> Views:
         members = AFTER if self.given >= self.works else BEFORE
-        return Answers(
+        return HostResults(
             {
                 name: view(
                     name, members=members, status=status(name, leader=self.leader)
@@ -141,13 +141,13 @@ def test_temporary_error_is_retried_until_the_time_is_up(
         == "etcd01: does not remove etcd03: etcdserver: unhealthy cluster"
     )
     assert cluster.given == pytest.approx(
-        member_list.RETRY_SECONDS / health_gate.POLL, abs=2
+        member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL, abs=2
     )
 
 
 def test_change_by_the_last_attempt_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """It takes effect when the time is up already."""
-    most = round(member_list.RETRY_SECONDS / health_gate.POLL)
+    most = round(member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL)
     members, _, _ = remove(
         monkeypatch,
         Cluster(*["etcdserver: unhealthy cluster"] * (most - 1), "", works=most),

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.members import move
@@ -28,7 +28,7 @@ def at(name: str, where: str) -> HostFacts:
     return serving(name, addresses=frozenset({"127.0.0.1", where}))
 
 
-def plan(facts: Answers[HostFacts]) -> Move:
+def plan(facts: HostResults[HostFacts]) -> Move:
     run, moved = Run(Path("config.yaml")), SWAPPED.member("etcd02")
     run.config = SWAPPED
     before = moved.model_copy(update={"address": OLD})

@@ -11,10 +11,10 @@ import pytest
 
 from etcdops.errors import Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
-from etcdops.tasks.members.member_list import Survey
+from etcdops.host_results import HostResults
+from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.members.remove import (
-    _why_not_clean,
+    _cleanup_skip_reason,
     remove_member,
     require_removable,
     require_still_removable,
@@ -86,7 +86,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
     cluster = [
         member(f"etcd{n:02d}", learner=n in learners) for n in range(1, voters + 1)
     ]
-    survey = Survey(Answers({}), tuple(cluster))
+    survey = ClusterSurvey(HostResults({}), tuple(cluster))
     refused = pytest.raises(Refused) if words else nullcontext()
     with refused as caught:
         require_removable(survey, healthy, cluster[gone - 1], "gone")
@@ -94,7 +94,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
 
 
 def test_member_that_hangs_since_the_question_counts_as_down() -> None:
-    survey = Survey(three(serving), tuple(member(name) for name in NAMES))
+    survey = ClusterSurvey(three(serving), tuple(member(name) for name in NAMES))
     now = {name: view(name) for name in NAMES}
     run: Any = SimpleNamespace(fleet=Answering(now))
     require_still_removable(run, survey, member("etcd01"), "etcd01")
@@ -106,8 +106,10 @@ def test_member_that_hangs_since_the_question_counts_as_down() -> None:
 
 
 def test_host_that_does_not_answer_is_not_cleaned() -> None:
-    survey = Survey(Answers({"etcd03": Unreachable("no route")}), ())
-    assert _why_not_clean(config(), survey, "etcd03") == "does not answer (no route)"
+    survey = ClusterSurvey(HostResults({"etcd03": Unreachable("no route")}), ())
+    assert (
+        _cleanup_skip_reason(config(), survey, "etcd03") == "does not answer (no route)"
+    )
 
 
 def test_a_member_without_a_name_is_not_passed_over() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
-from etcdops.formats.etcd.releases import adds_members_only_if_all_run
+from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.tasks.members import add, replace
 from tests.unit.build import config, fresh, member, serving, unstarted, view
@@ -32,7 +32,7 @@ REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is to be 
 def test_releases_that_add_members_only_if_all_run(
     version: str, expected: bool
 ) -> None:
-    assert adds_members_only_if_all_run(version) == expected
+    assert needs_all_voters_to_add_member(version) == expected
 
 
 @pytest.mark.parametrize(

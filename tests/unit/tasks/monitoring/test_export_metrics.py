@@ -18,7 +18,7 @@ from etcdops.pki.read_certificate import inspect
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.monitoring import export_metrics
-from etcdops.tasks.monitoring.export_metrics import not_ready, parse
+from etcdops.tasks.monitoring.export_metrics import install_refusals, parse
 from tests.unit.build import config, serving
 
 pytestmark = pytest.mark.linux
@@ -48,7 +48,7 @@ def test_reasons_to_refuse(report: str, reason: str) -> None:
         )
     )
     host = parse(Report(report), facts)
-    assert [reason.message for reason in not_ready(config(), host)] == (
+    assert [reason.message for reason in install_refusals(config(), host)] == (
         [reason] if reason else []
     )
 

@@ -24,9 +24,9 @@ from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.monitoring.prometheus_files import (
-    expires_soon,
-    files,
     needs_certificate,
+    render_files,
+    renewal_reason,
     targets,
     write_monitoring,
 )
@@ -62,7 +62,7 @@ def test_a_metrics_port_that_is_open_to_other_hosts_needs_no_key(
 
 
 def test_prometheus_finds_every_member() -> None:
-    written = files(config())
+    written = render_files(config())
     groups = YAML(typ="safe").load(written["targets.yml"])
     assert [(group["targets"], group["labels"]["member"]) for group in groups] == [
         (["192.0.2.11:2379"], "etcd01"),
@@ -74,7 +74,7 @@ def test_prometheus_finds_every_member() -> None:
     ]
     job, _ = YAML(typ="safe").load(written["prometheus.yml"])["scrape_configs"]
     assert job["scheme"] == "https"
-    plain, _ = YAML(typ="safe").load(files(config(tls=False))["prometheus.yml"])[
+    plain, _ = YAML(typ="safe").load(render_files(config(tls=False))["prometheus.yml"])[
         "scrape_configs"
     ]
     assert "scheme" not in plain
@@ -85,8 +85,8 @@ def test_every_alert_says_what_to_do() -> None:
     soon = datetime(2027, 1, 1, tzinfo=UTC)
     wiki = MonitoringSection(runbook_url="https://wiki.example.net/etcd")
     linked = config().model_copy(update={"monitoring": wiki})
-    (group,) = YAML(typ="safe").load(files(linked, soon)["rules.yml"])["groups"]
-    tests = files(config())["rules_test.yml"].decode()
+    (group,) = YAML(typ="safe").load(render_files(linked, soon)["rules.yml"])["groups"]
+    tests = render_files(config())["rules_test.yml"].decode()
     for rule in group["rules"]:
         name = rule["alert"]
         heading = f"### {name}\n\n{rule['labels']['severity'].capitalize()}, "
@@ -101,7 +101,7 @@ def test_every_alert_says_what_to_do() -> None:
 
 
 def test_the_panels_of_the_dashboard_fill_the_page() -> None:
-    panels = json.loads(files(config())["dashboard.json"])["panels"]
+    panels = json.loads(render_files(config())["dashboard.json"])["panels"]
     taken: set[tuple[int, int]] = set()
     for panel in panels:
         place = panel["gridPos"]
@@ -118,22 +118,22 @@ def test_the_panels_of_the_dashboard_fill_the_page() -> None:
 
 
 class Written:
-    """``write_monitoring`` for a cluster whose config.yaml is in ``folder``."""
+    """``write_monitoring`` for a cluster whose config.yaml is in ``directory``."""
 
-    def __init__(self, folder: Path, **cluster: Any) -> None:
-        self.folder = folder / "monitoring"
-        self.pki = folder / "pki"
+    def __init__(self, directory: Path, **cluster: Any) -> None:
+        self.directory = directory / "monitoring"
+        self.pki = directory / "pki"
         self.config = config(**cluster)
-        self.config._path = folder / "config.yaml"
+        self.config._path = directory / "config.yaml"
 
-    def __call__(self, folder: str = "") -> str:
+    def __call__(self, directory: str = "") -> str:
         lines: list[str] = []
         ui = SimpleNamespace(step=lambda text: None, result=lines.append)
         keystore = Keystore(self.pki, self.config.pki)
         run: Any = SimpleNamespace(
             now=Clock().now, config=self.config, ui=ui, keystore=keystore
         )
-        write_monitoring(run, folder)
+        write_monitoring(run, directory)
         return lines[0].partition(":")[0]
 
     def ca(self) -> CA:
@@ -149,10 +149,13 @@ def test_prometheus_gets_a_certificate_of_its_own(tmp_path: Path) -> None:
     write = Written(tmp_path)
     with pytest.raises(UsageError, match="there is no CA yet"):
         write()
-    assert not write.folder.exists()
+    assert not write.directory.exists()
     ca = write.ca()
     assert write() == "done"
-    pem, key = write.folder / "prometheus.pem", write.folder / "prometheus-key.pem"
+    pem, key = (
+        write.directory / "prometheus.pem",
+        write.directory / "prometheus-key.pem",
+    )
     assert key.stat().st_mode & 0o777 == 0o600
     info = inspect(pem.read_bytes())
     assert (info.common_name, ca.has_signed(pem.read_bytes())) == ("prometheus", True)
@@ -165,9 +168,9 @@ def test_prometheus_gets_a_certificate_of_its_own(tmp_path: Path) -> None:
 def test_a_certificate_is_renewed_before_it_expires(tmp_path: Path) -> None:
     write, now = Written(tmp_path), datetime.now(UTC)
     ca = write.ca()
-    assert expires_soon(write.config, now) == ""
+    assert renewal_reason(write.config, now) == ""
     write()
-    assert expires_soon(write.config, now) == ""
+    assert renewal_reason(write.config, now) == ""
     old = ca.issue(
         LeafRequest("client", "prometheus"),
         "ecdsa-p256",
@@ -177,20 +180,20 @@ def test_a_certificate_is_renewed_before_it_expires(tmp_path: Path) -> None:
     kept = write.pki / "clients/prometheus"
     (kept / "client.pem").write_bytes(old.certificate_pem)
     (kept / "client-key.pem").write_bytes(old.key_pem)
-    assert expires_soon(write.config, now).startswith(
+    assert renewal_reason(write.config, now).startswith(
         "clients/prometheus/client.pem: only valid until "
     )
     unused = config(settings={"listen-metrics-urls": "http://0.0.0.0:2381"})
     unused._path = write.config.path
-    assert expires_soon(unused, now) == ""
+    assert renewal_reason(unused, now) == ""
     (kept / "client.pem").write_text("damaged")
     assert (
-        expires_soon(write.config, now)
+        renewal_reason(write.config, now)
         == "clients/prometheus/client.pem: it cannot be read as a certificate"
     )
     assert write() == "done"
     assert (
-        inspect((write.folder / "prometheus.pem").read_bytes()).days_left(
+        inspect((write.directory / "prometheus.pem").read_bytes()).days_left(
             datetime.now(UTC)
         )
         > 300
@@ -206,7 +209,7 @@ def test_a_certificate_from_an_older_release_is_kept(tmp_path: Path) -> None:
     shutil.rmtree(write.pki / "clients")
     (write.pki / "ca-key.pem").unlink()
     assert write() == "nothing to do"
-    assert expires_soon(write.config, datetime.now(UTC)) == ""
+    assert renewal_reason(write.config, datetime.now(UTC)) == ""
 
 
 def test_a_revoked_certificate_is_replaced(tmp_path: Path) -> None:
@@ -215,14 +218,14 @@ def test_a_revoked_certificate_is_replaced(tmp_path: Path) -> None:
     write()
     noted = revocation.serials_in(write.pki / "clients/prometheus")
     assert noted == {
-        *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
+        *revocation.serials_of((write.directory / "prometheus.pem").read_bytes())
     }
     revocation.add(write.pki, noted, datetime.now(UTC), for_members=False)
     shutil.rmtree(write.pki / "clients")  # client.revoke moves it away
-    assert expires_soon(write.config, datetime.now(UTC)) == ""
+    assert renewal_reason(write.config, datetime.now(UTC)) == ""
     assert write() == "done"
     assert not noted & {
-        *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
+        *revocation.serials_of((write.directory / "prometheus.pem").read_bytes())
     }
 
 

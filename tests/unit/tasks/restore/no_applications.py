@@ -1,4 +1,4 @@
-"""Stands for ``Handover.plan`` where a test has no snapshot to read."""
+"""Stands for ``ApplicationCutover.plan`` where a test has no snapshot to read."""
 
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -18,10 +18,10 @@ class NoApplications:
     def reasons_against(self):
         return ()
 
-    def after_look_at(self, old):
+    def refreshed(self, old):
         return self
 
-    def when_restored(self):
+    def warn_on_failure(self):
         return nullcontext()
 
     def data(self, work):
@@ -30,5 +30,5 @@ class NoApplications:
     def finish(self):
         return []
 
-    def lets_in(self, name):
+    def allows_user(self, name):
         return True

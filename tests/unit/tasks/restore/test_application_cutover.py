@@ -11,7 +11,7 @@ from etcdops.errors import OpsError
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import application_cutover as module
-from etcdops.tasks.restore.application_cutover import Handover
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from tests.unit.build import config
 
 
@@ -20,7 +20,7 @@ def test_patroni_is_resumed_although_its_password_cannot_be_set(
 ) -> None:
     run = Run(tmp_path / "config.yaml")
     run.config = config()
-    handover = Handover(run, Mock(), Mock(), {}, as_it_is=False)
+    handover = ApplicationCutover(run, Mock(), Mock(), {}, as_it_is=False)
     patroni = Application(name="patroni", prefix="/service/", program="patroni")
     vars(handover).update(
         _with_newer_password=[patroni],

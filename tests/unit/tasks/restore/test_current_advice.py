@@ -9,10 +9,10 @@ import pytest
 from etcdops.errors import Locked, Reason
 from etcdops.formats.etcd import restore_state
 from etcdops.formats.etcd.running_restore import refuse_during_restore
-from etcdops.host_results import Answers
-from etcdops.remote.runs.archiver_record import LastTry
-from etcdops.remote.runs.upkeep_record import LastRun
-from etcdops.tasks.status.health import with_fitting_advice
+from etcdops.host_results import HostResults
+from etcdops.remote.runs.archiver_record import ArchiverRecord
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.tasks.status.health import with_applicable_hint
 from tests.unit.build import view
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, base, health, record
@@ -23,13 +23,15 @@ RESTORED = health([], [base(1, 30)], [record(ID, "restore", NOW - HOUR)])
 
 def views(*rows):
     member = replace(view("etcd01"), restore=restore_state.parse(rows))
-    return Answers({"etcd01": member})
+    return HostResults({"etcd01": member})
 
 
 def test_running_restore_replaces_advice():
     running = views(["restore", "running", "restore by ann@laptop"])
-    reason = Reason("a restore was interrupted", restore_state.WAY_TO_END, "etcd01")
-    assert str(with_fitting_advice(reason, running)) == (
+    reason = Reason(
+        "a restore was interrupted", restore_state.UNFINISHED_RESTORE_HINT, "etcd01"
+    )
+    assert str(with_applicable_hint(reason, running)) == (
         "etcd01: restore by ann@laptop is in progress; wait until it has finished"
     )
     with pytest.raises(Locked, match="in progress"):
@@ -38,16 +40,18 @@ def test_running_restore_replaces_advice():
 
 def test_interrupted_restore_keeps_its_advice():
     interrupted = views(["restore", "swapped", "r1"])
-    reason = Reason("a restore was interrupted", restore_state.WAY_TO_END, "etcd01")
-    assert with_fitting_advice(reason, interrupted) == reason
+    reason = Reason(
+        "a restore was interrupted", restore_state.UNFINISHED_RESTORE_HINT, "etcd01"
+    )
+    assert with_applicable_hint(reason, interrupted) == reason
 
 
 @pytest.mark.parametrize(("hours_ago", "is_shown"), [(2, False), (0.5, True)])
 def test_failures_from_before_a_restore_are_dropped(hours_ago, is_shown):
     ended = NOW - hours_ago * HOUR
-    store = replace(RESTORED, last_try=LastTry(ended=ended, error=ADVICE))
+    store = replace(RESTORED, last_try=ArchiverRecord(ended=ended, error=ADVICE))
     assert bool(store.archiver_failure) is is_shown
     failed = {"timeline": ADVICE, "clients": "a certificate expires"}
-    upkeep = LastRun(began=ended, ended=ended, exit_code=5, failed=failed)
+    upkeep = UpkeepRecord(began=ended, ended=ended, exit_code=5, failed=failed)
     left = upkeep.after_restore(store.switched_at).failed
     assert ("timeline" in left, "clients" in left) == (is_shown, True)

@@ -6,9 +6,9 @@ import pytest
 
 from etcdops.errors import Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.tasks.restore.old_cluster import OldCluster, way_without_lost_hosts
+from etcdops.tasks.restore.old_cluster import OldCluster, lost_hosts_hint
 from tests.unit.build import (
     NAMES,
     address,
@@ -26,7 +26,7 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
         name: Unreachable("no answer", host=name) if name in lost else rest
         for name in NAMES
     }
-    return OldCluster(Answers(answers))
+    return OldCluster(HostResults(answers))
 
 
 @pytest.mark.parametrize(
@@ -45,14 +45,14 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
 def test_a_quorum_of_the_old_cluster_is_not_left_out(
     old: OldCluster, advice: str
 ) -> None:
-    hint = way_without_lost_hosts(config(), old)
+    hint = lost_hosts_hint(config(), old)
     ways = {"inv recover", "take them out of config.yaml", "inv remove-member etcd03"}
     assert {way for way in ways if way in hint} == {advice}
 
 
 def test_members_that_config_yaml_lacks_are_named() -> None:
-    old = OldCluster(Answers({"etcd01": serving()}))
-    assert old.given_up(config(members=("etcd01",))) == [
+    old = OldCluster(HostResults({"etcd01": serving()}))
+    assert old.abandoned_members(config(members=("etcd01",))) == [
         f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]
     ]
 
@@ -63,5 +63,5 @@ def test_members_that_config_yaml_lacks_are_named() -> None:
     ids=["silent", "serving", "empty"],
 )
 def test_warns_of_newer_data_only_if_no_member_responds(host, warns):
-    warning = without(rest=host).warning_of_newer_data(None)
+    warning = without(rest=host).newer_data_warning(None)
     assert ("may be newer than this backup" in warning) is warns

@@ -8,12 +8,12 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import OpsError
-from etcdops.formats.etcd_state.users import READ, WRITE, StoredRight, Users
-from etcdops.recovery.execution.restored_snapshot import later_changes
+from etcdops.formats.etcd_state.users import READ, WRITE, StoredPermission, Users
+from etcdops.recovery.execution.restored_snapshot import describe_auth_changes
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import do_all, lines_of
+from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.restore import post_restore
 from tests.unit import build
 from tests.unit.fleet import Answering
@@ -54,7 +54,7 @@ def test_the_schedule_comes_back_where_it_was_lost(
     run, hosts, backups, scheduled_again
 ):
     facts = {str(number): fact for number, fact in enumerate(hosts)}
-    _, *lines = lines_of(
+    _, *lines = plan_lines(
         post_restore.steps(Repository(run), facts, catalog([], backups), list)
     )
     assert [line.split()[0] for line in lines] == scheduled_again
@@ -65,7 +65,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
         raise OpsError("the store is read-only")
 
     monkeypatch.setattr(new_backup, "backup_without_pruning", fail)
-    do_all(post_restore.steps(Repository(run), {"etcd01": host()}, catalog(), list))
+    run_steps(post_restore.steps(Repository(run), {"etcd01": host()}, catalog(), list))
     run.show_left_to_do()
     warning, title, *left = capsys.readouterr().err.splitlines()
     assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
@@ -80,11 +80,11 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
 def test_later_changes_of_users_and_roles():
     def users(right: int, **roles: set[bytes]) -> Users:
         named = {name.encode(): own for name, own in roles.items()}
-        return Users(users=named, roles={b"read": [StoredRight(b"/", b"", right)]})
+        return Users(users=named, roles={b"read": [StoredPermission(b"/", b"", right)]})
 
     then = users(READ, anna=set(), blog=set(), shop=set())
     later = users(WRITE, anna={b"root"}, mallory=set(), shop=set())
-    assert later_changes(then, later) == [
+    assert describe_auth_changes(then, later) == [
         "user anna was changed",
         "user blog was deleted",
         "user mallory was added",

@@ -14,7 +14,7 @@ import pytest
 from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.wal import Position, Wal
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Fleet
@@ -41,7 +41,7 @@ def reachable(*facts: HostFacts, **restores: RestoreState) -> OldCluster:
     """Hosts that answer, and what restores have left there; the others of three do not
     answer."""
     by_name = {fact.name: fact for fact in facts}
-    answers = Answers({name: by_name.get(name, AWAY) for name in NAMES})
+    answers = HostResults({name: by_name.get(name, AWAY) for name in NAMES})
     return OldCluster(with_restores(answers, restores))
 
 
@@ -81,9 +81,9 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
     monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
     monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
-    monkeypatch.setattr(recover.afterwards, "catch_up", lambda *_: None)
-    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
-    for name in ("show_stored", "without_survivor", "beyond"):
+    monkeypatch.setattr(recover.afterwards, "finish_interrupted", lambda *_: None)
+    monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
+    for name in ("show_stored", "recover_without_survivor", "recover_later_writes"):
         monkeypatch.setattr(recover_from_wal, name, lambda *_: None)
 
     def save(*_: object):
@@ -91,11 +91,11 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         return SimpleNamespace(info=SimpleNamespace(size=20480)), None
 
     monkeypatch.setattr(recover, "save_survivors", save)
-    monkeypatch.setattr(recover.Handover, "plan", NoApplications)
+    monkeypatch.setattr(recover.ApplicationCutover, "plan", NoApplications)
     monkeypatch.setattr(recover.certificates, "issue", lambda *_, **__: None)
     monkeypatch.setattr(recover.DataSwap, "plan", lambda *_, **__: swap)
     monkeypatch.setattr(recover, "data_cannot_be_replaced", lambda part, state: [])
-    monkeypatch.setattr(Fleet, "all", lambda self, work, names=(): Answers({}))
+    monkeypatch.setattr(Fleet, "all", lambda self, work, names=(): HostResults({}))
     return run
 
 
@@ -118,9 +118,9 @@ def set_answers(
 
     def answer(
         self: Fleet, work: Callable[[Any], Any], names: Sequence[str]
-    ) -> Answers[Any]:
+    ) -> HostResults[Any]:
         asked.append(list(names))
-        return Answers(dict(zip(names, errors, strict=True)))
+        return HostResults(dict(zip(names, errors, strict=True)))
 
     monkeypatch.setattr(Fleet, "try_all", answer)
     return asked
@@ -251,7 +251,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     run.dry_run = False
     done: list[str] = []
     monkeypatch.setattr(
-        recover, "ask_member", lambda host, queries: hosts.facts[host.name].view
+        recover, "query_member", lambda host, queries: hosts.facts[host.name].view
     )
     monkeypatch.setattr(
         recover.on_host,
@@ -259,8 +259,8 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
         lambda host, *words: done.append(f"{host.name} {words}"),
     )
 
-    def try_all(self: Fleet, work: Callable[[Any], Any]) -> Answers[Any]:
-        return Answers({name: work(SimpleNamespace(name=name)) for name in NAMES})
+    def try_all(self: Fleet, work: Callable[[Any], Any]) -> HostResults[Any]:
+        return HostResults({name: work(SimpleNamespace(name=name)) for name in NAMES})
 
     monkeypatch.setattr(Fleet, "try_all", try_all)
     recover.recover(run)
@@ -358,7 +358,7 @@ def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
     monkeypatch.setattr(
         Fleet,
         "try_all",
-        lambda self, work, names: Answers({name: views[name] for name in names}),
+        lambda self, work, names: HostResults({name: views[name] for name in names}),
     )
     recover.recover(run)
     names = ["etcd01", "etcd02"]
@@ -418,7 +418,7 @@ def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own
 def test_only_the_newest_survivor_needs_room_here(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def save(host: Any, cluster: str, folder: str, path: Path, *_: Any) -> Any:
+    def save(host: Any, cluster: str, directory: str, path: Path, *_: Any) -> Any:
         path.touch()
         if host.name != "etcd01":
             raise DiskFull("No space left on device")

@@ -23,7 +23,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor, restored_snapshot
 from etcdops.recovery.execution.restored_snapshot import snapshot_at
 from etcdops.recovery.plan.recovery_target import AtRevision
@@ -32,7 +32,7 @@ from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.facts import HostFacts, PathFact
 from etcdops.remote.runs.run import Run
@@ -110,7 +110,7 @@ def restore_again(
         backups = SimpleNamespace(
             run=run,
             repository=Repository(
-                run, store=FolderStore(Path("/nowhere")), is_optional=True
+                run, store=LocalStore(Path("/nowhere")), is_optional=True
             ),
             on_hosts={},
             work=Path(),
@@ -118,15 +118,17 @@ def restore_again(
         )
         monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
         monkeypatch.setattr(restore, "without_wal", lambda *_: source)
-        monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
+        monkeypatch.setattr(restore, "start_timeline", lambda *_: None)
         monkeypatch.setattr(
-            restore.afterwards, "catch_up", lambda *_: output.append("the last steps")
+            restore.afterwards,
+            "finish_interrupted",
+            lambda *_: output.append("the last steps"),
         )
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
-        monkeypatch.setattr(restore.Handover, "plan", NoApplications)
+        monkeypatch.setattr(restore.ApplicationCutover, "plan", NoApplications)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
         restore.restore(run, which, **USUAL)
 
@@ -381,10 +383,10 @@ def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
     run._fleet = Fleet()  # type: ignore[assignment]
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
     monkeypatch.setattr(swap_data.on_host, "step", lambda *_: None)
-    monkeypatch.setattr(restore, "_show", lambda *_: None)
+    monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
     monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
     monkeypatch.setattr(restore.certificates, "issue", lambda *_, **__: None)
-    monkeypatch.setattr(restore, "_changes", lambda *_: [])
+    monkeypatch.setattr(restore, "_swap_plan_lines", lambda *_: [])
     monkeypatch.setattr(restore.DataSwap, "plan", plan)
     with pytest.raises(Started):
         restore_again(dict.fromkeys(NAMES, state), passes_check=True)
@@ -431,11 +433,11 @@ def test_pki_folder_is_checked_again_after_the_question(
     other = Refused(
         "ca.pem does not contain the CA in pki.dir", kind="pki-of-other-cluster"
     )
-    monkeypatch.setattr(restore, "_show", lambda *_: None)
+    monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
     monkeypatch.setattr(
         restore.restore_refusals, "data_cannot_be_replaced", lambda *_: [other]
     )
-    monkeypatch.setattr(restore, "_changes", lambda *_: [])
+    monkeypatch.setattr(restore, "_swap_plan_lines", lambda *_: [])
     monkeypatch.setattr(
         restore.certificates, "issue", lambda *_, **__: output.append("issued")
     )
@@ -485,7 +487,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 
         monkeypatch.setattr(restored_snapshot, "rewind", rewind)
         monkeypatch.setattr(Backups, "find", find)
-        monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+        monkeypatch.setattr(executor.create, "snapshot_best_effort", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
         set_members(monkeypatch, *[answer] * bool(present))
         run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
@@ -494,7 +496,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             manifests=lambda: manifests,
             add=lambda _, added, __: added,
             where="store",
-            files=lambda folder: {},
+            files=lambda directory: {},
             damaged=[],
             denied={},
             archived={},
@@ -558,9 +560,9 @@ def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
     snapshot = Snapshot("a", path, verify_snapshot(path), None)
     conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
     old = OldCluster(three(lambda name: serving(name, paths=conf)))
-    lines = restore._changes(run, old, snapshot)
+    lines = restore._swap_plan_lines(run, old, snapshot)
     assert any("a new one" in line for line in lines), lines
-    assert lines == restore._changes(run, old, snapshot)
+    assert lines == restore._swap_plan_lines(run, old, snapshot)
 
 
 def test_latest_does_not_say_that_it_goes_on_without_the_store(
@@ -571,7 +573,7 @@ def test_latest_does_not_say_that_it_goes_on_without_the_store(
     def files(*_: object) -> None:
         raise HostError("the store is away")
 
-    monkeypatch.setattr(FolderStore, "files", files)
+    monkeypatch.setattr(LocalStore, "files", files)
     with pytest.raises(HostError, match="the store is away"):
         restore_again({})
     assert output == []
@@ -587,9 +589,9 @@ def test_only_a_lasting_failure_does_without_the_last_snapshot(
     run = Run(tmp_path / "config.yaml")
     backups = SimpleNamespace(run=run, work=tmp_path)
     failing = Mock(side_effect=HostsFailed([failure]))
-    monkeypatch.setattr(restore.create, "snapshot_as_it_is", failing)
+    monkeypatch.setattr(restore.create, "snapshot_best_effort", failing)
     with pytest.raises(HostsFailed) if stops else nullcontext():
-        restore.save_last_snapshot(backups, OldCluster(Answers(three(serving))))
+        restore.save_last_snapshot(backups, OldCluster(HostResults(three(serving))))
     assert bool(run.left_to_do) != stops
 
 
@@ -598,9 +600,9 @@ def test_a_failed_backup_of_the_new_cluster_names_its_cause(
 ) -> None:
     afterwards = restore.afterwards
     failure = HostsFailed([HostError("etcd does not tell its status", host="etcd01")])
-    monkeypatch.setattr(afterwards, "ask_members", Mock(side_effect=failure))
+    monkeypatch.setattr(afterwards, "query_members", Mock(side_effect=failure))
     stored = Mock(own_backups=[], followed=[])
     _, back_up, *_ = afterwards.steps(Mock(run=run), three(serving), stored, list)
-    afterwards.do_all([back_up])
+    afterwards.run_steps([back_up])
     assert output == ["etcd01: etcd does not tell its status"]
     assert run.left_to_do == [afterwards.NO_BACKUP]

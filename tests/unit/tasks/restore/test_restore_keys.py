@@ -20,9 +20,9 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.key_client import BATCH
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import historical_keys
-from etcdops.tasks.keys.history.historical_keys import newest, read_document
+from etcdops.tasks.keys.history.historical_keys import live_keys, read_document
 from etcdops.tasks.restore import restore_keys
-from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
+from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, record_offset
 from tests.unit import snapshots
 from tests.unit.build import status, view
 from tests.unit.fleet import Answering, Fleet, ended, run_of
@@ -42,7 +42,7 @@ def test_compare() -> None:
         pair.key: pair
         for pair in (at("/a", "1"), at("/b", "2"), at("/c", "3"), at("/d", "4"))
     }
-    comparison = compare(
+    comparison = record_offset(
         old.values(), [at("/b", "2", 9), at("/c", "new", 8), at("/x", "only now")]
     )
     assert comparison.missing == [
@@ -55,7 +55,9 @@ def test_compare() -> None:
 
 def test_a_key_keeps_the_lease_that_it_has_now() -> None:
     """The old value would be written without one, and stay for ever."""
-    comparison = compare([at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)])
+    comparison = record_offset(
+        [at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)]
+    )
     assert (comparison.changed, comparison.leased) == ([], 1)
 
 
@@ -67,7 +69,7 @@ def test_newest_forgets_deleted_keys() -> None:
         at("/b", "2"),
         deleted("/x"),
     ]
-    assert newest(history) == {b"/b": at("/b", "2")}
+    assert live_keys(history) == {b"/b": at("/b", "2")}
 
 
 def test_too_many_keys_for_the_memory_are_refused(
@@ -75,16 +77,16 @@ def test_too_many_keys_for_the_memory_are_refused(
 ) -> None:
     monkeypatch.setattr(historical_keys, "MAX_SIZE", 20)
     again = [at("/a", "0123456789")] * 5
-    assert len(newest(again)) == 1
+    assert len(live_keys(again)) == 1
     with pytest.raises(UsageError, match="these keys and their values have more than"):
-        newest([*again, at("/b", "0123456789")])
+        live_keys([*again, at("/b", "0123456789")])
 
 
 @pytest.mark.parametrize("name", snapshots.NAMES)
 def test_keys_of_a_snapshot(name: str, tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content(name))
     assert (
-        len(newest(read_changes(path)))
+        len(live_keys(read_changes(path)))
         == count_keys(path)
         == snapshots.said(name)["keys"]
     )
@@ -180,8 +182,8 @@ def restore(
         "read_backup",
         lambda run, id_, source, prefix: (
             "latest",
-            newest(old),
-            restore_keys.ELSEWHERE,
+            live_keys(old),
+            restore_keys.OTHER_SOURCE_HINT,
         ),
     )
     run = run_of(Fleet(ended("")))
@@ -247,7 +249,7 @@ def test_ten_minutes_ago_is_a_time_of_the_hosts(
     wanted: list[Any] = []
     run = run_of(Fleet(ended("")))
     monkeypatch.setattr(
-        run.fleet, "try_all", lambda *_: run._clock.compare("etcd01", 7200)
+        run.fleet, "try_all", lambda *_: run._clock.record_offset("etcd01", 7200)
     )
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
     monkeypatch.setattr(
@@ -295,12 +297,12 @@ def test_earlier_moment_of_a_backup(
     set_members(monkeypatch)
     run.config, run.yes = snapshots.config(tmp_path), True
     call(run, "/registry/pods/default/", str(path), to="/", **moment)
-    newest = {
+    live_keys = {
         name: pair.value.lstrip(b"0")
         for name, pair in cluster.keys.items()
         if name > b"/pod-28"
     }
-    assert newest == values
+    assert live_keys == values
 
 
 def test_a_time_needs_no_name_of_a_backup(
@@ -321,7 +323,7 @@ def test_a_time_needs_no_name_of_a_backup(
     def take(run: object, views: object, target: Path) -> Manifest:
         return snapshots.manifest(snapshots.put(target, data).read_bytes())
 
-    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(executor.create, "snapshot_best_effort", take)
     for backup in tmp_path.glob("prod-*"):
         backup.unlink()
     times = [("b", "2026-11-21T20:00:30Z 35\n2026-11-21T20:02:00Z 36")]

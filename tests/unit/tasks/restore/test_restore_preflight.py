@@ -28,7 +28,7 @@ def reasons(
     snapshot: SnapshotInfo | None = None,
 ) -> list[str]:
     """Why the snapshot is refused by a cluster of this version, with what to do."""
-    reasons = restore_preflight.snapshot_does_not_fit(
+    reasons = restore_preflight.incompatible_snapshot(
         build.config(version), snapshot or info(), manifest, of_cluster
     )
     return [f"{reason.message} ({reason.hint})" for reason in reasons]
@@ -114,7 +114,7 @@ def test_version_without_a_manifest_is_read_from_the_database(
 def test_a_release_that_we_do_not_know_needs_a_newer_etcdops() -> None:
     """No config.yaml may name that release."""
     newer = replace(info(), storage_version="3.99.0")
-    (reason,) = restore_preflight.snapshot_does_not_fit(build.config(), newer, None, "")
+    (reason,) = restore_preflight.incompatible_snapshot(build.config(), newer, None, "")
     assert (reason.kind, reason.hint) == ("snapshot-too-new", "update etcdops")
 
 
@@ -137,7 +137,7 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
     """The members would start with it, and refuse the first write."""
     config = build.config(settings=settings)
     large = replace(info(), size=size)
-    (reason,) = restore_preflight.snapshot_does_not_fit(config, large, None, "")
+    (reason,) = restore_preflight.incompatible_snapshot(config, large, None, "")
     assert f"the data has {format_size(size)}, and with a quota of " in reason.message
     assert (
         reason.hint
@@ -159,7 +159,7 @@ def test_snapshot_within_the_quota_fits(size: int, quota: object) -> None:
     config = build.config(settings={"quota-backend-bytes": quota})
     assert (
         list(
-            restore_preflight.snapshot_does_not_fit(
+            restore_preflight.incompatible_snapshot(
                 config, replace(info(), size=size), None, ""
             )
         )

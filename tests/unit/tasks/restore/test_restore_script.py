@@ -10,8 +10,8 @@ import pytest
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
-from etcdops.host_results import Answers
-from etcdops.remote.cluster.query_members import ask_member
+from etcdops.host_results import HostResults
+from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.ssh import Host
 from etcdops.tasks.members.clean_host import remove_member
 from etcdops.tasks.restore import set_aside
@@ -73,10 +73,10 @@ def test_undo_restores_every_file(host: FakeHost, ssh: Host, case: str) -> None:
     put_all(host, BEFORE[case])
     swap_data(host, ssh)
     assert host.files()[DATABASE] == "new"
-    assert ask_member(ssh).restore.swapped == (ID,)
+    assert query_member(ssh).restore.swapped == (ID,)
     step(ssh, "undo", ID)
     assert host.files() == BEFORE[case]
-    assert ask_member(ssh).restore == RestoreState()
+    assert query_member(ssh).restore == RestoreState()
 
 
 @pytest.mark.parametrize("case", BEFORE)
@@ -90,22 +90,22 @@ def test_restore_is_sealed_until_it_is_committed(
     put_all(host, BEFORE[case])
     swap_data(host, ssh)
     step(ssh, "release")
-    assert ask_member(ssh).restore.sealed == ()
+    assert query_member(ssh).restore.sealed == ()
     step(ssh, "seal", ID)
-    state = ask_member(ssh).restore
+    state = query_member(ssh).restore
     assert (state.swapped, state.sealed) == ((ID,), (ID,))
     host.path(f"{RESTORE}/swapping").unlink()
-    state = ask_member(ssh).restore
+    state = query_member(ssh).restore
     assert (state.unfinished, state.sealed) == (ID, (ID,))
     step(ssh, "commit", ID)
-    state = ask_member(ssh).restore
+    state = query_member(ssh).restore
     assert (state.unfinished, state.sealed) == ("", ())
     assert state.set_aside == ((ID,) if case.startswith("a member") else ())
     assert tuple(set_aside.newest(fake_hosts.run())) == state.set_aside
     # a second time, if the first run was interrupted on another host
     step(ssh, "seal", ID)
     step(ssh, "commit", ID)
-    assert ask_member(ssh).restore == state
+    assert query_member(ssh).restore == state
 
 
 def test_undo_deletes_nothing_if_the_old_configuration_is_unreadable(
@@ -239,7 +239,7 @@ def test_error_of_a_blocked_etcd_names_the_next_task(
     host: FakeHost, ssh: Host, id_: str, message: str, hints: list[str]
 ) -> None:
     host.put("/var/lib/etcd/restoring", f"{id_}\n")
-    text = why_unhealthy("etcd01", Answers({"etcd01": ask_member(ssh)})).text
+    text = why_unhealthy("etcd01", HostResults({"etcd01": query_member(ssh)})).text
     assert text.startswith(message)
     assert all(hint in text for hint in hints)
     assert ("restore-undo" in text) == (id_ != "recover")

@@ -11,7 +11,7 @@ from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore.source import OfMember, Source, parse_source
+from etcdops.tasks.restore.source import MemberSource, Source, parse_source
 from tests.unit.build import config
 from tests.unit.fleet import Answering
 
@@ -35,7 +35,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         ("/tmp/a.db", None, None, LocalFile("/tmp/a.db", Path("/tmp/a.db"))),
         ("a.db", None, None, Backup("a.db")),
         ("latest", None, None, Latest()),
-        ("etcd02", None, None, OfMember("etcd02")),
+        ("etcd02", None, None, MemberSource("etcd02")),
         ("10m", None, None, AtTime(EARLIER, None, "10m")),
         (None, "10m", None, AtTime(EARLIER, None, "10m")),
         ("latest", "10m", None, AtTime(EARLIER, None, "10m")),

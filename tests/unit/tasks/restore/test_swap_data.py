@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from etcdops.errors import HostError, HostsFailed, OpsError
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import host_steps, swap_data
@@ -40,7 +40,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     """A swap whose new cluster comes up healthy, with another id than the old one."""
-    new = Answers(
+    new = HostResults(
         {name: view(name, status=status(name, cluster_id=0xC2)) for name in NAMES}
     )
 
@@ -60,7 +60,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
     monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, look: new)
     monkeypatch.setattr(
-        swap_data.compare_data, "ask", lambda *_: SimpleNamespace(hash=1)
+        swap_data.compare_data, "query_member_data", lambda *_: SimpleNamespace(hash=1)
     )
     monkeypatch.setattr(swap_data, "check_restored_data", lambda *_, **__: None)
     monkeypatch.setattr(swap_data.host_changes, "push", lambda *_: calls.append("push"))
@@ -137,7 +137,7 @@ def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) 
 def test_every_host_is_sealed_before_the_first_commit(
     swap: DataSwap, calls: list[str]
 ) -> None:
-    with patch("etcdops.tasks.restore.swap_data.begin_timeline"):
+    with patch("etcdops.tasks.restore.swap_data.start_timeline"):
         swap.commit(None, "restore")
     assert calls == [*on_each("seal"), *on_each("commit")]
 
@@ -146,7 +146,7 @@ def test_time_is_that_of_the_hosts_if_the_clock_here_is_wrong(swap: DataSwap) ->
     """The restored cluster begins with it as its revision."""
     swap.run.config = config(tls=False)
     for name in NAMES:
-        swap.run._clock.compare(name, 7200.0)
+        swap.run._clock.record_offset(name, 7200.0)
     new = DataSwap.plan(swap.run, swap.old, swap.snapshot)
     ahead = new.revision / 1_000_000 - time.time()
     assert 7190 < ahead < 7201

@@ -15,7 +15,7 @@ from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import etcdctl_output, messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes.rollback import PROBES
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
@@ -27,8 +27,8 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.tasks.backup import backup
 from etcdops.tasks.members import add, member_list, move
-from etcdops.tasks.members.join_state import Entry
-from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.members.join_state import JoinState
+from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.restore import recover, restore
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.space import defrag
@@ -82,8 +82,8 @@ class Fleet(Answering):
         **__: Any,
     ) -> Any:
         forgiving = {
-            health_gate.ask_ignoring_nospace: View.without_nospace,
-            health_gate.ask_ignoring_alarms: View.without_alarms,
+            health_gate.query_ignoring_nospace: View.without_nospace,
+            health_gate.query_ignoring_alarms: View.without_alarms,
         }
         return (
             super().try_all(work, names).map(forgiving.get(work, lambda answer: answer))
@@ -108,7 +108,7 @@ def run_of(answers: Mapping[str, Any]) -> Any:
         timeout=0.0,
         command="",
         dry_run=False,
-        announce_look=lambda: None,
+        announce_inspection=lambda: None,
     )
 
 
@@ -118,7 +118,9 @@ def holding(monkeypatch: pytest.MonkeyPatch, **hashes: int | None) -> None:
         f"etcd0{name[1:]}": MemberData(41, 3, hash_, 5)
         for name, hash_ in hashes.items()
     }
-    monkeypatch.setattr(compare_data, "collect", lambda run: (41, Answers(by_member)))
+    monkeypatch.setattr(
+        compare_data, "collect", lambda run: (41, HostResults(by_member))
+    )
 
 
 SEEN = {
@@ -155,7 +157,7 @@ def test_quorum_and_corrupt_are_read_from_the_answer_of_a_member(
 def test_recover_is_refused_if_a_member_has_a_quorum(
     answer: Callable[[str], View],
 ) -> None:
-    facts = Answers(
+    facts = HostResults(
         {
             "etcd01": AWAY,
             "etcd02": serving("etcd02", view=answer("etcd02")),
@@ -211,9 +213,9 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         lambda part, id_, names: done.append("set aside"),
     )
     restores = {name: RestoreState(swapped=("A",)) for name in facts}
-    monkeypatch.setattr(recover.afterwards, "catch_up", lambda *_: None)
-    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
-    assert not recover._end_unfinished(
+    monkeypatch.setattr(recover.afterwards, "finish_interrupted", lambda *_: None)
+    monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
+    assert not recover._resolve_interrupted_swap(
         run, part, recover.OldCluster(with_restores(facts, restores))
     )
     assert done == ["recorded", "set aside"]
@@ -222,18 +224,18 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
 # A change of the members
 
 
-def look(answer: Callable[[str], View]) -> Survey:
+def survey_cluster(answer: Callable[[str], View]) -> ClusterSurvey:
     facts: dict[str, Any] = {name: serving(name, view=answer(name)) for name in NAMES}
     facts["etcd03"] = AWAY
-    return member_list.look(run_of(facts), "etcd03")
+    return member_list.survey_cluster(run_of(facts), "etcd03")
 
 
 def test_lost_member_can_be_removed_while_the_quota_is_full() -> None:
-    survey = look(full)
+    survey = survey_cluster(full)
     assert survey.healthy_ids == {1, 2}
     assert survey.others("etcd03") == ["etcd01", "etcd02"]
     with pytest.raises(Refused, match="no other member can commit"):
-        look(lambda name: DOWN)
+        survey_cluster(lambda name: DOWN)
 
 
 OTHERS = "the alarm CORRUPT is raised; of the members other than etcd03,"
@@ -271,10 +273,10 @@ def test_with_corrupt_raised_a_member_can_be_removed_only_if_the_others_hold_the
     holding(monkeypatch, **hashes)
     if words:
         with pytest.raises(Refused) as refused:
-            look(answer)
+            survey_cluster(answer)
         assert str(refused.value).removeprefix("refused: ").startswith(words)
     else:
-        assert look(answer).healthy_ids == {1, 2}
+        assert survey_cluster(answer).healthy_ids == {1, 2}
 
 
 @pytest.mark.parametrize("answer", [view, full, corrupt])
@@ -314,10 +316,10 @@ def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
     base: Any = run_of(dict.fromkeys(NAMES))
 
     def said(answer: Callable[[str], View | OpsError]) -> str:
-        views = Answers({name: answer(name) for name in NAMES})
-        survey = Survey(views.map(lambda view: serving(view=view)), ())
+        views = HostResults({name: answer(name) for name in NAMES})
+        survey = ClusterSurvey(views.map(lambda view: serving(view=view)), ())
         join: Any = SimpleNamespace(
-            entry=Entry(), name="etcd04", run=base, survey=survey
+            entry=JoinState(), name="etcd04", run=base, survey=survey
         )
         try:
             add._require_healthy(join)
@@ -386,8 +388,8 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
         ),
     )
     monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
-    monkeypatch.setattr(create.revision_times, "completed", lambda *_: ())
-    views = Answers({name: answer(name) for name in NAMES})
+    monkeypatch.setattr(create.revision_times, "merge_member_records", lambda *_: ())
+    views = HostResults({name: answer(name) for name in NAMES})
     run = run_of(views)
     if taken:
         # a follower, as ever
@@ -462,12 +464,12 @@ def test_a_restore_goes_on_without_a_last_snapshot(
     monkeypatch.setattr(create, "snapshot_member", fails)
     views = {name: answer(name) for name in NAMES}
     state = OldCluster(
-        Answers({name: serving(name, view=view) for name, view in views.items()})
+        HostResults({name: serving(name, view=view) for name, view in views.items()})
     )
     run = run_of(views)
     backups = Backups(Repository(run), tmp_path)
     left: list[tuple[str, Any]] = []
-    run.go_on_despite = lambda *words: left.append(words)
+    run.warn_and_continue = lambda *words: left.append(words)
     restore.save_last_snapshot(backups, state)
     ((warning, to_do),) = left
     assert warning.startswith("no last snapshot: etcd02: no room")

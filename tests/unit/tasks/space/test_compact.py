@@ -23,5 +23,5 @@ def test_it_does_not_wait_for_members_that_no_longer_answer(
         fleet=Answering({name: View() for name in NAMES}),
         ui=SimpleNamespace(line_after=lambda *_: nullcontext()),
     )
-    compact._wait_until_dropped(run, [*NAMES], 600)
+    compact._wait_until_compacted(run, [*NAMES], 600)
     assert len(waits) == 1

@@ -31,9 +31,9 @@ def test_it_asks_on_a_terminal_while_clients_can_still_write(
 ) -> None:
     run = Mock()
     databases = {"etcd01": SimpleNamespace(share=share)}
-    monkeypatch.setattr(space, "_look", lambda run: (databases, alarms))
-    monkeypatch.setattr(space, "in_order", lambda run, names: names)
-    monkeypatch.setattr(space, "carry_out", run.make_room)
+    monkeypatch.setattr(space, "_inspect_databases", lambda run: (databases, alarms))
+    monkeypatch.setattr(space, "defrag_order", lambda run, names: names)
+    monkeypatch.setattr(space, "execute_plan", run.make_room)
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: is_terminal))
     unwrap(task.body)(run)
     calls = [name for name, _, _ in run.mock_calls if not name.startswith("ui.")]

@@ -10,8 +10,12 @@ import pytest
 from etcdops import paths
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE, Alarm
-from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, filled_by_keys, too_full
-from etcdops.host_results import Answers
+from etcdops.formats.etcd.quota_and_defrag import (
+    DatabaseSize,
+    full_keyspace_hint,
+    members_near_quota,
+)
+from etcdops.host_results import HostResults
 from etcdops.output import MIB
 from etcdops.remote.cluster.compare_data import (
     Comparison,
@@ -19,7 +23,7 @@ from etcdops.remote.cluster.compare_data import (
     MemberData,
     compare,
 )
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.defrag import databases
 from etcdops.tasks.space.space import _disarm_nospace
@@ -31,7 +35,7 @@ GIB = 1 << 30
 
 def holding(*hashes: int | OpsError | None) -> DataByMember:
     """Members etcd01, etcd02 and so on, with these hashes."""
-    return Answers(
+    return HostResults(
         {
             f"etcd{number:02d}": (
                 hash_ if isinstance(hash_, OpsError) else MemberData(9, 3, hash_, -1)
@@ -165,7 +169,9 @@ def test_database_near_its_quota_is_too_full() -> None:
         "etcd02": DatabaseSize(96 * MIB, 0, quota, 0),
         "etcd03": DatabaseSize(1000 * MIB, 0, 0, 0),
     }
-    assert too_full(sizes) == {"etcd02": "takes 96.0 MiB of its quota of 100.0 MiB"}
+    assert members_near_quota(sizes) == {
+        "etcd02": "takes 96.0 MiB of its quota of 100.0 MiB"
+    }
 
 
 def test_alarm_that_several_members_report_is_shown_once() -> None:
@@ -178,14 +184,14 @@ def test_alarm_that_several_members_report_is_shown_once() -> None:
         ),
         "etcd03": AWAY,
     }
-    assert find_alarms(Answers(views)) == [Alarm(CORRUPT), Alarm(NOSPACE, "etcd02")]
+    assert find_alarms(HostResults(views)) == [Alarm(CORRUPT), Alarm(NOSPACE, "etcd02")]
     with pytest.raises(OpsError, match="1 host failed"):
-        find_alarms(Answers({"etcd03": AWAY}))
+        find_alarms(HostResults({"etcd03": AWAY}))
 
 
 def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
     """It may be raised between the look at the alarms and their end."""
-    ended = Completed(
+    ended = CommandResult(
         0, "memberID:1 alarm:NOSPACE\nmemberID:2 alarm:CORRUPT\n", "", 0.0
     )
     host = SimpleNamespace(run_with_credentials=lambda script, **_: ended)
@@ -202,4 +208,4 @@ def test_keys_that_nearly_fill_the_quota_are_named(used: int, words: str) -> Non
         "etcd01": DatabaseSize(93 * MIB, used * MIB, 100 * MIB, GIB),
         "etcd02": DatabaseSize(GIB, GIB, 0, GIB),
     }
-    assert filled_by_keys(sizes)[: len(words) or None] == words
+    assert full_keyspace_hint(sizes)[: len(words) or None] == words

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.tasks.status.logs import FOLLOW, by_line, readable
+from etcdops.tasks.status.logs import FOLLOW, format_line, line_splitter
 
 pytestmark = pytest.mark.linux
 
@@ -31,12 +31,14 @@ START = "2026-12-22T05:17:38+0000 "
     ],
 )
 def test_json_is_shown_as_words(text: str, shown: str) -> None:
-    assert readable(START + text, "etcd01") == f"2026-12-22T05:17:38Z  etcd01  {shown}"
+    assert (
+        format_line(START + text, "etcd01") == f"2026-12-22T05:17:38Z  etcd01  {shown}"
+    )
 
 
 def test_output_in_pieces_becomes_lines() -> None:
     lines: list[str] = []
-    take = by_line(lines.append)
+    take = line_splitter(lines.append)
     for piece in (b"on", b"e\ntw", b"o\n", b"\nrest"):
         take(piece)
     assert lines == ["one", "two", ""]

@@ -16,7 +16,7 @@ import pytest
 from etcdops import host_scripts, paths
 from etcdops.cli.program import Inv
 from etcdops.formats.etcd import runtime
-from etcdops.remote.hosts.runtime_support import fitting_advice
+from etcdops.remote.hosts.runtime_support import adapt_hint
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.adopt.keep_binaries import keep_binaries
 from etcdops.tasks.status import slow_requests
@@ -83,14 +83,14 @@ def test_logs_reads_all_files_of_the_pod(host: FakeHost, capsys: Any) -> None:
 
 @pytest.mark.timeout(30)
 def test_follow_goes_on_with_the_next_start(tmp_path: Path) -> None:
-    folder = tmp_path / LOGS.lstrip("/")
-    folder.mkdir(parents=True)
-    (folder / "9.log").write_text("old\nnewest\n")
+    directory = tmp_path / LOGS.lstrip("/")
+    directory.mkdir(parents=True)
+    (directory / "9.log").write_text("old\nnewest\n")
     script = FOLLOW_POD.text.replace("/var/log", f"{tmp_path}/var/log")
     argv = ["sh", "-c", script, "sh", "", "--lines=1"]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as tail:
         assert tail.stdout.readline() == b"newest\n"
-        (folder / "10.log").write_text("first\nsecond\n")
+        (directory / "10.log").write_text("first\nsecond\n")
         assert tail.stdout.readline() == b"first\n"
 
 
@@ -102,7 +102,9 @@ def test_without_a_log_nothing_is_claimed(
 
 
 def slow(fake_hosts: FakeHosts) -> Any:
-    program = host_scripts.SLOW_REQUESTS.given(SLOW_SINCE="@1797772500")  # 13:15 UTC
+    program = host_scripts.SLOW_REQUESTS.with_variables(
+        SLOW_SINCE="@1797772500"
+    )  # 13:15 UTC
     said = fake_hosts.run().fleet["etcd01"].run(program).stdout
     return slow_requests.parse(Report(said))
 
@@ -132,10 +134,10 @@ def test_status_names_why_the_pod_ends(host: FakeHost, capsys: Any) -> None:
 def test_no_advice_names_a_refused_task() -> None:
     pods = runtime.parse({"MANAGER": "kubeadm"})
     hint = "free some space; then inv start"
-    assert fitting_advice(hint, runtime.OWN) == hint
-    assert fitting_advice(hint, pods) == f"free some space; {pods.advice}"
+    assert adapt_hint(hint, runtime.MANAGED_UNIT) == hint
+    assert adapt_hint(hint, pods) == f"free some space; {pods.advice}"
     for allowed in ("inv restore latest", "inv deploy --from-kubeadm", "inv logs"):
-        assert fitting_advice(allowed, pods) == allowed
+        assert adapt_hint(allowed, pods) == allowed
 
 
 @pytest.mark.parametrize("has_etcdutl", [True, False])

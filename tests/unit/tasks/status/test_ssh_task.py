@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import UsageError
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.status.ssh_task import log_in, ssh_command
 from tests.unit.build import config
 from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
@@ -83,6 +83,6 @@ def test_what_a_failed_command_says_is_shown_of_each_host(capsys: Any) -> None:
     assert "etcd02  inactive" in capsys.readouterr().out.splitlines()
 
 
-def answer(script: str, command: str, check: bool) -> Completed:
+def answer(script: str, command: str, check: bool) -> CommandResult:
     assert (command, check) == ("systemctl is-active x", False)
-    return Completed(3, "inactive\n", "", 0.0)
+    return CommandResult(3, "inactive\n", "", 0.0)

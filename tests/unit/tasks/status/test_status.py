@@ -11,10 +11,10 @@ import pytest
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd import quota_and_defrag
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.tasks.status import collect, status, verdict
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
@@ -71,8 +71,8 @@ def test_expired_certificate_is_named(
 def test_pki_folder_that_this_user_may_not_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def denied(folder: Path) -> str:
-        raise PermissionError(13, "Permission denied", str(folder))
+    def denied(directory: Path) -> str:
+        raise PermissionError(13, "Permission denied", str(directory))
 
     monkeypatch.setattr(ca_rollover, "current_stage", denied)
     assert collect._ca_rotation(run_of(Fleet(ended("")))) is None
@@ -119,14 +119,14 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
     )
     cut = asked(view("etcd01"), *collect.PROBES, report=report)
     row = verdict._status_row(
-        config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
+        config().member("etcd01"), HostResults({"etcd01": cut}), 0, NOW
     )
     assert row["errors"] == ["its certificate is damaged; `inv distribute`"]
     assert "certificate_days_left" not in row
 
 
 def test_a_host_that_does_not_answer_has_a_row() -> None:
-    views = Answers({"etcd01": AWAY})
+    views = HostResults({"etcd01": AWAY})
     row = verdict._status_row(config().member("etcd01"), views, 0, NOW)
     assert (row["role"], row["healthy"]) == ("unreachable", False)
 
@@ -181,7 +181,7 @@ def test_the_answer_comes_first(
     rows = [{"healthy": True, "version": "3.7.4"}] * healthy
     rows += [{"healthy": False}] * (3 - healthy)
     document = {"cluster": "prod", "healthy": healthy == 3, "members": rows}
-    views = Answers(dict(zip(NAMES, answers, strict=True)))
+    views = HostResults(dict(zip(NAMES, answers, strict=True)))
     store = health([], [base(5, age / HOUR)] if age else [])
     assert status.headline(document, views, status._last_backup(store, None)) == line
 
@@ -197,13 +197,13 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
 ) -> None:
     monkeypatch.setattr(
         collect.refusals.member_list,
-        "hosts_of_older_cluster",
+        "hosts_in_old_cluster",
         lambda facts: ["etcd02", "etcd03"],
     )
     silent_host = HostError("no route to host")
-    views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
+    views = HostResults({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
     marked = collect._with_older_clusters(views, {})
-    assert [marked[name].error for name in marked] == ["", collect.OLDER]
+    assert [marked[name].error for name in marked] == ["", collect.IN_OLD_CLUSTER]
     assert marked.errors == {"etcd03": silent_host}
 
 
@@ -213,7 +213,7 @@ def test_a_new_folder_learns_of_the_last_backup_from_the_store(
     data = snapshots.content("3.6.16")
     backup = snapshots.manifest(data, taken=datetime.now(UTC) - timedelta(hours=5))
     source = snapshots.put(tmp_path / "source", data)
-    FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
+    LocalStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
     with pytest.raises(OpsError):  # nothing is deployed
         status.status(fake_hosts.run(snapshots.config(tmp_path)))
     shown = capsys.readouterr().out
@@ -229,7 +229,7 @@ def test_a_backup_of_a_release_that_we_do_not_know(
     data = snapshots.content("3.6.16")
     backup = snapshots.manifest(data, etcd_version=version)
     source = snapshots.put(tmp_path / "source", data)
-    FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
-    situation = collect.look(fake_hosts.run(snapshots.config(tmp_path)))
-    hints = [reason.hint for reason in verdict.judge(situation).backup_reasons]
+    LocalStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
+    situation = collect.collect_situation(fake_hosts.run(snapshots.config(tmp_path)))
+    hints = [reason.hint for reason in verdict.evaluate(situation).backup_reasons]
     assert hints == ["update etcdops"] * is_named

@@ -16,7 +16,12 @@ from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status import slow_requests
-from etcdops.tasks.status.who import Client, waiting, wal_program, writing
+from etcdops.tasks.status.who import (
+    Client,
+    waiting_clients,
+    wal_script,
+    writing_clients,
+)
 from tests.unit.build import config
 from tests.unit.shell import functions_of
 from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
@@ -26,11 +31,11 @@ pytestmark = pytest.mark.linux
 SINCE = "2026-12-20T14:31:02Z"
 
 
-def run(folder: Path, script: str, *words: str, stdin: str = "") -> str:
-    script = script.replace("/var/lib/etcd/default.etcd", str(folder))
+def run(directory: Path, script: str, *words: str, stdin: str = "") -> str:
+    script = script.replace("/var/lib/etcd/default.etcd", str(directory))
     return subprocess.run(
-        ["sh", "-c", script.replace("/var/lib/etcdops", str(folder)), "", *words],
-        env={"PATH": f"{folder}:/usr/bin:/bin"},
+        ["sh", "-c", script.replace("/var/lib/etcdops", str(directory)), "", *words],
+        env={"PATH": f"{directory}:/usr/bin:/bin"},
         input=stdin,
         capture_output=True,
         text=True,
@@ -39,16 +44,16 @@ def run(folder: Path, script: str, *words: str, stdin: str = "") -> str:
     ).stdout
 
 
-def sum_log(folder: Path, name: str, prefix: str = "") -> str:
+def sum_log(directory: Path, name: str, prefix: str = "") -> str:
     """What a member reports whose log is this one."""
-    wal = folder / "member" / "wal"
+    wal = directory / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").write_bytes(log(name) + ZEROS)
-    return run(folder, wal_program().text, "1", SINCE, prefix.encode().hex())
+    return run(directory, wal_script().text, "1", SINCE, prefix.encode().hex())
 
 
-def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
-    clients = writing(Report(sum_log(folder, name, prefix)), config(), {})
+def sums(directory: Path, name: str, prefix: str = "") -> dict[str, Client]:
+    clients = writing_clients(Report(sum_log(directory, name, prefix)), config(), {})
     return {client.name: client for client in clients}
 
 
@@ -74,7 +79,7 @@ def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> N
 
 def test_the_folders_of_the_keys(tmp_path: Path) -> None:
     shop = sums(tmp_path, CLIENTS[0])["shop"]
-    assert shop.folders == {b"/a/": 3, b"/": 1, b"/b/": 1, b"/c/": 1, b"": 1}
+    assert shop.prefixes == {b"/a/": 3, b"/": 1, b"/b/": 1, b"/c/": 1, b"": 1}
 
 
 def test_only_some_keys(tmp_path: Path) -> None:
@@ -173,9 +178,9 @@ SLOW = (
 )
 
 
-def slow(folder: Path, prefix: str = "") -> slow_requests.SlowRequests:
+def slow(directory: Path, prefix: str = "") -> slow_requests.SlowRequests:
     script = f"SLOW_PREFIX='{prefix}'\n{host_scripts.SLOW_REQUESTS.text}"
-    return slow_requests.parse(Report(run(folder, script)))
+    return slow_requests.parse(Report(run(directory, script)))
 
 
 def test_slow_requests(tmp_path: Path) -> None:
@@ -192,6 +197,6 @@ def test_slow_requests(tmp_path: Path) -> None:
     assert slow(tmp_path) == {(address, "/shop/a/"): 2, (address, ""): 1}
     assert slow(tmp_path, "/shop/a/b/") == {(address, "/shop/a/b/"): 2}
     found = slow(tmp_path, "/shop/")
-    (client,) = waiting({"etcd01": found, "etcd02": found})
+    (client,) = waiting_clients({"etcd01": found, "etcd02": found})
     assert (client.name, client.slow) == (address, 4)
     assert client.members == {"etcd01": 2, "etcd02": 2}

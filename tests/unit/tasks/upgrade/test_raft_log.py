@@ -16,7 +16,7 @@ import pytest
 from etcdops import host_scripts
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.upgrade_path import VersionStep
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
 from etcdops.tasks.upgrade import raft_log
@@ -59,7 +59,7 @@ def test_current_member_that_is_noted_as_removed_is_refused() -> None:
         "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # this one was removed
     }
     run: Any = SimpleNamespace(fleet=Answering(logs))
-    (reason,) = raft_log.members_noted_as_removed(run, {0xAA, 0xDD})
+    (reason,) = raft_log.members_marked_removed(run, {0xAA, 0xDD})
     assert reason.host == "etcd01"
     assert reason.message.startswith("its data lists 00000000000000aa as removed")
 
@@ -116,11 +116,11 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
         monkeypatch.setattr(
             health_gate,
             "wait_healthy",
-            lambda run, **_: Answers({name: view(name) for name in NAMES}),
+            lambda run, **_: HostResults({name: view(name) for name in NAMES}),
         )
         monkeypatch.setattr(
             compare_data,
-            "check_same",
+            "require_same_data",
             lambda run, views: hosts.compared.append(len(hosts.done)),
         )
         monkeypatch.setattr(

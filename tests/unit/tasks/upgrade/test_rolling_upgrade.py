@@ -28,7 +28,7 @@ from etcdops.remote.cluster.rolling_restart import restart_error
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import do_all
+from etcdops.remote.runs.steps import run_steps
 from etcdops.tasks.upgrade import raft_log, rolling_upgrade
 from etcdops.tasks.upgrade.raft_log import RaftLog
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
@@ -99,7 +99,7 @@ def given_up(
         monkeypatch.setattr(rolling_restart, "wait_until_safe", lambda run, name: None)
         monkeypatch.setattr(rolling_restart, "restart_and_wait", restart_and_wait)
         monkeypatch.setattr(rolling_upgrade.host_changes, "push", lambda *known: None)
-        monkeypatch.setattr(RollingUpgrade, "_put_back", put_back)
+        monkeypatch.setattr(RollingUpgrade, "_revert", put_back)
         monkeypatch.setattr(
             RollingUpgrade, "_can_commit", lambda self, name, version: version == serves
         )
@@ -249,7 +249,7 @@ def test_host_without_space_for_the_release_is_refused(
         rolling_upgrade.host_changes, "test_config", lambda *known: sys.exit(9)
     )
     with pytest.raises((OpsError, SystemExit)) as caught:
-        do_all(rolling(NEXT, facts).steps())
+        run_steps(rolling(NEXT, facts).steps())
     assert done == (["pushed"] if ready else [])
     reasons = [
         f"{reason.host}: {reason.message}"
@@ -308,9 +308,7 @@ def test_only_a_single_member_that_is_down_with_the_new_release_is_put_back(
             name, view=answer, executable=f"/opt/etcd/{down.get(name, UP.end)}/etcd"
         )
 
-    monkeypatch.setattr(
-        RollingUpgrade, "_put_back", lambda self, name: done.append(name)
-    )
+    monkeypatch.setattr(RollingUpgrade, "_revert", lambda self, name: done.append(name))
     monkeypatch.setattr(
         rolling_upgrade,
         "check_health",
@@ -319,7 +317,7 @@ def test_only_a_single_member_that_is_down_with_the_new_release_is_put_back(
     monkeypatch.setattr(RollingUpgrade, "changes", dict.fromkeys(NAMES, ()))
     monkeypatch.setattr(rolling_upgrade, "facts_with_release", lambda run, facts: facts)
     with pytest.raises(Refused, match="stop here"):
-        do_all(rolling(UP, {name: fact(name) for name in NAMES}).steps())
+        run_steps(rolling(UP, {name: fact(name) for name in NAMES}).steps())
     assert done == expected
 
 
@@ -426,6 +424,6 @@ def test_a_member_that_does_not_say_its_version_is_put_back(
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")
     rolling = RollingUpgrade(run_of(Fleet(ended(""))), step, config(), {})
-    monkeypatch.setattr(rolling_upgrade, "ask_member", lambda host: View())
+    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)

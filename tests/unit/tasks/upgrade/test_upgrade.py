@@ -14,9 +14,9 @@ import pytest
 
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.formats.etcd.upgrade_path import VersionStep
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, read_facts
 from etcdops.remote.runs.run import Run
@@ -61,7 +61,9 @@ def again(monkeypatch: pytest.MonkeyPatch) -> Any:
             health_gate, "time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
         )
         monkeypatch.setattr(
-            compare_data, "check_same", lambda run, views: done.append("compared")
+            compare_data,
+            "require_same_data",
+            lambda run, views: done.append("compared"),
         )
         monkeypatch.setattr(
             upgrade,
@@ -125,21 +127,27 @@ def test_the_release_if_none_is_named(
 
 
 def test_the_next_release_is_named_with_all_later_ones(capsys: Any) -> None:
-    assert next_release("3.5.30", ["3.5.30"]) == NEWEST["3.5"]
+    assert next_release("3.5.30", ["3.5.30"]) == LATEST_PATCHES["3.5"]
     named = re.findall(r"inv upgrade ([\d.]+)", capsys.readouterr().err)
-    assert named == [NEWEST["3.6"], NEWEST["3.7"]]
+    assert named == [LATEST_PATCHES["3.6"], LATEST_PATCHES["3.7"]]
 
 
 @pytest.mark.parametrize(
     ("running", "minors"),
-    [(NEWEST["3.5"], ["3.6", "3.7"]), ("3.6.99", ["3.7"]), (NEWEST["3.7"], [])],
+    [
+        (LATEST_PATCHES["3.5"], ["3.6", "3.7"]),
+        ("3.6.99", ["3.7"]),
+        (LATEST_PATCHES["3.7"], []),
+    ],
 )
 def test_after_the_newest_patch_only_newer_releases_are_named(
     running: str, minors: list[str]
 ) -> None:
     with pytest.raises(UsageError, match=f"no release of .* after {running}") as caught:
         next_release(running, [running])
-    assert re.findall(r"\d[\d.]+", caught.value.hint) == [NEWEST[one] for one in minors]
+    assert re.findall(r"\d[\d.]+", caught.value.hint) == [
+        LATEST_PATCHES[one] for one in minors
+    ]
 
 
 def next_release(in_config: str, installed: list[str]) -> str:
@@ -192,7 +200,9 @@ def test_refusal_at_a_later_step_says_which_release_all_members_run(
         lambda self: [Step([], refuse)] if self.step == TWO_STEPS[at] else [],
     )
     with pytest.raises(OpsError) as caught:
-        upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+        upgrade._change_release(
+            planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False
+        )
     assert caught.value.exit_code == code
     if at:
         assert (
@@ -208,7 +218,7 @@ def test_plan_has_the_steps_and_no_changes_of_hosts(
 ) -> None:
     """A setting is translated once."""
     planning.json = True
-    upgrade._change(planning, three(serving), "3.7.3", TWO_STEPS, plan=True)
+    upgrade._change_release(planning, three(serving), "3.7.3", TWO_STEPS, plan=True)
     document = json.loads(capsys.readouterr().out)
     assert [*document] == ["hops"]
     first, second = document["hops"]
@@ -221,7 +231,9 @@ def test_dry_run_has_the_changes_of_every_step(
     planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     planning.json = planning.dry_run = True
-    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    upgrade._change_release(
+        planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False
+    )
     document = json.loads(capsys.readouterr().out)
     assert [hop["to"] for hop in document["hops"]] == ["3.6.16", "3.7.3"]
     lines = [line for line in document["plan"] if line.startswith(("etcd02", "here"))]
@@ -253,7 +265,9 @@ def test_dry_run_looks_for_the_archive_of_every_step(
         lambda run, facts, changes: wanted.append(run.config.cluster.version),
     )
     planning.dry_run = True
-    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    upgrade._change_release(
+        planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False
+    )
     assert wanted == ["3.6.16", "3.7.3"]
 
 
@@ -261,7 +275,9 @@ def test_every_release_on_the_way_is_named(
     monkeypatch: pytest.MonkeyPatch, planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(RollingUpgrade, "steps", lambda self: [])
-    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    upgrade._change_release(
+        planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False
+    )
     way = "etcd 3.5.35 -> 3.6.16 -> 3.7.3 on 3 members, in "
     assert capsys.readouterr().out.startswith(way)
 
@@ -297,13 +313,18 @@ def test_an_enabled_downgrade_is_cancelled_in_the_plan_too(
     on_its_way = {
         name: view(name, status=status(name, downgrade="3.5.0")) for name in NAMES
     }
-    assert downgrade_state.in_the_way(Answers(on_its_way), "3.6.16") == "3.5.0"
-    assert downgrade_state.in_the_way(Answers(on_its_way), "3.5.30") == ""
+    assert (
+        downgrade_state.conflicting_downgrade(HostResults(on_its_way), "3.6.16")
+        == "3.5.0"
+    )
+    assert (
+        downgrade_state.conflicting_downgrade(HostResults(on_its_way), "3.5.30") == ""
+    )
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config("3.6.16")
     enabled = three(serving, serving(view=on_its_way["etcd01"]))
-    upgrade._change(run, enabled, "3.6.16", [], plan=False)
-    upgrade._change(run, three(serving), "3.6.16", [], plan=False)
+    upgrade._change_release(run, enabled, "3.6.16", [], plan=False)
+    upgrade._change_release(run, three(serving), "3.6.16", [], plan=False)
     assert capsys.readouterr().out.splitlines() == [
         "cancel the downgrade to 3.5.0",
         "nothing to do",

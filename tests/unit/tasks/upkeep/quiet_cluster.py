@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.upkeep.due_jobs import UpkeepState
 from tests.unit.build import NAMES, config, examined, serving
 from tests.unit.snapshots import NOW, manifest
@@ -33,8 +33,8 @@ def look(
         for name, section in (sections or {}).items()
     }
     settings = usual.model_copy(update=changed)
-    hosts = Answers({name: examined(serving(name)) for name in NAMES})
-    state = Checkup(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
+    hosts = HostResults({name: examined(serving(name)) for name in NAMES})
+    state = Inspection(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
     backups = known.get("backups", [at(1)])
     done = {"drill": NOW - HOUR}
     known = {"stored": [backup.name for backup in backups], "done": done, **known}

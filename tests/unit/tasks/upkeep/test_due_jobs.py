@@ -9,16 +9,16 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import OpsError, Reason, Unhealthy
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
 from etcdops.recovery.plan.catalog import Listing
-from etcdops.recovery.plan.high_water_mark import Reached
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.certificates.rotate_ca import CaRotation
-from etcdops.tasks.doctor.inspection import Checkup
+from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.space.space import STILL_FULL
 from etcdops.tasks.upkeep import due_jobs
 from etcdops.tasks.upkeep.due_jobs import (
@@ -26,7 +26,7 @@ from etcdops.tasks.upkeep.due_jobs import (
     ROUTINE,
     UpkeepState,
     drill_due,
-    old_names,
+    expired_data_names,
 )
 from tests.unit.build import NAMES, config, examined, serving, status, view
 from tests.unit.fleet import FakeFleet, run_of
@@ -44,7 +44,7 @@ def sized(size: int, used: int) -> dict[str, Any]:
         for name in NAMES
     }
     return {
-        "hosts": Answers(
+        "hosts": HostResults(
             {name: examined(serving(name, view=of[name])) for name in NAMES}
         )
     }
@@ -180,8 +180,8 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
         for digit in "ab"
     ]
     store = Listing(backups=twins[:1])
-    hosts = Answers({"etcd01": examined(serving())})
-    state = Checkup(config(), hosts, NOW)
+    hosts = HostResults({"etcd01": examined(serving())})
+    state = Inspection(config(), hosts, NOW)
     monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
     monkeypatch.setattr(Repository, "listing", lambda _: store)
     monkeypatch.setattr(
@@ -211,7 +211,7 @@ def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_o
                 certificates={paths.SERVER: certificate},
             )
         )
-        known = {"hosts": Answers({"etcd01": host})}
+        known = {"hosts": HostResults({"etcd01": host})}
         reminded = look(cluster=known, done={"expiring": NOW - HOUR})
         with pytest.raises(Unhealthy, match=f"etcd01: {path} ends on 2026-12-"):
             due_jobs.expiring_due(reminded)
@@ -230,14 +230,14 @@ def full(
         db_size=size * MIB, db_in_use=used * MIB, errors=("alarm NOSPACE on etcd01",)
     )
     running = {"ETCD_QUOTA_BACKEND_BYTES": str(quota * MIB)}
-    hosts = Answers(
+    hosts = HostResults(
         {
             "etcd01": examined(
                 serving(view=view("etcd01", status=alarm), running=running)
             )
         }
     )
-    last = LastRun(
+    last = UpkeepRecord(
         began=NOW, ended=NOW, exit_code=5, failed={"space": f"error: {left}"}
     )
     return look(
@@ -279,10 +279,12 @@ def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypa
     state = look(
         backups=[later, good], stored=[later.name], on_hosts={"etcd02": [good]}
     )
-    assert due_jobs.to_collect(state) == []
-    lost = Reached(0xC1, 200, "a backup", behind_since=NOW - 2 * HOUR, fell_to=100)
+    assert due_jobs.backups_to_collect(state) == []
+    lost = HighWaterMark(
+        0xC1, 200, "a backup", behind_since=NOW - 2 * HOUR, fell_to=100
+    )
     FellBehind(furthest=lost).write(state.config)
-    assert due_jobs.to_collect(state) == [("etcd02", good)]
+    assert due_jobs.backups_to_collect(state) == [("etcd02", good)]
 
 
 def test_clocks_that_were_ahead_put_off_no_job() -> None:
@@ -298,7 +300,7 @@ def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
         {"now": now + timedelta(days=365)},
         old_data={"recent": now - HOUR, "old": now - timedelta(days=8)},
     )
-    assert old_names(state) == ["old"]
+    assert expired_data_names(state) == ["old"]
 
 
 def test_what_upkeep_has_left_is_said_once() -> None:
@@ -306,7 +308,7 @@ def test_what_upkeep_has_left_is_said_once() -> None:
         "scrub": "error: a.db is damaged; delete it; then inv upkeep",
         "follower": "error: it does not run: the WAL archive ends 70 s ago; start it",
     }
-    last = LastRun(began=NOW, ended=NOW, exit_code=5, failed=failed)
+    last = UpkeepRecord(began=NOW, ended=NOW, exit_code=5, failed=failed)
     behind = Reason("the WAL archive ends 3 min ago")
     (left,) = last.reasons(NOW, [behind])
     assert left.text == (

@@ -102,7 +102,7 @@ def test_service_that_fails_is_a_warning(
     service: str, problem: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(urllib.request, "urlopen", answer)
-    monkeypatch.setattr(notify, "ANSWER_TIMEOUT", 1.0)
+    monkeypatch.setattr(notify, "HTTP_TIMEOUT", 1.0)
     assert tell("fail", url=f"{URL}/{service}") == [
         f"notify.url was not reached: {problem}"
     ]
@@ -115,7 +115,7 @@ def test_the_warning_is_the_same_if_the_socket_times_out_first(monkeypatch) -> N
         return calling
 
     monkeypatch.setattr(notify, "in_background", as_on_a_busy_machine)
-    monkeypatch.setattr(notify, "ANSWER_TIMEOUT", 1.0)
+    monkeypatch.setattr(notify, "HTTP_TIMEOUT", 1.0)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with socket.create_server(("127.0.0.1", 0)) as silent:
         warnings = tell("fail", url=f"http://127.0.0.1:{silent.getsockname()[1]}/key")

@@ -10,8 +10,8 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import UsageError
-from etcdops.remote.runs.local_units import Units
-from etcdops.tasks.backup.schedule import what_goes_on
+from etcdops.remote.runs.local_units import LocalUnits
+from etcdops.tasks.backup.schedule import remaining_writers_warning
 from etcdops.tasks.upkeep import schedule
 from etcdops.tasks.upkeep.schedule import cron_line, unit_files
 from tests.unit.build import config
@@ -22,7 +22,7 @@ COMMAND = ["/srv/100% of $HOME/inv", "-f", '/srv/a "b"\\c.yaml', "upkeep"]
 
 
 def test_any_path_reaches_the_program_as_it_is() -> None:
-    units = Units(Path("service"), Path("timer"), Path("archiver"), ())
+    units = LocalUnits(Path("service"), Path("timer"), Path("archiver"), ())
     file, _ = unit_files(config(), COMMAND, units)
     service = file.data.decode()
     start = next(line for line in service.splitlines() if line.startswith("ExecStart="))
@@ -61,14 +61,14 @@ def test_inaccessible_unit_directory_has_no_units(
             raise PermissionError(13, "Permission denied")
         return stat(path, **options)
 
-    units = Units(*(tmp_path / name for name in "abc"), ("--user",))
+    units = LocalUnits(*(tmp_path / name for name in "abc"), ("--user",))
     run = run_of(FakeFleet())  # type: ignore[arg-type]
-    monkeypatch.setattr(Units, "of", lambda _: units)
+    monkeypatch.setattr(LocalUnits, "of", lambda _: units)
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", deny)  # modes do not stop root
-        assert units.lingering_is_off() is None
-        assert units.removing_all() == []
-        assert what_goes_on(run.config) == ""
+        assert units.linger_warning() is None
+        assert units.all_removal_steps() == []
+        assert remaining_writers_warning(run.config) == ""
         schedule.unschedule(run)
 
 

@@ -11,7 +11,7 @@ import pytest
 from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
 from etcdops.output import Reporter
 from etcdops.remote.runs.sync_state import SyncState
-from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
 from tests.unit.build import config
@@ -73,7 +73,7 @@ def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -
         raise Refused("the disk is full", hint="free some space", kind="no-space")
 
     run: Any = SimpleNamespace(ui=Reporter(), json=True)
-    result = upkeep._do_if_due(
+    result = upkeep._run_if_due(
         run, Job("defrag", lambda state: "half empty", refuse), look()
     )
     assert result
@@ -87,7 +87,7 @@ def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
         Path("/").read_bytes()
 
     run: Any = SimpleNamespace(ui=Reporter(), json=False)
-    result = upkeep._do_if_due(run, Job("clients", lambda state: "shop", fail), look())
+    result = upkeep._run_if_due(run, Job("clients", lambda state: "shop", fail), look())
     assert result
     assert (result.result, result.exit_code, "'/'" in result.left) == (
         "failed",
@@ -125,8 +125,8 @@ def test_a_notice_says_why_the_run_has_ended(
         upkeep, "notify", lambda run, event, text="": told.append(f"{event} {text}")
     )
     monkeypatch.setattr(upkeep, "record", lambda *known: None)
-    monkeypatch.setattr(LastRun, "read", lambda config: None)
-    monkeypatch.setattr(LastRun, "write", lambda *known: None)
+    monkeypatch.setattr(UpkeepRecord, "read", lambda config: None)
+    monkeypatch.setattr(UpkeepRecord, "write", lambda *known: None)
     run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
     with pytest.raises(type(error)), upkeep._recorded(run):
         raise error
@@ -138,17 +138,17 @@ def test_a_notice_says_why_the_run_has_ended(
 
 
 @pytest.fixture
-def written(monkeypatch: pytest.MonkeyPatch) -> list[LastRun]:
+def written(monkeypatch: pytest.MonkeyPatch) -> list[UpkeepRecord]:
     """The records of runs, instead of files."""
-    records: list[LastRun] = []
+    records: list[UpkeepRecord] = []
     monkeypatch.setattr(upkeep, "notify", lambda *known: None)
     monkeypatch.setattr(upkeep, "record", lambda *known: None)
-    monkeypatch.setattr(LastRun, "read", lambda config: None)
-    monkeypatch.setattr(LastRun, "write", lambda run, config: records.append(run))
+    monkeypatch.setattr(UpkeepRecord, "read", lambda config: None)
+    monkeypatch.setattr(UpkeepRecord, "write", lambda run, config: records.append(run))
     return records
 
 
-def test_a_try_at_making_space_counts_for_a_day(written: list[LastRun]) -> None:
+def test_a_try_at_making_space_counts_for_a_day(written: list[UpkeepRecord]) -> None:
     run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
     with upkeep._recorded(run) as results:
         results += [
@@ -159,7 +159,7 @@ def test_a_try_at_making_space_counts_for_a_day(written: list[LastRun]) -> None:
     assert set(written[0].failed) == {"space", "drill"}
 
 
-def test_that_nothing_can_be_freed_is_no_try(written: list[LastRun]) -> None:
+def test_that_nothing_can_be_freed_is_no_try(written: list[UpkeepRecord]) -> None:
     """Else nobody would ever try again."""
 
     def full(state: UpkeepState) -> str:
@@ -169,7 +169,7 @@ def test_that_nothing_can_be_freed_is_no_try(written: list[LastRun]) -> None:
         config=config(), ui=Reporter(), json=False, now=lambda: NOW
     )
     with upkeep._recorded(run) as results:
-        result = upkeep._do_if_due(
+        result = upkeep._run_if_due(
             run, Job("space", full, lambda run, state: None), look()
         )
         assert result

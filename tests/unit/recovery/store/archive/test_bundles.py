@@ -10,13 +10,13 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.recovery.store.archive.bundles import (
     BUNDLE_SIZE,
+    already_bundled_segments,
     bundle_segments,
-    left_beside_bundles,
-    read_whole,
+    plan_bundles,
+    read_archive_file,
     segments_in,
-    to_bundle,
 )
-from etcdops.recovery.store.archive.file_names import files_in, ranges_of
+from etcdops.recovery.store.archive.file_names import parse_listing, ranges_of
 from etcdops.recovery.store.archive.segments import MAX_SIZE
 from tests.unit.stored_log import file
 
@@ -27,8 +27,8 @@ BOTH = file(1, 4, 1.5, kind="tar")
 class Memory(dict):
     """A store: the content of each path."""
 
-    def files(self, folder):
-        return {path.removeprefix(f"{folder}/"): len(self[path]) for path in self}
+    def files(self, directory):
+        return {path.removeprefix(f"{directory}/"): len(self[path]) for path in self}
 
     def read(self, path):
         if path not in self:
@@ -39,7 +39,7 @@ class Memory(dict):
     delete = dict.__delitem__
 
     def ranges(self):
-        return ranges_of(files_in(self.files("log")), [])
+        return ranges_of(parse_listing(self.files("log")), [])
 
 
 @pytest.fixture
@@ -93,7 +93,7 @@ def test_a_later_run_deletes_only_what_is_in_the_bundle(store):
 
 def test_which_segments_lie_beside_a_bundle():
     (wal,) = ranges_of([FIRST, SECOND, BOTH, file(5, 4, 1.2), file(1, 1, 3)], [])
-    assert left_beside_bundles(wal) == [(BOTH, [FIRST, SECOND])]
+    assert already_bundled_segments(wal) == [(BOTH, [FIRST, SECOND])]
 
 
 HALVES = [file(n, n, 2, size=BUNDLE_SIZE // 2) for n in (1, 2, 3, 4)]
@@ -109,13 +109,13 @@ GROUPS = {
 @pytest.mark.parametrize(("files", "firsts"), GROUPS.values(), ids=GROUPS)
 def test_what_is_bundled(files, firsts):
     (wal,) = ranges_of([*files, PRESENT], [])
-    assert [[one.first for one in group] for group in to_bundle(wal)] == firsts
+    assert [[one.first for one in group] for group in plan_bundles(wal)] == firsts
 
 
 def test_a_file_that_is_too_large_is_not_read(store):
-    assert read_whole(store, replace(FIRST, size=MAX_SIZE)) == b"first"
+    assert read_archive_file(store, replace(FIRST, size=MAX_SIZE)) == b"first"
     with pytest.raises(OpsError, match="is damaged: it is too large"):
-        read_whole(store, replace(FIRST, size=MAX_SIZE + 1))
+        read_archive_file(store, replace(FIRST, size=MAX_SIZE + 1))
 
 
 def test_only_a_plain_tar_file_is_a_bundle(store):

@@ -10,15 +10,15 @@ import pytest
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
-    End,
+    WalPosition,
     entry_of,
-    files_in,
     furthest,
     hour_of,
     is_stopped,
     mark_of,
+    parse_listing,
     ranges_of,
-    unfinished_in,
+    unfinished_paths,
 )
 from etcdops.recovery.store.revision_times import RevisionTime
 from tests.unit.recovery.plan.situations import ARCHIVE, TO_20, ago
@@ -30,7 +30,9 @@ NAME = "c1-000000000011-000000000020-20261122T200000Z-r17-5c1f09ab.gz.age"
 
 def test_what_a_name_says():
     parsed = ArchiveFile.parse(NAME, 99)
-    assert parsed == ArchiveFile("c1", 11, End(20, NOW, 17, "5c1f09ab"), "gz.age", 99)
+    assert parsed == ArchiveFile(
+        "c1", 11, WalPosition(20, NOW, 17, "5c1f09ab"), "gz.age", 99
+    )
     assert parsed.path == f"log/{NAME}"
     assert parsed.end.record == RevisionTime(NOW, 17)
 
@@ -38,7 +40,7 @@ def test_what_a_name_says():
 def test_a_listing_is_sorted_and_has_no_foreign_files():
     foreign = [f"{NAME}.part", NAME.replace("1122", "1322"), NAME.replace("-000", "-")]
     names = [*foreign, *(one.name for one in reversed(ARCHIVE))]
-    assert files_in(dict.fromkeys(names, 100)) == [*ARCHIVE]
+    assert parse_listing(dict.fromkeys(names, 100)) == [*ARCHIVE]
 
 
 def test_the_mark_is_of_the_term_and_the_data():
@@ -49,18 +51,18 @@ def test_the_mark_is_of_the_term_and_the_data():
 def test_only_its_own_entries_fit_a_name():
     entries = piece(11, 20).entries
     marked = replace(TO_20, end=replace(TO_20.end, mark=mark_of(entries[-1])))
-    assert TO_20.fits(entries) and marked.fits(entries)
-    assert file(21, 20, 0).fits([])
-    assert not marked.fits([*entries[:-1], WalEntry(20, 2, b"20")])
+    assert TO_20.matches(entries) and marked.matches(entries)
+    assert file(21, 20, 0).matches([])
+    assert not marked.matches([*entries[:-1], WalEntry(20, 2, b"20")])
     for other in (entries[1:], entries[::-1], piece(12, 21).entries):
-        assert not TO_20.fits(other)
+        assert not TO_20.matches(other)
 
 
 def test_only_old_unfinished_files_of_ours_are_found():
     part = f"{TO_20.name}.0a1b2c3d.part"
     names = [NAME, part, f"{NAME}.my.copy", "notes.1.part"]
-    assert list(unfinished_in(names, ago(-1))) == [f"log/{part}"]
-    assert list(unfinished_in(names, TO_20.end.time)) == []
+    assert list(unfinished_paths(names, ago(-1))) == [f"log/{part}"]
+    assert list(unfinished_paths(names, TO_20.end.time)) == []
 
 
 def test_a_stop_file_marks_lost_writes():
@@ -98,7 +100,7 @@ def test_the_backups_from_which_a_range_leads_on():
 
 
 def test_the_entry_says_what_is_further_and_the_date_only_without_one():
-    early, late = End(5, ago(2), 1), End(0, ago(1), 1)
+    early, late = WalPosition(5, ago(2), 1), WalPosition(0, ago(1), 1)
     assert furthest([late, early]) == early
     assert furthest([early, replace(late, entry=-1)]).time == late.time
 

@@ -22,9 +22,9 @@ NAME = re.compile(r"\w+-(\d{12,})-(\d{12,})-\w+Z-r\d+-(\w{8})\.(?:gz|gz\.age)")
 
 
 class Reader:
-    def __init__(self, folder: Path) -> None:
-        self.store = folder / "backups"
-        (key,) = re.findall(r"AGE-SECRET-KEY-\w+", (folder / "age.txt").read_text())
+    def __init__(self, directory: Path) -> None:
+        self.store = directory / "backups"
+        (key,) = re.findall(r"AGE-SECRET-KEY-\w+", (directory / "age.txt").read_text())
         self.identity = pyrage.x25519.Identity.from_str(key)
 
     def unpacked(self, name: str, content: bytes) -> bytes:

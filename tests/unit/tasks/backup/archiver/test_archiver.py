@@ -18,22 +18,22 @@ from etcdops.errors import HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files import wal
-from etcdops.host_results import Answers
-from etcdops.recovery.store.archive.file_names import End, is_stopped
+from etcdops.host_results import HostResults
+from etcdops.recovery.store.archive.file_names import WalPosition, is_stopped
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.archive.wal_archive import (
     ArchiveReader,
     add_segment,
     archive_files,
 )
-from etcdops.recovery.store.local import FolderStore
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import archiver as archiver_module
 from etcdops.tasks.backup.archiver import tail
 from etcdops.tasks.backup.archiver.archiver import Archiver
 from etcdops.tasks.backup.archiver.remote_wal import RemoteWal
-from etcdops.tasks.backup.archiver.tail import OtherWrites
+from etcdops.tasks.backup.archiver.tail import WalDiverged
 from tests.unit import build
 from tests.unit.fake_host import FakeHosts
 from tests.unit.logs_on_hosts import (
@@ -61,8 +61,8 @@ class Cluster:
     """Members with made-up WALs, and a store whose WAL begins after entry 1."""
 
     hosts: FakeHosts
-    folder: Path
-    store: FolderStore
+    directory: Path
+    store: LocalStore
     run: Run
     gaps: list[str] = field(default_factory=list)
     applied: int = 0
@@ -89,7 +89,7 @@ class Cluster:
         self.hosts[f"etcd0{number}"].path("/run/read").unlink()
 
     def back_up(self, entry: int, **more) -> Manifest:
-        source = self.folder / f"{entry}.db"
+        source = self.directory / f"{entry}.db"
         known = {"cluster": self.run.config.cluster.name, "cluster_id": "c1"} | more
         backup = make(source, 10, entry=entry, revision=entry, **known)
         return self.store.add(source, backup, no_progress)
@@ -115,13 +115,15 @@ def cluster(
 ) -> Cluster:
     backup = BackupSection.model_validate({"continuous": {"keep": "7d"}})
     config = build.config().model_copy(update={"backup": backup})
-    store = FolderStore(tmp_path / "store")
+    store = LocalStore(tmp_path / "store")
     cluster = Cluster(fake_hosts, tmp_path, store, fake_hosts.run(config))
     cluster.back_up(1)
-    add_segment(config, store, Segment("c1", End(1, NOW, 1), []))
-    monkeypatch.setattr(tail, "PAUSE", 0)
-    monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 0)
-    monkeypatch.setattr(archiver_module, "ask_members", lambda *_, **__: Answers({}))
+    add_segment(config, store, Segment("c1", WalPosition(1, NOW, 1), []))
+    monkeypatch.setattr(tail, "RETRY_INTERVAL", 0)
+    monkeypatch.setattr(archiver_module, "GAP_TIMEOUT", 0)
+    monkeypatch.setattr(
+        archiver_module, "query_members", lambda *_, **__: HostResults({})
+    )
     monkeypatch.setattr(
         archiver_module.new_backup,
         "backup_without_pruning",
@@ -212,7 +214,7 @@ def test_without_the_next_entry_it_goes_on_from_a_backup(cluster: Cluster) -> No
 def test_a_silent_member_may_have_what_the_others_lack(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 600)
+    monkeypatch.setattr(archiver_module, "GAP_TIMEOUT", 600)
     answers = partial(cluster.member, 2, committed(1, 8), 8)
     monkeypatch.setattr(
         archiver_module,
@@ -227,7 +229,7 @@ def test_a_silent_member_may_have_what_the_others_lack(
 def test_it_catches_up_in_pieces_across_files(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tail, "WINDOW", 32)  # less than a record
+    monkeypatch.setattr(tail, "READ_SIZE", 32)  # less than a record
     monkeypatch.setattr(tail, "SEGMENT_SIZE", 30)
     cluster.member(1, committed(1, 4), 4)
     cluster.member(1, committed(5, 8), 8, file=(1, 5))
@@ -255,11 +257,11 @@ def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
     cluster.member(1, committed(1, 2), 2)
     archiver.copy()
     cluster.member(1, [*committed(1, 2), put(3)], 3)
-    away = (cluster.folder / "store").rename(cluster.folder / "away")
-    (cluster.folder / "store").mkdir()  # its disk was mounted there
+    away = (cluster.directory / "store").rename(cluster.directory / "away")
+    (cluster.directory / "store").mkdir()  # its disk was mounted there
     with pytest.raises(OpsError, match="has no backup"):
         archiver.copy()
-    away.rename(cluster.folder / "store")
+    away.rename(cluster.directory / "store")
     cluster.member(1, [*committed(1, 2), put(3), put(4)], 4)
     archiver.copy()
     assert cluster.stored() == of_term_1(2, 4)
@@ -282,7 +284,7 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
     cluster.member(1, records, applied, term=2)
     archiver = archiver if is_same_run else cluster.archiver()
     for one in (archiver, archiver, cluster.archiver()):
-        with pytest.raises(OtherWrites, match="up to revision 3"):
+        with pytest.raises(WalDiverged, match="up to revision 3"):
             one.copy()
     assert is_stopped(cluster.log().files)
     assert cluster.stored() == of_term_1(2, 3)
@@ -290,7 +292,7 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
 
 def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
     host = cluster.hosts["etcd01"]
-    write(host, committed(1, 2), folder=f"{WAL}.new")
+    write(host, committed(1, 2), directory=f"{WAL}.new")
     old = [put(1), put(2, 7), put(3, 7), commit(3)]
     cluster.member(1, old, 2, file=(0, 0, WAL, 0xC0))
     with pytest.raises(HostsFailed) as failed:
@@ -321,8 +323,10 @@ def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
 def test_a_running_restore_is_not_answered_with_advice_to_restore(cluster, monkeypatch):
     cluster.back_up(50)
     cluster.member(1, committed(1, 2), 2, id=0xC2)
-    views = Answers({"etcd01": View(restore=RestoreState(running="restore by ann"))})
-    monkeypatch.setattr(archiver_module, "ask_members", lambda *_, **__: views)
+    views = HostResults(
+        {"etcd01": View(restore=RestoreState(running="restore by ann"))}
+    )
+    monkeypatch.setattr(archiver_module, "query_members", lambda *_, **__: views)
     with pytest.raises(Refused, match="restore by ann is in progress"):
         cluster.archiver().copy()
 
@@ -344,10 +348,10 @@ def test_segments_have_the_release_and_seldom_a_new_hash(
         archiver.copy()
 
     archiver = cluster.archiver()
-    monkeypatch.setattr(tail, "HASH_SHARE", 1)
+    monkeypatch.setattr(tail, "HASH_TIME_FRACTION", 1)
     copy(3, hashed=4)  # a write has come in between
     copy(3, hashed=3)  # a segment without entries
-    monkeypatch.setattr(tail, "HASH_SHARE", 1e-9)
+    monkeypatch.setattr(tail, "HASH_TIME_FRACTION", 1e-9)
     copy(5, hashed=5)
     copy(6, hashed=6)
     log = cluster.log()
@@ -366,7 +370,9 @@ def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
         )
         for name, id_ in cluster_ids.items()
     }
-    monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers(views))
+    monkeypatch.setattr(
+        archiver_module, "query_members", lambda run: HostResults(views)
+    )
 
 
 def test_of_separate_clusters_only_one_with_most_hosts_is_archived(
@@ -390,7 +396,7 @@ def test_a_lone_member_is_archived_until_another_has_its_cluster_id(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As after `inv recover`, when a host of the old cluster comes back."""
-    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    monkeypatch.setattr(archiver_module, "LISTING_INTERVAL", 0)
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 2), 2, members=1)
     alone(monkeypatch, etcd01=CLUSTER, etcd02=0xC0)
@@ -426,7 +432,7 @@ def test_old_disks_lack_what_upkeep_has_archived(
     cluster: Cluster, overtaken: Archiver
 ) -> None:
     cluster.member(1, [*committed(1, 2), put(3, 2)], 3, term=2)
-    with pytest.raises(OtherWrites, match="up to revision 4"):
+    with pytest.raises(WalDiverged, match="up to revision 4"):
         overtaken.copy()
     assert cluster.stored() == of_term_1(2, 4)
 
@@ -448,7 +454,7 @@ def lose_segments(cluster: Cluster, *lost: int) -> Archiver:
 def test_lost_segments_are_stored_again(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, lost
 ) -> None:
-    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    monkeypatch.setattr(archiver_module, "LISTING_INTERVAL", 0)
     archiver = lose_segments(cluster, *lost)
     cluster.member(1, committed(1, 7), 7)
     archiver.copy()
@@ -458,7 +464,7 @@ def test_lost_segments_are_stored_again(
 def test_a_gap_is_filled_by_the_member_that_has_it_and_not_asked_for_each_minute(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    monkeypatch.setattr(archiver_module, "LISTING_INTERVAL", 0)
     lose_segments(cluster, 3)
     cluster.member(1, [snapshot(5), *committed(6, 7)], 7)
     archiver = cluster.archiver()

@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.errors import OpsError, Unhealthy, UsageError
 from etcdops.recovery.store.store import DeletionRefused
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import follow, notifications
 from etcdops.tasks.upkeep.due_jobs import archiver_due, archiving_due
@@ -37,7 +37,7 @@ def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
 ) -> None:
     run = Run(tmp_path / "config.yaml")
     run.config = config(tmp_path, continuous={"keep": "7d"})
-    loop = follow.Loop(run, run.config.backup.continuous)
+    loop = follow.FollowLoop(run, run.config.backup.continuous)
     assert loop._pause(0)
     with run.interrupts, suppress(KeyboardInterrupt):
         signal.raise_signal(signal.SIGTERM)
@@ -70,7 +70,7 @@ def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> N
         world.now += seconds
         world.notifications.failed(OpsError("the store is away"))
         assert ("fail" in world.told) is is_told
-        assert LastTry.read(config(tmp_path)).has_lasted is is_told
+        assert ArchiverRecord.read(config(tmp_path)).has_lasted is is_told
     world.notifications.stored("revision 6")
     assert world.told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
@@ -79,7 +79,7 @@ def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> N
 @pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
 def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
     for _ in range(3):
-        world.notifications.tidied(kind("no"))
+        world.notifications.maintenance_finished(kind("no"))
     assert world.told == ["fail"] * told
     world.now += 61
     world.notifications.failed(OpsError("the store is away"))

@@ -14,10 +14,10 @@ from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs import run as run_module
 from etcdops.remote.runs import service_environment
-from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import follow, self_restart
-from etcdops.tasks.backup.archiver.self_restart import Start
+from etcdops.tasks.backup.archiver.self_restart import StartupState
 from tests.unit.stored_log import file
 
 CONFIG = """
@@ -39,15 +39,15 @@ def run(tmp_path: Path) -> Run:
 def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
     """Stands for the store, the archiver and the time."""
     world = MagicMock(now=0.0, asleep=0.0)
-    world.Tidying().is_running = False
+    world.MaintenanceRunner().is_running = False
 
     def sleep(seconds: float) -> None:
         world.now += seconds + world.asleep
 
-    for name in ("open_store", "Archiver", "Tidying", "Start", "gc"):
+    for name in ("open_store", "Archiver", "MaintenanceRunner", "StartupState", "gc"):
         monkeypatch.setattr(follow, name, getattr(world, name))
     monkeypatch.setattr(follow, "time", SimpleNamespace(sleep=sleep))
-    monkeypatch.setattr(follow, "steady", lambda: world.now)
+    monkeypatch.setattr(follow, "boot_time_seconds", lambda: world.now)
     return world
 
 
@@ -65,17 +65,17 @@ def test_each_error_opens_all_again(run: Run, world: MagicMock, error) -> None:
     second_run, second_store = archiver.resume.call_args.args
     assert first_run is not second_run
     assert first_store is not second_store
-    assert world.Start.now().repeat_if_outdated.call_count == 2
-    assert world.now == 2 * follow.LONGEST_PAUSE
-    assert "away" in LastTry.read(run.config).error
+    assert world.StartupState.now().restart_if_outdated.call_count == 2
+    assert world.now == 2 * follow.MAX_SLEEP
+    assert "away" in ArchiverRecord.read(run.config).error
 
 
 def test_a_machine_that_wakes_up_stores_at_once(run: Run, world: MagicMock) -> None:
     world.asleep = 7200
     world.Archiver().copy.side_effect = [STORED, KeyboardInterrupt]
     follow.follow(run)
-    assert world.now <= 2 * (world.asleep + follow.LONGEST_PAUSE)
-    assert LastTry.read(run.config).error == ""
+    assert world.now <= 2 * (world.asleep + follow.MAX_SLEEP)
+    assert ArchiverRecord.read(run.config).error == ""
 
 
 def test_a_password_is_typed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -83,7 +83,7 @@ def test_a_password_is_typed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.delenv("ETCDOPS_ETCD_PASSWORD", raising=False)
     monkeypatch.setattr(run_module, "password_prompt", lambda: ask)
     for _ in range(3):
-        assert run.anew(run.config).credentials.password == "typed"
+        assert run.fresh(run.config).credentials.password == "typed"
 
 
 def test_an_updated_program_is_started_when_it_works(
@@ -93,12 +93,12 @@ def test_an_updated_program_is_started_when_it_works(
     monkeypatch.setattr(self_restart.os, "execv", execute)
     monkeypatch.setattr(paths, "PACKAGE", tmp_path)
     monkeypatch.setattr(paths, "program", Mock(side_effect=["true", "false", "true"]))
-    start = Start.now()
-    start.repeat_if_outdated(run)
+    start = StartupState.now()
+    start.restart_if_outdated(run)
     (tmp_path / "new.py").touch()
-    start.repeat_if_outdated(run)
+    start.restart_if_outdated(run)
     assert not execute.called
-    start.repeat_if_outdated(run)
+    start.restart_if_outdated(run)
     words = ["true", "-f", str(run.path), "backup", "--follow"]
     execute.assert_called_once_with("true", words)
 
@@ -118,7 +118,7 @@ def test_a_service_ends_to_get_its_new_variables(
     )
     monkeypatch.setattr(self_restart, "_own_service", lambda: "a")
     monkeypatch.setattr(paths, "program", lambda: "true")
-    start = Start.now()
+    start = StartupState.now()
     assert start.variables == {
         "PATH": "/usr/bin",
         "A": "one two",
@@ -127,7 +127,7 @@ def test_a_service_ends_to_get_its_new_variables(
     }
     secrets.write_text("B=new\n")
     with pytest.raises(OpsError, match="variables of this service have changed"):
-        start.repeat_if_outdated(run)
+        start.restart_if_outdated(run)
 
 
 def test_an_end_during_a_backup_leaves_no_plain_database(
@@ -152,7 +152,7 @@ def test_replaced_single_file_in_tmp_is_started_only_if_it_is_ours(
     monkeypatch.setattr(self_restart.os, "execv", execute)
     monkeypatch.setattr(paths, "IS_BUNDLED", True)
     monkeypatch.setattr(paths, "program", lambda: program)
-    start = Start.now()
+    start = StartupState.now()
     assert not start.is_file_replaced()
 
     program.write_text("#!/bin/sh\n")
@@ -162,5 +162,5 @@ def test_replaced_single_file_in_tmp_is_started_only_if_it_is_ours(
     elif not is_ours:
         monkeypatch.setattr(self_restart.os, "geteuid", lambda: 1)
     assert start.is_file_replaced()
-    start.repeat_if_outdated(run)
+    start.restart_if_outdated(run)
     assert execute.called == is_ours

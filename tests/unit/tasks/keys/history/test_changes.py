@@ -12,8 +12,8 @@ import pytest
 
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import KeyValue, as_argument
-from etcdops.formats.etcd_files.change_groups import Group, group
-from etcdops.output.terminal import Screen
+from etcdops.formats.etcd_files.change_groups import ChangeGroup, group
+from etcdops.output.terminal import TerminalInfo
 from etcdops.recovery.plan.recovery_target import AtRevision
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.remote.runs.run import Run
@@ -22,25 +22,25 @@ from etcdops.tasks.keys.history.changes import (
     describe,
     describe_span,
     largest_changes,
-    older_backup,
+    older_backup_hint,
 )
-from etcdops.tasks.keys.history.collect_changes import Seen
+from etcdops.tasks.keys.history.collect_changes import ChangeLog
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 
 
 def show(
-    folder: Path,
+    directory: Path,
     capsys: Any,
     *,
     since: str = "",
     prefix: str = "",
     as_json: bool = False,
 ) -> Any:
-    run = Run(folder / "config.yaml", json=as_json)
-    run.config = snapshots.config(folder)
+    run = Run(directory / "config.yaml", json=as_json)
+    run.config = snapshots.config(directory)
     run._fleet = Answering({})  # no member's log tells who it was
-    path = snapshots.put(folder / "a.db", snapshots.content("3.6.16"))
+    path = snapshots.put(directory / "a.db", snapshots.content("3.6.16"))
     taken = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
     times = [
         f"{(taken - timedelta(minutes=8)).isoformat()} 34",
@@ -70,7 +70,7 @@ def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> Non
 def test_the_general_form_comes_after_the_ready_commands(
     tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def with_a_changed_object(*arguments: Any) -> list[Group]:
+    def with_a_changed_object(*arguments: Any) -> list[ChangeGroup]:
         deleted, changed, added = largest_changes(*arguments)
         return [deleted, replace(changed, changes_objects=True), added]
 
@@ -84,7 +84,9 @@ def test_the_general_form_comes_after_the_ready_commands(
 def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
     tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Screen, "of", lambda stream: Screen(60, has_colours=True))
+    monkeypatch.setattr(
+        TerminalInfo, "of", lambda stream: TerminalInfo(60, has_colors=True)
+    )
     lines = show(tmp_path, capsys)
     assert lines[:4] == [
         "by 2026-11-22 14:40  revision 36",
@@ -128,12 +130,14 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
         snapshots.manifest(b"", taken=begin + timedelta(minutes=minutes))
         for minutes in (-9, -1, 5)
     ]
-    seen = Seen("", "", 50, 60, group([]), [RevisionTime(begin, 50)], has_writers=False)
-    assert older_backup(seen, backups).endswith(
+    seen = ChangeLog(
+        "", "", 50, 60, group([]), [RevisionTime(begin, 50)], has_writers=False
+    )
+    assert older_backup_hint(seen, backups).endswith(
         f"`inv snapshot.changes {backups[1].name}`"
     )
-    assert older_backup(seen, backups[2:]) == ""
-    assert older_backup(replace(seen, after=0), backups) == ""
+    assert older_backup_hint(seen, backups[2:]) == ""
+    assert older_backup_hint(replace(seen, after=0), backups) == ""
     looked = "looked at all changes after revision 50"
     assert describe_span(seen, AtRevision(51), "more") == looked
     said = describe_span(seen, AtRevision(40), "more")

@@ -31,6 +31,6 @@ def test_each_revision_has_its_writer(tmp_path, monkeypatch):
     with open_backups(run) as backups:
         executor = Executor.of_store(backups)
         keys = collect_changes.KeyFilter(b"")
-        seen = collect_changes._in_wal(executor, None, 0, keys, plan)
+        seen = collect_changes._collect_from_wal(executor, None, 0, keys, plan)
     clients = {group.first: group.writers.pop().client for group in seen.groups.all}
     assert clients == {revision: f"client {revision}" for revision in revisions}

@@ -10,10 +10,10 @@ import pytest
 
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_files.wal_entries import Request, last_entry_in
-from etcdops.host_results import Answers
+from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.keys.history.writers import (
     UNKNOWN,
     Writer,
@@ -80,10 +80,10 @@ def test_members_whose_ids_end_in_the_same_way_have_no_name() -> None:
 
 def test_whose_log_is_read() -> None:
     """That of a member without a leader may have what no other has."""
-    views = Answers({name: view(name) for name in NAMES})
+    views = HostResults({name: view(name) for name in NAMES})
     cut_off = view("etcd02", status=status("etcd02", leader=""))
     assert followers_first(views) == ["etcd02", "etcd03", "etcd01"]
-    assert followers_first(Answers({**views, "etcd02": cut_off})) == [
+    assert followers_first(HostResults({**views, "etcd02": cut_off})) == [
         "etcd03",
         "etcd01",
     ]
@@ -97,17 +97,17 @@ def test_a_log_that_does_not_lead_to_the_backup_names_nobody(
     name = CLIENTS[-1]
     applied = last_entry_in(snapshot(tmp_path, f"{name}-before"))
 
-    def send_log(*_: Any, relay: Any, **__: Any) -> Completed:
+    def send_log(*_: Any, relay: Any, **__: Any) -> CommandResult:
         data = log(name)[: len(log(name)) - missing]
         relay[0](b"plain %d\n%s" % (len(data), data))
         relay[1](f"start\t2 {applied}\n".encode())
-        return Completed(0, "", "", 0.1)
+        return CommandResult(0, "", "", 0.1)
 
     run = Run(tmp_path / "config.yaml")
     run.config = config()
     run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=send_log))
     monkeypatch.setattr(
-        "etcdops.remote.cluster.query_members.ask_member",
+        "etcdops.remote.cluster.query_members.query_member",
         lambda host, *_: view(host.name),
     )
     path = snapshot(tmp_path, f"{name}-after")
