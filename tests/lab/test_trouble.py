@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import OpsError
-from etcdops.remote.runs.interrupts import STOPPING
+from etcdops.remote.runs.interrupts import STOPPING_MESSAGE
 from tests.hosts import BARE, NAMES, VERSION, Held, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
@@ -424,7 +424,7 @@ def test_interrupted_deploy_can_be_repeated(
     run.signal(number)
     if number == signal.SIGINT:
         # Otherwise, the two signals may be delivered as one.
-        hosts.eventually(lambda: STOPPING.decode().strip() in run.complaints)
+        hosts.eventually(lambda: STOPPING_MESSAGE.decode().strip() in run.complaints)
         run.signal(number)
     done = run.end()
     if number == signal.SIGINT:

@@ -343,15 +343,15 @@ def permit(
 ) -> None:
     """auth-enable finds a healthy cluster with these ``applications``, and nothing
     against it."""
-    used = auth.auth_refusals.InUse(applications=applications)
+    used = auth.lockout_checks.InUse(applications=applications)
     monkeypatch.setattr(auth, "_inspect_healthy_cluster", lambda run: {})
     monkeypatch.setattr(
         auth_state,
         "read_states",
         lambda run: {"etcd01": auth_state.AuthState(etcd.on, True, ROOT)},
     )
-    monkeypatch.setattr(auth.auth_refusals, "tasks_cut_off", lambda *known: [])
-    monkeypatch.setattr(auth.auth_refusals, "look", lambda run, facts: used)
+    monkeypatch.setattr(auth.lockout_checks, "tasks_cut_off", lambda *known: [])
+    monkeypatch.setattr(auth.lockout_checks, "look", lambda run, facts: used)
     monkeypatch.setattr(
         auth.users_and_roles,
         "read",
@@ -423,7 +423,7 @@ def test_applications_that_need_a_password_are_named_first(
     run.record_plan = lambda lines, document: said.extend(lines)
     permit(monkeypatch, etcd, patroni, shop)
     monkeypatch.setattr(
-        auth.auth_refusals, "programs_cut_off", lambda *known, own_users: []
+        auth.lockout_checks, "programs_cut_off", lambda *known, own_users: []
     )
     auth.auth_enable(run)
     warning, *lines = said

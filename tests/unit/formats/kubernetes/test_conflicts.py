@@ -9,7 +9,11 @@ import pytest
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes import restore_order
-from etcdops.formats.kubernetes.conflicts import LiveObjects, Overwrite, harmful
+from etcdops.formats.kubernetes.conflicts import (
+    LiveObjects,
+    Overwrite,
+    harmful_overwrites,
+)
 from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
@@ -32,7 +36,7 @@ def why_not(old: Sequence[KeyValue], present: Sequence[KeyValue]) -> str:
     replacement = Overwrite(one, now, now.revision)
     assert not replacement.is_harmless
     living = LiveObjects(entries, {now.uid})
-    return harmful([replacement], relations, [one], living).get(one, "")
+    return harmful_overwrites([replacement], relations, [one], living).get(one, "")
 
 
 NAMESPACE = made_up("namespaces/a")

@@ -202,7 +202,7 @@ def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
             three(cut_short), {NAMES[0]: RestoreState(swapped=(ID,), blocked_by=ID)}
         )
     )
-    monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
+    monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
     return run
 
 
@@ -247,7 +247,7 @@ def test_members_that_were_not_started_are_named(
     undo: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        restore.hosts_with_old_data,
+        restore.old_cluster,
         "read",
         lambda run: OldCluster(
             with_restores(three(cut_short), dict.fromkeys(NAMES, RestoreState()))

@@ -34,7 +34,7 @@ class StoppedCluster:
         self._root = root
         self._monkeypatch = monkeypatch
         monkeypatch.chdir(root)
-        monkeypatch.setattr(recover.on_host, "step", lambda *_: None)
+        monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
         monkeypatch.setattr(recover, "_read_wal", self._read_wal)
         monkeypatch.setattr(recover, "save_stopped_member", self._save)
         monkeypatch.setattr(

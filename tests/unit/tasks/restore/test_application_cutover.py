@@ -31,7 +31,7 @@ def test_patroni_is_resumed_although_its_password_cannot_be_set(
     )
     resume = Mock(return_value=[])
     monkeypatch.setattr(module.patroni, "resume", resume)
-    monkeypatch.setattr(module.watch, "show", lambda run, results: [])
+    monkeypatch.setattr(module.hooks, "show", lambda run, results: [])
     change = Mock(side_effect=OpsError("etcd does not answer"))
     monkeypatch.setattr(module.users_and_roles, "change", change)
     handover.finish()

@@ -80,8 +80,8 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     repository = SimpleNamespace(manifests=list, catalog=lambda: None)
     backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
     monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
-    monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
-    monkeypatch.setattr(recover.afterwards, "finish_interrupted", lambda *_: None)
+    monkeypatch.setattr(recover.post_restore, "steps", lambda *_: [])
+    monkeypatch.setattr(recover.post_restore, "finish_interrupted", lambda *_: None)
     monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
     for name in ("show_stored", "recover_without_survivor", "recover_later_writes"):
         monkeypatch.setattr(recover_from_wal, name, lambda *_: None)
@@ -102,9 +102,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
 def set_hosts(monkeypatch: pytest.MonkeyPatch, *clusters: OldCluster) -> None:
     """What recover finds each time that it reads the hosts."""
     rest = list(clusters)
-    monkeypatch.setattr(
-        recover.hosts_with_old_data, "read_reachable", lambda run: rest.pop(0)
-    )
+    monkeypatch.setattr(recover.old_cluster, "read_reachable", lambda run: rest.pop(0))
 
 
 def set_answers(
@@ -254,7 +252,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
         recover, "query_member", lambda host, queries: hosts.facts[host.name].view
     )
     monkeypatch.setattr(
-        recover.on_host,
+        recover.host_steps,
         "step",
         lambda host, *words: done.append(f"{host.name} {words}"),
     )
@@ -428,7 +426,7 @@ def test_only_the_newest_survivor_needs_room_here(
     run.config = config()
     run._fleet = FakeFleet()
     log = Wal(Position(), 0, 0, 0, 0, 0, 0)
-    monkeypatch.setattr(recover.on_host, "step", lambda *_: None)
+    monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
     monkeypatch.setattr(recover, "_read_wal", lambda *_: (log, 0))
     monkeypatch.setattr(recover, "save_stopped_member", save)
     monkeypatch.setattr(recover, "verify_snapshot", lambda path: info())

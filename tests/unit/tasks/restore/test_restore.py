@@ -102,7 +102,7 @@ def restore_again(
             output.append(f"{id_} set aside on {names}")
 
         monkeypatch.setattr(
-            restore.hosts_with_old_data,
+            restore.old_cluster,
             "read",
             lambda run: OldCluster(with_restores(facts or three(serving), restores)),
         )
@@ -120,14 +120,14 @@ def restore_again(
         monkeypatch.setattr(restore, "without_wal", lambda *_: source)
         monkeypatch.setattr(restore, "start_timeline", lambda *_: None)
         monkeypatch.setattr(
-            restore.afterwards,
+            restore.post_restore,
             "finish_interrupted",
             lambda *_: output.append("the last steps"),
         )
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
-        monkeypatch.setattr(restore.restore_refusals, "check", check)
+        monkeypatch.setattr(restore.restore_preflight, "check", check)
         monkeypatch.setattr(restore.ApplicationCutover, "plan", NoApplications)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
         restore.restore(run, which, **USUAL)
@@ -275,7 +275,7 @@ def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
     """By now it may be after the mistake."""
     run._fleet = Answering({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
-    monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
+    monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m means a later time now"):
         restore.restore(run, None, **USUAL | {"at": "10m"})
 
@@ -309,12 +309,12 @@ def undo(
         run._fleet = Fleet(*broken)  # type: ignore[assignment]
         restores = dict.fromkeys(NAMES, SWAPPED)
         monkeypatch.setattr(
-            restore.hosts_with_old_data,
+            restore.old_cluster,
             "read",
             lambda run: OldCluster(with_restores(three(serving), restores)),
         )
         monkeypatch.setattr(
-            swap_data.on_host,
+            swap_data.host_steps,
             "step",
             lambda host, name, id_: output.append(f"{host.name} {name}"),
         )
@@ -382,7 +382,7 @@ def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
 
     run._fleet = Fleet()  # type: ignore[assignment]
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
-    monkeypatch.setattr(swap_data.on_host, "step", lambda *_: None)
+    monkeypatch.setattr(swap_data.host_steps, "step", lambda *_: None)
     monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
     monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
     monkeypatch.setattr(restore.certificates, "issue", lambda *_, **__: None)
@@ -435,7 +435,7 @@ def test_pki_folder_is_checked_again_after_the_question(
     )
     monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
     monkeypatch.setattr(
-        restore.restore_refusals, "data_cannot_be_replaced", lambda *_: [other]
+        restore.restore_preflight, "data_cannot_be_replaced", lambda *_: [other]
     )
     monkeypatch.setattr(restore, "_swap_plan_lines", lambda *_: [])
     monkeypatch.setattr(
@@ -598,7 +598,7 @@ def test_only_a_lasting_failure_does_without_the_last_snapshot(
 def test_a_failed_backup_of_the_new_cluster_names_its_cause(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    afterwards = restore.afterwards
+    afterwards = restore.post_restore
     failure = HostsFailed([HostError("etcd does not tell its status", host="etcd01")])
     monkeypatch.setattr(afterwards, "query_members", Mock(side_effect=failure))
     stored = Mock(own_backups=[], followed=[])

@@ -22,7 +22,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import historical_keys
 from etcdops.tasks.keys.history.historical_keys import live_keys, read_document
 from etcdops.tasks.restore import restore_keys
-from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, record_offset
+from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
 from tests.unit import snapshots
 from tests.unit.build import status, view
 from tests.unit.fleet import Answering, Fleet, ended, run_of
@@ -42,7 +42,7 @@ def test_compare() -> None:
         pair.key: pair
         for pair in (at("/a", "1"), at("/b", "2"), at("/c", "3"), at("/d", "4"))
     }
-    comparison = record_offset(
+    comparison = compare(
         old.values(), [at("/b", "2", 9), at("/c", "new", 8), at("/x", "only now")]
     )
     assert comparison.missing == [
@@ -55,9 +55,7 @@ def test_compare() -> None:
 
 def test_a_key_keeps_the_lease_that_it_has_now() -> None:
     """The old value would be written without one, and stay for ever."""
-    comparison = record_offset(
-        [at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)]
-    )
+    comparison = compare([at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)])
     assert (comparison.changed, comparison.leased) == ([], 1)
 
 

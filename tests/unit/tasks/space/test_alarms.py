@@ -213,7 +213,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         lambda part, id_, names: done.append("set aside"),
     )
     restores = {name: RestoreState(swapped=("A",)) for name in facts}
-    monkeypatch.setattr(recover.afterwards, "finish_interrupted", lambda *_: None)
+    monkeypatch.setattr(recover.post_restore, "finish_interrupted", lambda *_: None)
     monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
     assert not recover._resolve_interrupted_swap(
         run, part, recover.OldCluster(with_restores(facts, restores))

@@ -196,7 +196,7 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(
-        collect.refusals.member_list,
+        collect.preflight.member_list,
         "hosts_in_old_cluster",
         lambda facts: ["etcd02", "etcd03"],
     )

@@ -182,7 +182,7 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
     store = Listing(backups=twins[:1])
     hosts = HostResults({"etcd01": examined(serving())})
     state = Inspection(config(), hosts, NOW)
-    monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
+    monkeypatch.setattr(due_jobs.inspection, "collect", lambda *_: state)
     monkeypatch.setattr(Repository, "listing", lambda _: store)
     monkeypatch.setattr(
         due_jobs,
