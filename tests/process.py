@@ -141,9 +141,9 @@ class Process:
 def assert_no_markup(words: Sequence[str], output: str) -> None:
     """Fail if a command in ``output`` still has its backticks (see output/markup.py).
 
-    Help texts and the pages of the manual are exempt.
+    Help texts and the pages of the manual are exempt, also inside a shell script.
     """
-    if {"help", "--help", "-h", "--list"}.isdisjoint(words):
+    if {"help", "--help", "-h", "--list"}.isdisjoint(" ".join(words).split()):
         assert MARKUP.findall(output) == [], words
 
 

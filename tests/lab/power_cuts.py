@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -196,9 +197,8 @@ class Recording:
 
     def record(self, revision: int, compacted: int = 0) -> None:
         step = self.etcd.data.with_name(f"step-{len(self.steps)}")
-        shutil.copytree(
-            self.etcd.data, step, ignore=shutil.ignore_patterns("*.wal", "*.tmp")
-        )
+        ignore = shutil.ignore_patterns("*.wal", "*.tmp")
+        shutil.copytree(self.etcd.data, step, ignore=ignore, copy_function=_copy)
         live = self.etcd.data / DATABASE
         deadline = time.monotonic() + 60
         while True:
@@ -297,6 +297,11 @@ def _serves(etcd: Etcd, process: subprocess.Popen[bytes]) -> bool:
                 return True
         time.sleep(0.1)
     return False
+
+
+def _copy(source: str, target: str) -> None:
+    with suppress(FileNotFoundError):  # etcd purges old .snap files while it runs
+        shutil.copy2(source, target)
 
 
 def _has_committed(database: Path, revision: int, compacted: int) -> bool:
