@@ -26,6 +26,7 @@ from typing import Any, NoReturn, Self
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, OpsError
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 
 # flags of a page
 BRANCH = 0x01
@@ -94,7 +95,7 @@ class Meta:
         return b"".join(page.ljust(self.page_size, b"\0") for page in pages)
 
 
-class NotADatabase(DamagedData):
+class NotADatabase(DamagedFile):
     """The file is something else, or nothing of it can be read."""
 
 
@@ -144,7 +145,9 @@ class Database:
             for other, start, _ in leaf.values:
                 if other == key:
                     return leaf.offset + start
-        raise DamagedData(f"{self.path}: has no {key.decode()}", hint=DamagedData.HINT)
+        raise DamagedFile(
+            f"has no {key.decode()}", path=self.path, hint=DamagedData.HINT
+        )
 
     def truncation_headers(self, name: bytes, end: bytes) -> list[tuple[int, bytes]]:
         """What to write where, so that a bucket ends before the key ``end``.
@@ -173,8 +176,9 @@ class Database:
         size = self._size
         if newest.size > size:
             what = f"the database in it has {newest.size} bytes, the file only {size}"
-            raise DamagedData(
-                f"{self.path}: is truncated: {what}",
+            raise DamagedFile(
+                f"is truncated: {what}",
+                path=self.path,
                 hint="copy it again, or use another backup",
             )
         return newest
@@ -195,7 +199,7 @@ class Database:
                 "name a file written by the backup task or by etcdctl snapshot save;"
                 " if it is compressed, decompress it first"
             )
-            raise NotADatabase(f"{self.path}: is not an etcd database", hint=hint)
+            raise NotADatabase("is not an etcd database", path=self.path, hint=hint)
         return metas[0]
 
     def _read_meta(self, offset: int) -> Meta | None:
@@ -363,8 +367,9 @@ class Database:
         self._raise_damaged(page)
 
     def _raise_damaged(self, page: int) -> NoReturn:
-        raise DamagedData(
-            f"{self.path}: is damaged: page {page} cannot be right",
+        raise DamagedFile(
+            f"is damaged: page {page} cannot be right",
+            path=self.path,
             hint=DamagedData.HINT,
         )
 

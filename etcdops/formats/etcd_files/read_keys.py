@@ -15,6 +15,7 @@ from pathlib import Path
 from etcdops.errors import DamagedData
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.protobuf import message, read_fields, read_varint
 from etcdops.formats.etcd_files.verify import compaction
 
@@ -71,9 +72,9 @@ def read_key(
         raise _damage_error(path, number, error) from None
 
 
-def _damage_error(path: Path, revision: int, error: ValueError) -> DamagedData:
-    return DamagedData(
-        f"{path}: is damaged: in revision {revision}, {error}", hint=DamagedData.HINT
+def _damage_error(path: Path, revision: int, error: ValueError) -> DamagedFile:
+    return DamagedFile(
+        f"is damaged: in revision {revision}, {error}", path=path, hint=DamagedData.HINT
     )
 
 

@@ -17,6 +17,7 @@ from etcdops import file_encoding
 from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData
 from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 
 AGE = b"age-encryption.org/v1\n"
 # Files that people take for a snapshot: how each begins, what it is, and what to do
@@ -96,9 +97,9 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
         checked = pool.submit(db.check)  # while another core computes the SHA-256
         sha256, matches = _read_sha256(path, size)
         if not raw and not matches:
-            raise DamagedData(
-                f"{path}: is damaged: the SHA-256 at its end is not that of its"
-                " content",
+            raise DamagedFile(
+                "is damaged: the SHA-256 at its end is not that of its content",
+                path=path,
                 hint=DamagedData.HINT,
             )
         checked.result()
@@ -122,12 +123,13 @@ def refuse_other_files(path: Path) -> None:
     start = next(read_chunks(path, 300), b"")
     for signature, (what, hint) in OTHER_FILE_TYPES.items():
         if re.match(signature, start, re.DOTALL):
-            raise NotADatabase(f"{path}: {what}", hint=hint)
+            raise NotADatabase(what, path=path, hint=hint)
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
     # The text is not shown, because it may be a key or a password.
     if first_line and first_line.isprintable():
         raise NotADatabase(
-            f"{path}: is a text file, not a snapshot",
+            "is a text file, not a snapshot",
+            path=path,
             hint="look at it: a script may have saved an error message there",
         )
 
@@ -137,18 +139,20 @@ def _check_trailer(db: Database, size: int) -> None:
     if trailer_size == SHA256_SIZE:
         return
     if trailer_size % db.meta.page_size == 0:
-        raise DamagedData(
-            f"{db.path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
+        raise DamagedFile(
+            "has no SHA-256 at its end: it was cut off, or is a copy of a"
             " member's member/snap/db",
+            path=db.path,
             hint=(
                 "if it was cut off, copy it again; if it is from the disk of a member,"
                 " add --raw"
             ),
         )
     what = "truncated" if trailer_size < SHA256_SIZE else "damaged"
-    raise DamagedData(
-        f"{db.path}: is {what}: {trailer_size} bytes follow after its end, and not the"
+    raise DamagedFile(
+        f"is {what}: {trailer_size} bytes follow after its end, and not the"
         f" {SHA256_SIZE} of its SHA-256",
+        path=db.path,
         hint=DamagedData.HINT,
     )
 
@@ -169,7 +173,7 @@ def _read_sha256(path: Path, size: int) -> tuple[str, bool]:
 
 def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
     if not {b"key", b"meta", b"members"} <= {*db.buckets()}:
-        raise DamagedData(f"{db.path}: is a bbolt database, but not etcd's")
+        raise DamagedFile("is a bbolt database, but not etcd's", path=db.path)
     meta = dict(db.bucket(b"meta"))
     cluster = dict(db.bucket(b"cluster"))
     auth = dict(db.bucket(b"auth"))
@@ -212,6 +216,8 @@ def _member(path: Path, key: bytes, value: bytes) -> RecordedMember:
             learner=data.get("isLearner", False),
         )
     except (ValueError, AttributeError, TypeError):
-        raise DamagedData(
-            f"{path}: is damaged: a member in it cannot be read", hint=DamagedData.HINT
+        raise DamagedFile(
+            "is damaged: a member in it cannot be read",
+            path=path,
+            hint=DamagedData.HINT,
         ) from None

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from etcdops.errors import DamagedData, OpsError
 from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.verify import compaction
@@ -126,8 +127,9 @@ def _translate_decode_errors(snapshot: Path) -> Iterator[None]:
     try:
         yield
     except DecodeError:
-        raise DamagedData(
-            f"{snapshot}: is damaged: the record of a key cannot be read",
+        raise DamagedFile(
+            "is damaged: the record of a key cannot be read",
+            path=snapshot,
             hint=DamagedData.HINT,
         ) from None
 

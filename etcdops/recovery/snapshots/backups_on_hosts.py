@@ -9,6 +9,7 @@ from pathlib import Path
 
 from etcdops import host_scripts
 from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.formats.etcd_files.file_damage import report_damage_as
 from etcdops.formats.etcd_files.verify import SnapshotInfo, verify_snapshot
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
@@ -61,11 +62,11 @@ def copy(
     with run.ui.transfer("fetch from") as progress:
         run.fleet.on(name, fetch)
     try:
-        info = verify_snapshot(path)
-        manifest.check_file(info, path)
+        with report_damage_as(Path(source), path):
+            info = verify_snapshot(path)
+        manifest.check_file(info, source)
     except OpsError as error:
-        problem = error.message.removeprefix(f"{path}: ")
         hint = f"if this happens again, delete {manifest.name}.db and .json there"
-        damaged = HostError(f"{source}: {problem}", host=name, hint=hint)
+        damaged = HostError(error.message, host=name, hint=hint)
         raise HostsFailed([damaged]) from None
     return path, info

@@ -13,6 +13,7 @@ from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError, UsageError
 from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import find_readable, is_database
+from etcdops.formats.etcd_files.file_damage import report_damage_as
 from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
 from etcdops.output import Reporter
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -47,7 +48,7 @@ def open_file(
         if unpack.is_compressed(file.path):
             work = stack.enter_context(temporary_dir())
         snapshot = read_file(ui, file, work, tolerates)
-        with _errors_with_path(file.path, snapshot.path):
+        with report_damage_as(file.path, snapshot.path):
             yield snapshot
 
 
@@ -58,24 +59,25 @@ def read_file(
     path = file.path
     database = work / "unpacked.db" if unpack.is_compressed(path) else path
     manifest = None
-    with _errors_with_path(path, database):
-        try:
-            if database != path:
-                unpack.unpack(path, database)
+    try:
+        if database != path:
+            unpack.unpack(path, database)
+        with report_damage_as(path, database):
             info = _verify(ui, file, database, tolerates)
-        except DamagedData as damage:
-            if not database.exists():
-                raise NotADatabase(damage.message, hint=damage.hint) from None
-            if tolerates is not Tolerance.DAMAGE or not is_database(database):
-                raise
-            problem = damage.message.replace(str(database), str(path))
-            if isinstance(damage, NotADatabase):
-                problem = f"{path}: both of its meta pages are damaged"
-            ui.warn(f"{problem}; so any value that is printed may be wrong")
-        if tolerates is Tolerance.DAMAGE:
+    except DamagedData as damage:
+        if not database.exists():
+            raise NotADatabase(damage.message, hint=damage.hint) from None
+        if tolerates is not Tolerance.DAMAGE or not is_database(database):
+            raise
+        problem = damage.message
+        if isinstance(damage, NotADatabase):
+            problem = f"{path}: both of its meta pages are damaged"
+        ui.warn(f"{problem}; so any value that is printed may be wrong")
+    if tolerates is Tolerance.DAMAGE:
+        with report_damage_as(path, database):
             info = _inspect_damaged(ui, file, database)
-        elif manifest := find_manifest(ui, path):
-            manifest.check_file(info, path)
+    elif manifest := find_manifest(ui, path):
+        manifest.check_file(info, path)
     return Snapshot(path.name, database, info, manifest)
 
 
@@ -199,13 +201,3 @@ def require_unchanged(path: Path) -> Iterator[None]:
                 f"{path}: was changed while it was read",
                 hint="if etcd runs on this file, read a copy of it, or a snapshot",
             )
-
-
-@contextmanager
-def _errors_with_path(path: Path, database: Path) -> Iterator[None]:
-    """Errors name the ``path`` that the user knows, not its unpacked ``database``."""
-    try:
-        yield
-    except OpsError as error:
-        error.message = error.message.replace(str(database), str(path))
-        raise

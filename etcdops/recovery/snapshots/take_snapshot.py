@@ -11,9 +11,10 @@ from functools import partial
 from pathlib import Path
 
 from etcdops import __version__, host_scripts
-from etcdops.errors import DamagedData, HostError, OpsError
+from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.verify import (
     RecordedMember,
     SnapshotInfo,
@@ -131,11 +132,11 @@ def fetch(
     report = fetch_file(host, script, target, progress, silent_seconds)
     try:
         return report, verify_snapshot(target)
-    except DamagedData as error:
+    except DamagedFile as damage:
         # etcd copies damaged pages without noticing
-        problem = error.message.removeprefix(f"{target}: ")
+        problem = damage.describe("its snapshot")
         raise HostError(
-            f"its snapshot {problem}; its own database may have the same damage",
+            f"{problem}; its own database may have the same damage",
             host=host.name,
         ) from None
 
