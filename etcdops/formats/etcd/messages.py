@@ -79,11 +79,12 @@ IN_SCRIPTS = {
     ),
 }
 
+START = "`inv start`"
 DELETE_V2_KEYS = "copy and delete them under etcd 3.5: docs/upgrade.md#the-v2-api"
 REPLACE_HOST_HINT = "use another host: `inv replace-member {name} ADDRESS`"
 REPAIR_DISK_HINT = (
     "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
-    f" disk, then `inv start`; or {REPLACE_HOST_HINT}"
+    f" disk, then {{start}}; or {REPLACE_HOST_HINT}"
 )
 
 # Errors with which etcd ends, and what to do about each.
@@ -93,7 +94,7 @@ HINTS = {
         "security software on the host forbids it; for fapolicyd, after each upgrade:"
         " `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
         " --update`; for SELinux: `restorecon -R"
-        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then `inv start`"
+        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then {start}"
     ),
     DAMAGE: "its data is damaged: `inv replace-member {name}`",
     WAL_TRUNCATED: (
@@ -115,7 +116,7 @@ HINTS = {
     V2_KEYS: f"it has keys of the v2 API; {DELETE_V2_KEYS}",
     DISK_IS_FULL: (
         "free some space for /var/lib/etcd on that host, or some inodes (df -i), then"
-        " `inv start`"
+        " {start}"
     ),
     DATA_IS_NEWER: "its data is from a newer etcd: set cluster.version back to that",
     MEMBER_MISMATCH: (
@@ -130,7 +131,7 @@ HINTS = {
     "permission denied|operation not permitted": (
         "if the file is etcd's own, security software on the host or chattr +i forbids"
         " it; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
-        " rules: `journalctl -k`; then `inv start`"
+        " rules: `journalctl -k`; then {start}"
     ),
     "^panic: ": (
         "on the host: `journalctl -u etcd -e`; if its data is damaged:"
@@ -147,10 +148,10 @@ def is_damage(error: str) -> bool:
     return re.search(DAMAGE, error) is not None
 
 
-def find_hint(error: str, name: str) -> str:
+def find_hint(error: str, name: str, start: str = START) -> str:
     """What to do about a member that did not start; '' if the error is unknown."""
     hints = (
-        hint.format(name=name)
+        hint.format(name=name, start=start)
         for pattern, hint in HINTS.items()
         if re.search(pattern, error)
     )

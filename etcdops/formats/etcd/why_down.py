@@ -20,7 +20,7 @@ from etcdops.formats.etcd.restore_state import (
 )
 from etcdops.output import format_size
 
-START = "`inv start`"
+START = messages.START
 DEPLOY = "`inv deploy`"
 # With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
 WAL_FILE_SIZE = 64_000_000
@@ -113,22 +113,23 @@ def find_cause(
     restore: RestoreState = NO_RESTORE,
     *,
     failure_prefix: str = "etcd does not start: ",
+    start: str = START,
 ) -> Reason:
     """Why etcd does not serve on the host of the member ``name``.
 
     What is wrong on the host now comes before what etcd has said: it may have been
     corrected since. ``failure_prefix``: the words before what etcd has said.
     """
-    for message, hint in _causes(service, name, restore):
+    for message, hint in _causes(service, name, restore, start):
         return Reason(message, hint, name)
     if service.failure:
-        message, hint = _failure_cause(service, name)
+        message, hint = _failure_cause(service, name, start)
         return Reason(failure_prefix + message, hint, name)
-    return Reason("etcd does not run", START, name)
+    return Reason("etcd does not run", start, name)
 
 
 def _causes(
-    service: ServiceFacts, name: str, restore: RestoreState
+    service: ServiceFacts, name: str, restore: RestoreState, start: str
 ) -> Iterator[tuple[str, str]]:
     """What is wrong on the host, and what helps."""
     # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
@@ -152,14 +153,14 @@ def _causes(
             f"its etcd, which {service.manager} runs, does not answer",
             f"on the host: {remedy}",
         )
-    if problem := disk_problem(service, name):
+    if problem := disk_problem(service, name, start):
         yield problem
     if service.is_new:
         yield "nothing is deployed here", DEPLOY
     if service.lost_data:
         yield (
             "its data directory is empty or not mounted, so etcd does not start",
-            f"mount its disk, then {START}",
+            f"mount its disk, then {start}",
         )
     if service.lost_log:
         yield LOST_WAL, f"`inv replace-member {name}`"
@@ -167,58 +168,61 @@ def _causes(
         mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
         yield (
             f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
-            f"take that out of /etc/fstab; {host_command_hint(mount, START)}",
+            f"take that out of /etc/fstab; {host_command_hint(mount, start)}",
         )
     if service.missing:
         state = "etcd runs, but" if service.runs else "etcd does not run, and"
         yield f"{state} {service.missing[-1]} is missing", DEPLOY
     if service.runs:
-        yield _unresponsive_cause(service, name)
+        yield _unresponsive_cause(service, name, start)
     if service.replaced_conf:
         yield f"etcd does not start: another tool has replaced {paths.CONF}", DEPLOY
     directory = paths.STATE_DIR
     if service.read_only:
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})"
-        remedy = f"{host_command_hint(mount, START)}; if its disk has failed, {replace_host_hint(name)}"
+        remedy = (
+            f"{host_command_hint(mount, start)}; if its disk has failed,"
+            f" {replace_host_hint(name)}"
+        )
         yield f"etcd does not run, and {directory} is read-only", remedy
     if service.free_bytes < WAL_FILE_SIZE:
         left = f"only {format_size(service.free_bytes)} left"
-        remedy = f"free some space, then {START}"
+        remedy = f"free some space, then {start}"
         if service.has_old_wal:
-            remedy = f"to delete the old WAL files that etcd does not need: {START}"
+            remedy = f"to delete the old WAL files that etcd does not need: {start}"
         yield f"etcd does not run, and {directory} has {left}", remedy
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
         if process := re.search(r"\(pid (\d+)\)", service.port_owner):
             stop = f"kill {process[1]}"
         what = f"port {service.port}, which etcd needs, is taken by"
-        yield f"{what} {service.port_owner}", host_command_hint(stop, START)
+        yield f"{what} {service.port_owner}", host_command_hint(stop, start)
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield (
             f"etcd does not run, and {service.foreign_file} is not its file",
-            f"to give it back to etcd: {START}",
+            f"to give it back to etcd: {start}",
         )
     if service.denial:
-        yield _selinux_denial(service.denial)
+        yield _selinux_denial(service.denial, start)
     if service.assertion:
         yield (
             "etcd does not run, because an assertion of its unit failed at its last"
             f" start ({service.assertion})",
-            f"once that is met: {START}",
+            f"once that is met: {start}",
         )
     if service.result in {"signal", "core-dump", "oom-kill"}:
         if service.exit_status == KILLED:
             yield (
                 "etcd was killed, probably because the host has too little memory",
-                host_command_hint("journalctl -k -g 'out of memory'", START),
+                host_command_hint("journalctl -k -g 'out of memory'", start),
             )
         yield (
             f"etcd was ended by signal {service.exit_status}",
-            host_command_hint("journalctl -u etcd -e", START),
+            host_command_hint("journalctl -u etcd -e", start),
         )
 
 
-def _selinux_denial(line: str) -> tuple[str, str]:
+def _selinux_denial(line: str, start: str) -> tuple[str, str]:
     """``line``: avc:  denied  { read } for  comm="systemd" name="wal" tcontext=..."""
     fields = dict(re.findall(r'(\w+)="?([^"\s]+)', line))
     access = line.partition("{")[2].partition("}")[0].strip()
@@ -233,11 +237,13 @@ def _selinux_denial(line: str) -> tuple[str, str]:
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
     return (
         message,
-        f"{host_command_hint(relabel, START)}; to list all denials: `ausearch -m avc`",
+        f"{host_command_hint(relabel, start)}; to list all denials: `ausearch -m avc`",
     )
 
 
-def disk_problem(service: ServiceFacts, name: str) -> tuple[str, str] | None:
+def disk_problem(
+    service: ServiceFacts, name: str, start: str = START
+) -> tuple[str, str] | None:
     """What is wrong with the disk itself, and the way around it."""
     if service.waits_for_disk:
         return (
@@ -245,7 +251,8 @@ def disk_problem(service: ServiceFacts, name: str) -> tuple[str, str] | None:
             f"a restart does not help: repair the disk, or {replace_host_hint(name)}",
         )
     if service.disk_error:
-        return "its disk has failed", messages.REPAIR_DISK_HINT.format(name=name)
+        hint = messages.REPAIR_DISK_HINT.format(name=name, start=start)
+        return "its disk has failed", hint
     return None
 
 
@@ -274,28 +281,30 @@ def _remove_drop_in(path: str) -> str:
     return f"mv {path} {path}.off && systemctl daemon-reload"
 
 
-def _unresponsive_cause(service: ServiceFacts, name: str) -> tuple[str, str]:
+def _unresponsive_cause(
+    service: ServiceFacts, name: str, start: str
+) -> tuple[str, str]:
     if service.active != "active":
         last = f"; its last message: {service.failure}" if service.failure else ""
-        remedy = messages.find_hint(service.failure, name) or START
+        remedy = messages.find_hint(service.failure, name, start) or start
         return f"etcd has started, and is not ready yet{last}", remedy
     if service.files:
         return (
             f"etcd runs, but does not answer: it has {service.files} files open, and"
             " takes no more connections",
-            f"to restart it: {START}; if clients need so many, raise LimitNOFILE in"
+            f"to restart it: {start}; if clients need so many, raise LimitNOFILE in"
             " cluster.unit",
         )
-    return "etcd runs, but does not answer", f"to restart it: {START}"
+    return "etcd runs, but does not answer", f"to restart it: {start}"
 
 
-def _failure_cause(service: ServiceFacts, name: str) -> tuple[str, str]:
+def _failure_cause(service: ServiceFacts, name: str, start: str) -> tuple[str, str]:
     message = service.failure
-    hint = messages.find_hint(service.failure, name)
+    hint = messages.find_hint(service.failure, name, start)
     is_setting = re.search(messages.INVALID_SETTING, service.failure)
     is_forbidden = re.search(messages.EXEC_DENIED, service.failure)
     if service.drop_ins and (is_setting or is_forbidden or not hint):
         path = service.drop_ins[-1]
-        remedy = host_command_hint(_remove_drop_in(path), START)
+        remedy = host_command_hint(_remove_drop_in(path), start)
         return f"{message}; {path} changes its unit", remedy
-    return message, hint or START
+    return message, hint or start

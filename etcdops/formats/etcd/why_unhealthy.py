@@ -49,16 +49,18 @@ def unhealthy_members(views: Views) -> list[Reason]:
     `inv start` refuses while a host lacks files. Then `inv deploy` is advised for all:
     it starts the others as well.
     """
-    reasons = [reason for name in views.names if (reason := why_unhealthy(name, views))]
+
+    def reasons_with(start: str) -> list[Reason]:
+        found = (why_unhealthy(name, views, start) for name in views.names)
+        return [reason for reason in found if reason]
+
+    reasons = reasons_with(START)
     if any(first_remedy(reason.hint) == DEPLOY for reason in reasons):
-        return [
-            replace(reason, hint=reason.hint.replace(START, DEPLOY))
-            for reason in reasons
-        ]
+        return reasons_with(DEPLOY)
     return reasons
 
 
-def why_unhealthy(name: str, views: Views) -> Reason | None:
+def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
     """What is wrong with a member, and what helps; None if it is healthy."""
     if error := views.errors.get(name):
         # without its hint, it reads like a host that is off
@@ -77,7 +79,7 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
     if view.is_damaged:
         return Reason(
             f"its data is damaged ({view.failure})",
-            _replace_data_hint(name, views),
+            _replace_data_hint(name, views, start),
             name,
         )
     service = view.service
@@ -85,28 +87,31 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
     is_unresponsive = view.hangs or view.waits_for_disk
     if not service or (service.runs and view.error and not is_unresponsive):
         return Reason(view.error or "etcd does not answer", host=name)
-    return _why_service_is_down(name, service, views)
+    return _why_service_is_down(name, service, views, start)
 
 
-def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reason:
+def _why_service_is_down(
+    name: str, service: ServiceFacts, views: Views, start: str
+) -> Reason:
     """The cause on its host, with a hint that also fits the other members."""
     view = views[name]
-    reason = find_cause(service, name, view.restore)
+    reason = find_cause(service, name, view.restore, start=start)
     hint = reason.hint
     members = member_list(views)
     # in the middle of a restore, its data may be away for a moment
     if disk_problem(service, name) or view.restore.blocked_by:
         return reason
     if service.lost_data:
-        hint = f"mount its disk; if the data is lost: {_replace_data_hint(name, views)}"
+        replace_data = _replace_data_hint(name, views, start)
+        hint = f"mount its disk; if the data is lost: {replace_data}"
     elif service.lost_log:
-        hint = _replace_data_hint(name, views)
+        hint = _replace_data_hint(name, views, start)
     elif service.is_new and (recovery_hint := lost_majority_hint(views)):
         hint = recovery_hint
     elif view.hangs and not has_quorum(views):
         # `inv stop` needs all hosts
-        one_host = host_command_hint("systemctl stop etcd", START)
-        hint = one_host if views.errors else "`inv stop`; then `inv start`"
+        one_host = host_command_hint("systemctl stop etcd", start)
+        hint = one_host if views.errors else f"`inv stop`; then {start}"
     elif service.is_new and members:
         is_listed = any(member.name == name for member in members)
         hint = f"`inv {'replace' if is_listed else 'add'}-member {name}`"
@@ -132,13 +137,13 @@ def hanging_members(views: Mapping[str, View]) -> list[str]:
     return [name for name, view in views.items() if view.hangs and has_quorum(views)]
 
 
-def _replace_data_hint(name: str, views: Views) -> str:
+def _replace_data_hint(name: str, views: Views, start: str) -> str:
     """What gives data to a member that has none, or none that etcd can read."""
     if views[name].manager == "kubeadm":
         return "docs/kubernetes.md#a-member-is-down says what to do"
     if has_quorum(views):
         return f"`inv replace-member {name}`"
-    return lost_majority_hint(views) or f"to start the other members: {START}"
+    return lost_majority_hint(views) or f"to start the other members: {start}"
 
 
 def lost_majority_hint(views: Views) -> str:
