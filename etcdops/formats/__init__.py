@@ -1,1 +1,4 @@
-"""What etcd and Kubernetes store and answer. Nothing here reaches a host."""
+"""Parsers and models for what etcd and Kubernetes store and report.
+
+Nothing in this package connects to a host.
+"""

@@ -1,4 +1,7 @@
-"""What etcdctl prints, and etcd's versions, flags and known bugs.
+"""Interpret etcd's responses, and record its releases, flags and known bugs.
 
-Nothing here connects to a host.
+The central type is ``View`` (etcdctl_output.py), which holds what one member reports
+about itself. Other modules use the views of all members to decide whether the cluster
+is healthy and, if it is not, what the operator should do. Nothing in this package
+connects to a host.
 """

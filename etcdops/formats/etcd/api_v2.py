@@ -1,4 +1,4 @@
-"""etcd's old API v2, whose keys are in a store of their own, which no snapshot has."""
+"""Warn about etcd's v2 API, whose keys are stored separately and not in snapshots."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from etcdops.formats.etcd.flags import FlagValue, is_true
 
 
 def v2_backup_warning(settings: Mapping[str, FlagValue]) -> Reason | None:
-    """What to tell the operator if clients can write such keys."""
-    # with experimental-enable-v2v3, etcd keeps them among the other keys
+    """Return a warning if clients can write v2 keys, which backups do not include."""
+    # With experimental-enable-v2v3, etcd stores v2 keys in the v3 keyspace.
     if not is_true(settings.get("enable-v2", "")) or settings.get(
         "experimental-enable-v2v3"
     ):

@@ -1,7 +1,7 @@
-"""Decide from the answers of all members whether the cluster is healthy.
+"""Decide from the responses of all members whether the cluster is healthy.
 
-One healthy member is not enough: it does not show that another has never started, lags
-behind or follows no leader.
+Checking one member is not enough, because it can be healthy while another member has
+never started, is lagging, or has no leader.
 """
 
 from __future__ import annotations
@@ -21,16 +21,15 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, unhealthy_members
 
-LAG_LIMIT = 1000  # Raft entries that a follower may be behind
+LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
 
-MIN_BUMPED_REVISION = (
-    10**15
-)  # only a restore or recovery gives a cluster such revisions
+# A cluster reaches revisions this high only through a restore or recovery.
+MIN_BUMPED_REVISION = 10**15
 
 
 @dataclass(frozen=True)
 class ClusterHealth:
-    """Why the cluster is not healthy. Without any reason, it is healthy."""
+    """The reasons why a cluster is unhealthy; truthy if there are none."""
 
     reasons: tuple[Reason, ...]
 
@@ -41,7 +40,11 @@ class ClusterHealth:
         return join_reasons(self.reasons)
 
     def hint(self, *remedies: str) -> str:
-        """A hint with these ways to go on, without commands if a reason names one."""
+        """Join ``remedies`` into a hint.
+
+        If one of the reasons already recommends an inv command, omit the remedies that
+        start with one.
+        """
         names_command = any("`inv " in reason.hint for reason in self.reasons)
         return "; ".join(
             remedy
@@ -51,9 +54,9 @@ class ClusterHealth:
 
 
 def check_health(names: Collection[str], views: Views) -> ClusterHealth:
-    """Check what every member answered. ``names`` are the members in config.yaml.
+    """Check the responses of all members. An unreachable host counts as unhealthy.
 
-    A host that did not answer makes the cluster unhealthy.
+    ``names`` lists the members in config.yaml.
     """
     split = find_split_brain(views)
     if split and not any(view.error == IN_OLD_CLUSTER for view in views.values()):
@@ -77,8 +80,7 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
 
 
 def cluster_id_mismatch(views: Mapping[str, View]) -> str:
-    """The cluster ID of each member if they are not all in the same cluster, else
-    ''."""
+    """Return each member's cluster ID as text if the IDs differ, otherwise ''."""
     statuses = statuses_of(views)
     ids = {name: f"{status.cluster_id:x}" for name, status in statuses.items()}
     if len(set(ids.values())) < 2:
@@ -87,8 +89,10 @@ def cluster_id_mismatch(views: Mapping[str, View]) -> str:
 
 
 def has_missed_election(name: str, views: Mapping[str, View]) -> bool:
-    """Whether the others serve in a later term. A leader whose disk hangs still says
-    that it leads then."""
+    """Return whether ``name`` has no quorum while a member in a later term has one.
+
+    A former leader with a hung disk still claims to be the leader in that state.
+    """
     own = views[name]
     return not own.has_quorum and any(
         view.has_quorum and view.status.term > own.status.term
@@ -164,7 +168,7 @@ def unfinished_members(
 
 
 def finish_learner_hint(names: Collection[str], learner: ClusterMember) -> str:
-    """What ends an `inv add-member` that was interrupted."""
+    """Return a hint for completing or undoing an interrupted `inv add-member`."""
     if not learner.name:
         return f"to remove it, which loses no data: `inv remove-member {learner.id:x}`"
     address = urlsplit(learner.peer_urls[0]).hostname
@@ -184,10 +188,9 @@ def unfinished_upgrade(views: Mapping[str, View]) -> Reason | None:
 
 
 def unfinished_downgrade(views: Mapping[str, View]) -> Reason | None:
-    """A downgrade that was enabled and is not finished, and the commands that end
-    it.
+    """Report an unfinished downgrade, and how to finish or cancel it.
 
-    Once all members run the older release, etcd finishes it by itself.
+    Once all members run the older release, etcd completes the downgrade automatically.
     """
     statuses = statuses_of(views).values()
     enabled = [minor(status.downgrade) for status in statuses if status.downgrade]

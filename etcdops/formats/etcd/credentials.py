@@ -1,9 +1,11 @@
-"""The login at etcd once authentication is on: a user with a password, or the CN of a
-client certificate.
+"""Credentials for a cluster that has authentication enabled.
 
-Each host has a client certificate whose CN is ``root``. If there is also a user, etcd
-uses the user. The password is never in an argument, a file or a log: scripts that run
-etcdctl read it from their stdin and pass it on in the environment (client.sh).
+etcd identifies a client by a user name and password, or by the CN of its certificate.
+Each host has a client certificate with the CN ``root``. If a user name is also given,
+it takes precedence.
+
+The password never appears in an argument, a file or a log. Scripts that run etcdctl
+read it from stdin and pass it on in the environment (see client.sh).
 """
 
 from __future__ import annotations
@@ -17,9 +19,10 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd import messages
 
 ROOT = "root"  # authentication cannot be enabled without this user
-# the CN of its certificate, which can only read metrics as long as no user is called so
+# The CN of Prometheus's certificate. The certificate can only read metrics, provided
+# that no etcd user has this name.
 PROMETHEUS = "prometheus"
-PASSWORD_ENV_VAR = "ETCDOPS_ETCD_PASSWORD"  # the name of the variable  # noqa: S105
+PASSWORD_ENV_VAR = "ETCDOPS_ETCD_PASSWORD"  # noqa: S105 - only the variable's name
 CERTIFICATE_HINT = (
     "to give the hosts a certificate for the user root: `inv distribute`; or set"
     " auth.user in config.yaml"
@@ -28,7 +31,7 @@ UNKNOWN_USER = (
     "authentication is on, and etcd has no user with the name in the host's certificate"
 )
 
-# What etcd answers when it refuses a login: our message and hint for each.
+# Our message and hint for each of etcd's authentication errors.
 DENIALS = {
     messages.WRONG_PASSWORD: (
         "etcd does not accept the password of {user}",
@@ -52,16 +55,15 @@ DENIALS = {
 
 @dataclass(frozen=True)
 class Credentials:
-    """User and password. Without a user, the certificate names it."""
+    """A user name and password. Without ``user``, etcd uses the certificate's CN."""
 
     user: str = ""
     password: str = field(default="", repr=False)
 
     def prepend_to(self, stdin: bytes | Iterable[bytes]) -> bytes | Iterable[bytes]:
-        """``stdin`` with a line for the user and one for the password before it, as
-        client.sh reads them."""
+        """Prefix ``stdin`` with the user and password lines that client.sh expects."""
         if not self.user and stdin == b"":
-            return b""  # client.sh reads an empty stdin as no user
+            return b""  # client.sh treats empty stdin as "no user"
         lines = f"{self.user}\n{self.password}\n".encode("utf-8", "surrogateescape")
         return (
             lines + stdin
@@ -70,7 +72,7 @@ class Credentials:
         )
 
     def denial(self, error_text: str) -> Denied | None:
-        """The error if ``error_text`` says that etcd refuses the login, else None."""
+        """Return a ``Denied`` error if ``error_text`` shows that etcd denied access."""
         for fragment, (message, hint) in DENIALS.items():
             if fragment in error_text:
                 return Denied(message.format(user=self.user or ROOT), hint=hint)
@@ -78,21 +80,21 @@ class Credentials:
 
 
 class Denied(OpsError):
-    """etcd refuses the login or the user's request.
+    """An authentication or permission error from etcd.
 
-    It would do so on every other host as well.
+    Retrying on a different host does not help.
     """
 
 
 def get_credentials(user: str, ask: Callable[[str], str] | None) -> Credentials:
-    """Take the password of ``user`` from the environment, or ask for it.
+    """Read the password for ``user`` from the environment, or prompt for it.
 
-    ``UsageError`` if there is none.
+    Raise ``UsageError`` if the password is missing or contains a line break.
     """
     if not user:
         return Credentials()
-    # A file from Windows may begin with a byte-order mark, and $(cat FILE) removes only
-    # half of its line end.
+    # A file written on Windows may start with a byte order mark, and $(cat FILE) strips
+    # only the LF of its CRLF.
     given = (
         os.environ.get(PASSWORD_ENV_VAR, "").removeprefix("\ufeff").removesuffix("\r")
     )
@@ -113,9 +115,9 @@ def get_credentials(user: str, ask: Callable[[str], str] | None) -> Credentials:
 def confirm_password(
     credentials: Credentials, ask: Callable[[str], str] | None
 ) -> None:
-    """Ask once more for a password that is about to be set.
+    """Prompt a second time for a password that is about to be set.
 
-    ``UsageError`` if the two differ.
+    Raise ``UsageError`` if the two entries differ.
     """
     if (
         credentials.user

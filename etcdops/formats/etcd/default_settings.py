@@ -1,4 +1,4 @@
-"""The settings of etcd that a new cluster gets, unless config.yaml says otherwise."""
+"""The etcd settings that a new cluster gets unless config.yaml overrides them."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from etcdops.formats.etcd.releases import parse_version
 
 
 def default_settings(version: str) -> dict[str, str]:
-    """Settings that a production cluster needs and that are not etcd's defaults in this
-    release.
+    """Return the production settings that differ from this release's defaults.
 
-    Sources: etcd's operations guide, and its CHANGELOG for the release that added or
-    removed each flag. ``settings`` in config.yaml override them.
+    The sources are etcd's operations guide and, for the release that added or removed
+    each flag, its CHANGELOG.
     """
     number = parse_version(version)
     settings = {
         "log-outputs": "stderr",  # the journal
-        # also answers before the member is ready
+        # This port responds even before the member is ready.
         "listen-metrics-urls": "http://127.0.0.1:2381",
-        # without it, old revisions fill the quota, and then writes stop
+        # Without compaction, old revisions fill the quota and etcd rejects writes.
         "auto-compaction-mode": "periodic",
         "auto-compaction-retention": "10h",
     }
-    # the default of 3.6; the old one, 100000, needs more memory and a longer start
+    # Use 3.6's default. The earlier default, 100000, needs more memory and slows down
+    # startup.
     if number < (3, 6):
         settings["snapshot-count"] = "10000"
     if number < (3, 5):

@@ -1,8 +1,8 @@
-"""Parse what etcdctl prints.
+"""Parse the output of etcdctl.
 
-Its JSON has traps in 3.4 to 3.7. Zero values are left out, such as ``leader`` if there
-is none. IDs are decimal, but commands expect them in hexadecimal. A command that fails
-may have printed an answer all the same.
+The JSON output of 3.4 to 3.7 has some pitfalls. Zero values are omitted, such as
+``leader`` when there is no leader. IDs are printed in decimal, but commands expect them
+in hexadecimal. A command that fails may still print a response.
 """
 
 from __future__ import annotations
@@ -22,17 +22,20 @@ from etcdops.formats.etcd.why_down import ServiceFacts
 
 NOSPACE = "NOSPACE"
 CORRUPT = "CORRUPT"
-# The peer URL of the learner that `upgrade` adds to a single member, to keep the
-# cluster version from rising. Nothing listens there.
+# The peer URL of the "version pin": a dummy learner that `upgrade` adds to a
+# single-member cluster to keep the cluster version from rising. Nothing listens on it.
 VERSION_PIN_URL = "unix://etcdops-upgrade:0"
 
 
 @dataclass(frozen=True, order=True)
 class Alarm:
-    """``NOSPACE``: the quota is full. ``CORRUPT``: the members' data differs.
+    """An active etcd alarm.
 
-    ``member`` is the name of the member that raised it, or its ID in hexadecimal. It is
-    '' if etcd does not say.
+    Attributes:
+        kind: ``NOSPACE`` (the quota is full) or ``CORRUPT`` (the members' data
+            differs).
+        member: The name or hexadecimal ID of the member that raised the alarm, or '' if
+            etcd does not report it.
     """
 
     kind: str
@@ -41,11 +44,12 @@ class Alarm:
 
 @dataclass(frozen=True)
 class EndpointStatus:
-    """`endpoint status` of one member. Sizes are in bytes. ``leader`` is 0 if the
-    member knows none.
+    """The output of `etcdctl endpoint status` for one member. Sizes are in bytes.
 
-    ``storage`` is the version of its data, '' below 3.6. ``downgrade`` is the target
-    version of a running downgrade.
+    Attributes:
+        leader: The leader's ID, or 0 if the member knows of no leader.
+        storage: The storage version of the member's data; '' before etcd 3.6.
+        downgrade: The target version of a downgrade in progress.
     """
 
     cluster_id: int
@@ -84,7 +88,7 @@ class EndpointStatus:
 
 @dataclass(frozen=True)
 class ClusterMember:
-    """One line of `member list`.
+    """One entry of `etcdctl member list`.
 
     A member that has never started has no client URLs, and usually no name.
     """
@@ -97,54 +101,52 @@ class ClusterMember:
 
     @property
     def started(self) -> bool:
-        """Whether the member has ever started. A member publishes its client URLs when
-        it does.
+        """Whether the member has ever started, and thus published its client URLs.
 
-        Its name does not show that: members of the initial cluster have one before they
-        start.
+        The name is not a reliable sign, because the initial members of a cluster have
+        names before they start.
         """
         return bool(self.client_urls)
 
     @property
     def name_or_id(self) -> str:
-        """What a command calls it: one that has never started may have no name."""
+        """The name, or the hexadecimal ID if the member has no name yet."""
         return self.name or f"{self.id:x}"
 
     @property
     def is_voter(self) -> bool:
-        """Whether the member has started, and counts for the quorum."""
+        """Whether the member has started and counts toward the quorum."""
         return self.started and not self.learner
 
     @property
     def has_default_peer_url(self) -> bool:
-        """Whether nobody has told etcd its peer URL, as in a restore without flags."""
+        """Whether the peer URL is etcd's default, as after a restore without flags."""
         return self.peer_urls == ("http://localhost:2380",)
 
     @property
     def peer_addresses(self) -> tuple[str, ...]:
-        """Where the others reach it, without the scheme, which `inv enable-tls`
-        changes."""
+        """The peer URLs without their scheme, which `inv enable-tls` changes."""
         return tuple(map(url_address, self.peer_urls))
 
 
 @dataclass(frozen=True)
 class View:
-    """What one member answers about its health, its status and the member list.
+    """One member's responses to the health, status and member list queries.
 
-    ``None`` means no answer.
+    A field is None if the member did not respond to that query.
     """
 
     healthy: bool | None = None
-    took: float = 0.0  # milliseconds that the health check took
+    took: float = 0.0  # duration of the health check, in milliseconds
     status: EndpointStatus | None = None
     members: tuple[ClusterMember, ...] | None = None
     error: str = ""
     version_pin: int = 0  # ID of the learner at VERSION_PIN_URL; not in ``members``
-    restore: RestoreState = NO_RESTORE  # what restores have left on its host
-    exports_metrics: bool = False  # its host writes files for node-exporter
-    manager: str = ""  # the tool that runs its container
-    service: ServiceFacts | None = None  # if the member does not serve
-    # what else its host was asked, parsed; read it with ``Probe.of``
+    restore: RestoreState = NO_RESTORE  # the restores recorded on the host
+    exports_metrics: bool = False  # the host writes metrics for node-exporter
+    manager: str = ""  # the tool that runs the member's container, if any
+    service: ServiceFacts | None = None  # set if the member is not serving
+    # The parsed results of additional queries. Read them with ``Probe.of``.
     probed: Mapping[object, Any] = field(default_factory=dict)
 
     @property
@@ -153,26 +155,27 @@ class View:
 
     @property
     def has_quorum(self) -> bool:
-        """Whether the member reaches a quorum. Without one, the health check reports no
-        alarms either.
+        """Whether the member can reach a quorum.
 
-        Alarms stop writes, but not elections and changes of the member list.
+        An alarm in the health check implies a quorum, because the check reports no
+        alarms without one. Alarms block writes, but not elections or membership
+        changes.
         """
         return bool(self.healthy) or bool(self.alarms)
 
     @property
     def failure(self) -> str:
-        """The error with which the last start of etcd has ended; '' if it runs."""
+        """The error from etcd's last start, or '' if etcd is running."""
         return self.service.failure if self.service and not self.service.runs else ""
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last process of etcd has ended by itself."""
+        """Whether systemd reports that the last etcd process failed."""
         return self.service is not None and self.service.result != "success"
 
     @property
     def needs_new_data(self) -> bool:
-        """Whether etcd does not start because it lacks a part of its data."""
+        """Whether etcd fails to start because part of its data is missing."""
         return (
             re.search(
                 f"{messages.WAL_TRUNCATED}|{messages.MEMBER_LOST_ITS_DATA}",
@@ -183,34 +186,33 @@ class View:
 
     @property
     def is_damaged(self) -> bool:
-        """Whether etcd does not start because this member's data is damaged."""
+        """Whether etcd fails to start because this member's data is damaged."""
         return messages.is_damage(self.failure)
 
     @property
     def is_new(self) -> bool:
-        """Whether nothing was ever deployed on its host."""
+        """Whether nothing has ever been deployed on the host."""
         return self.service is not None and self.service.is_new
 
     @property
     def has_lost_wal(self) -> bool:
-        """Whether it has been a member, and the files of its WAL are gone."""
+        """Whether the host has been a member but its WAL files are missing."""
         return self.service is not None and self.service.lost_log
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether its disk does not answer. No restart helps then."""
+        """Whether etcd is blocked on disk I/O, which a restart does not fix."""
         return self.service is not None and self.service.waits_for_disk
 
     @property
     def is_missing_data(self) -> bool:
-        """Whether its data is damaged, or is not there although it has been a
-        member."""
+        """Whether the host has been a member but its data is damaged or missing."""
         is_lost = self.service is not None and self.service.lost_data
         return is_lost or self.has_lost_wal or self.is_damaged
 
     @property
     def hangs(self) -> bool:
-        """Whether etcd runs, and does not even answer what it knows by itself."""
+        """Whether etcd is running but even its local status query times out."""
         return (
             self.service is not None
             and self.service.runs
@@ -226,25 +228,24 @@ class View:
 
     @property
     def can_commit(self) -> bool:
-        """Whether it is a voter that can commit, so that it has all acknowledged data.
+        """Whether this is a voter that can commit, and so has all acknowledged data.
 
-        A full quota only stops writes of keys. Backups and changes of the leader still
-        work.
+        A NOSPACE alarm is ignored because it only blocks writes to keys. Backups and
+        leadership transfers still work.
         """
         able = bool(self.healthy) or set(self.alarms.split()) == {NOSPACE}
         return able and self.status is not None and not self.status.learner
 
     @property
     def alarms(self) -> str:
-        """The alarms because of which ``endpoint health`` calls the member unhealthy,
-        such as ``NOSPACE``."""
+        """The alarms that make `endpoint health` fail, such as ``NOSPACE``."""
         return self.error.partition("Active Alarm(s): ")[2]
 
     @property
     def alarm_kinds(self) -> set[str]:
-        """The kinds of alarms that any of its answers names.
+        """The kinds of alarm reported by either the health check or the status.
 
-        In 3.4 only the status does.
+        In etcd 3.4, only the status reports alarms.
         """
         return {
             *self.alarms.split(),
@@ -252,8 +253,7 @@ class View:
         }
 
     def without_alarms(self) -> View:
-        """This view as if no alarm were raised, for callers that report alarms
-        separately."""
+        """Return this view without alarms, for callers that report them separately."""
         view = replace(self, healthy=True, error="") if self.alarms else self
         if not self.status:
             return view
@@ -261,13 +261,15 @@ class View:
         return replace(view, status=replace(self.status, errors=tuple(errors)))
 
     def without_nospace(self) -> View:
-        """This view as if NOSPACE were not raised, for work that is possible while the
-        quota is full."""
+        """Return this view without NOSPACE, for work that a full quota allows.
+
+        If CORRUPT is also raised, return the view unchanged.
+        """
         return self if self.corrupt else self.without_alarms()
 
 
 def url_address(url: str) -> str:
-    """Host and port of a URL. DNS names in capitals are the same."""
+    """Return the URL's host and port, in lowercase because DNS names ignore case."""
     return urlsplit(url).netloc.lower()
 
 
@@ -276,8 +278,11 @@ def parse_view(
     errors: Mapping[str, str],
     service: ServiceFacts | None = None,
 ) -> View:
-    """A ``View`` from the answers of etcd-status.sh to each query, and the errors
-    of those that failed."""
+    """Build a ``View`` from the output of etcd-status.sh.
+
+    ``answers`` and ``errors`` map the name of each query to its response and its error
+    output.
+    """
     health, status, members = (
         parse_object(answers.get(query, ""))
         for query in ("health", "status", "members")
@@ -288,7 +293,7 @@ def parse_view(
     error_text = str(health.get("error", "")).strip()
     for query in ("health", "status", "members"):
         error_text = error_text or reason(errors.get(query, ""))
-    if error_text == messages.TIMED_OUT:  # the cause of the wait is in the log
+    if error_text == messages.TIMED_OUT:  # etcdctl logs the underlying cause
         error_text = _connection_error(errors.get("health", "")) or error_text
     return View(
         healthy=health.get("health"),
@@ -302,9 +307,10 @@ def parse_view(
 
 
 def parse_object(text: str) -> dict[str, Any]:
-    """A JSON object, {} if there is none.
+    """Parse a JSON object, or return {} if ``text`` does not contain one.
 
-    Endpoint commands print it in a list, because they can ask several.
+    The `endpoint` commands wrap the object in a list, because they can query several
+    endpoints.
     """
     try:
         value = json.loads(text or "{}")
@@ -349,13 +355,15 @@ def _member(value: Mapping[str, Any]) -> ClusterMember:
     )
 
 
-_ALARM = re.compile(r"alarm (\w+)(?: on (\S+))?")  # as ``_name_alarm_member`` words it
+# Matches the output of ``_name_alarm_member``.
+_ALARM = re.compile(r"alarm (\w+)(?: on (\S+))?")
 
 
 def _name_alarm_member(error: str, members: tuple[ClusterMember, ...] | None) -> str:
-    """An error of the status, with the name of the member that has raised an alarm.
+    """Reword an alarm in the status errors to name the member that raised it.
 
-    etcd writes its decimal ID, or none: ``memberID:7208004362352919315 alarm:NOSPACE``.
+    etcd gives the member's decimal ID, if anything: ``memberID:7208004362352919315
+    alarm:NOSPACE``. Other errors are returned as they are.
     """
     alarm = re.fullmatch(r"(?:memberID:(\d+)\s+)?alarm:(\w+)", error.strip())
     if not alarm:
@@ -370,7 +378,7 @@ def _name_alarm_member(error: str, members: tuple[ClusterMember, ...] | None) ->
 
 
 def _connection_error(text: str) -> str:
-    """Why no connection was made: the last gRPC error in etcdctl's log."""
+    """Return the cause of a failed connection: the last gRPC error in the log."""
     causes: list[str] = re.findall(r'desc = ((?:[^"\\]|\\.)+)"', text)
     if not causes:
         return ""
@@ -379,10 +387,9 @@ def _connection_error(text: str) -> str:
 
 
 def reason(stderr: str, rc: int | None = None) -> str:
-    """The line of etcdctl's stderr that says why it failed. The other lines are a log
-    in JSON.
+    """Return the error message from etcdctl's stderr, skipping its JSON log lines.
 
-    If there is none, the exit code ``rc``, or '' if that is not given.
+    If there is no message, report the exit code ``rc``, or return '' if that is None.
     """
     lines = [
         line
@@ -395,9 +402,9 @@ def reason(stderr: str, rc: int | None = None) -> str:
 
 
 def parse_hashkv(encoded: str) -> dict[str, int]:
-    """The answer to hashkv, which is JSON in base64.
+    """Parse the base64-encoded JSON response of `etcdctl endpoint hashkv`.
 
-    {} if there is none, such as after a compaction.
+    Return {} if there is no valid response, for example after a compaction.
     """
     try:
         answer: dict[str, int] = json.loads(base64.b64decode(encoded))[0]["HashKV"]

@@ -1,17 +1,17 @@
-"""The values of etcd's settings: sizes and times with their units, and values that etcd
-would refuse."""
+"""Convert the units of etcd settings, and detect values that etcd would reject."""
 
 from __future__ import annotations
 
 import re
 from typing import Any
 
-# etcd reads auto-compaction-retention and auth-token only after it listens on its
-# ports, so test-config.sh cannot test these. The rules are those of Go's
-# time.ParseDuration, and of parseCompactionRetention (server/embed/etcd.go) and
-# NewTokenProvider (server/auth/store.go) in etcd.
+# etcd parses auto-compaction-retention and auth-token only after it has opened its
+# ports, so test-config.sh cannot validate them. The rules here follow Go's
+# time.ParseDuration, and etcd's parseCompactionRetention (server/embed/etcd.go) and
+# NewTokenProvider (server/auth/store.go).
 RETENTION = "auto-compaction-retention"
-# The flags that take a time with its unit. Some have the prefix up to 3.6 only.
+# Flags that take a duration with a unit. Some have the "experimental-" prefix up to
+# 3.6.
 DURATION_FLAGS = re.compile(
     r"(experimental-)?(auto-compaction-retention|backend-batch-interval|compact-hash-check-time"
     r"|compaction-sleep-interval|corrupt-check-time|downgrade-check-time|grpc-keepalive-(interval|min-time|timeout)"
@@ -40,8 +40,11 @@ UNIT_FACTORS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "ms": 1, "s": 1000}
 
 
 def convert_units(name: str, value: Any) -> Any:
-    """A number that etcd wants in bytes or milliseconds, from what people write: '8GiB'
-    for a quota, '500ms' for an election. Other values stay."""
+    """Convert a value such as '8GiB' or '500ms' to bytes or milliseconds.
+
+    This applies only to flags that expect a plain number in one of those units. Any
+    other value is returned unchanged.
+    """
     if name.endswith("-bytes"):
         match = re.fullmatch("(?i)([0-9]+) ?([kmg])i?b?", str(value))
     elif name.startswith(("heartbeat-", "election-")):
@@ -52,8 +55,7 @@ def convert_units(name: str, value: Any) -> Any:
 
 
 def invalid_value_hint(name: str, value: object) -> str:
-    """What to write instead of ``value`` if etcd would refuse it for the flag ``name``;
-    '' if we know nothing wrong."""
+    """Return a hint if etcd is known to reject ``value`` for this flag, or ''."""
     text = str(convert_units(name, value))
     if not text:  # etcd uses its default
         return ""
@@ -66,7 +68,7 @@ def invalid_value_hint(name: str, value: object) -> str:
             f"write a whole number, not {text!r}; 8GiB also stands for bytes, and 500ms"
             " for a time"
         )
-    # the retention may also be a number of hours, or of revisions
+    # The retention can also be a plain number of hours or revisions.
     is_number = name == RETENTION and re.fullmatch(r"\+?[0-9]+", text)
     if (
         DURATION_FLAGS.fullmatch(name)
@@ -81,8 +83,11 @@ def invalid_value_hint(name: str, value: object) -> str:
 
 
 def duration_from_file(name: str, value: object) -> object:
-    """``value`` of etcd's own configuration file as the flag ``name`` takes it: in that
-    file, times are nanoseconds."""
+    """Convert a duration from etcd's configuration file to the syntax of its flag.
+
+    The file gives durations as integer nanoseconds. Other values are returned
+    unchanged.
+    """
     if (
         name == RETENTION
         or not DURATION_FLAGS.fullmatch(name)
@@ -96,8 +101,7 @@ def duration_from_file(name: str, value: object) -> object:
 
 
 def milliseconds(text: str) -> float:
-    """A duration as Go writes it, such as 3.2ms, 871.5µs or 1m1.01s; 0 if ``text`` has
-    none."""
+    """Convert a Go duration such as 871.5µs or 1m1.01s to milliseconds; 0 if absent."""
     nanoseconds = 0.0
     for number, unit in re.findall(DURATION_PART, text):
         nanoseconds += float(number) * NANOSECONDS[unit]

@@ -1,9 +1,11 @@
-"""The flags that each minor release of etcd knows.
+"""The flags that each minor release of etcd supports.
 
-The list finds misspelt settings before any host is asked. It is recorded from ``etcd
---help`` of real releases (tests/golden/etcd/*.flags), without the flags that
-config.yaml must not set, and with three that the help leaves out. Patch releases newer
-than ``LATEST_PATCHES`` may have new flags. For these, each host asks its own etcd.
+The list catches misspelled settings before any host is contacted. It was recorded from
+``etcd --help`` of real releases (tests/golden/etcd/*.flags). It omits the flags that
+config.yaml must not set, and adds three that the help does not mention.
+
+Patch releases newer than ``LATEST_PATCHES`` may have additional flags. For those
+releases, each host checks the settings against its own etcd binary.
 """
 
 from __future__ import annotations
@@ -12,10 +14,11 @@ from functools import cache
 
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, parse_version
 
-# the values of log-outputs that are no files
+# Values of log-outputs that are not file names.
 LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
 
-# Minor releases whose flags were recorded from an older patch release than NEWEST
+# Minor releases whose flags were recorded from a patch release older than the one in
+# LATEST_PATCHES.
 _RECORDED_FROM = {"3.4": "3.4.23"}
 
 _FLAGS_BY_MINOR = {
@@ -77,7 +80,7 @@ _FLAGS_BY_MINOR = {
 
 
 def known(version: str) -> frozenset[str]:
-    """The flags of this release. Empty if it is newer than the list."""
+    """Return the flags of a release, or an empty set if it is newer than our list."""
     line = minor(version)
     recorded = (LATEST_PATCHES | _RECORDED_FROM).get(line)
     if not recorded or parse_version(version) > parse_version(recorded):
@@ -86,7 +89,10 @@ def known(version: str) -> frozenset[str]:
 
 
 def was_removed(name: str, version: str) -> bool:
-    """Whether only older minor releases have this flag. No patch brings it back."""
+    """Return whether the flag was removed in or before this minor release.
+
+    This is reliable even for unknown patch releases, which never reintroduce a flag.
+    """
     minors_with_flag = [line for line in LATEST_PATCHES if name in flags_of_minor(line)]
     return (
         bool(minors_with_flag)
@@ -95,7 +101,7 @@ def was_removed(name: str, version: str) -> bool:
 
 
 def is_setting(name: str) -> bool:
-    """Whether any release of etcd has a flag of this name."""
+    """Return whether any known etcd release has a flag with this name."""
     return any(name in flags_of_minor(line) for line in LATEST_PATCHES)
 
 
@@ -113,20 +119,20 @@ FlagValue = str | int | float | bool
 
 
 def format_flag_value(value: FlagValue) -> str:
-    """A value as etcd and YAML write it."""
+    """Format a value for etcd or YAML, with booleans in lowercase."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def is_true(value: FlagValue) -> bool:
-    """Whether a value is true, in one of Go's spellings."""
+    """Return whether the value is one of Go's spellings of true."""
     return format_flag_value(value).lower() in {"true", "1", "t"}
 
 
 def flag_for_variable(variable: str) -> str:
-    """The name of the flag for an environment variable such as ETCD_LOG_LEVEL."""
+    """Return the flag for an environment variable, such as ETCD_LOG_LEVEL."""
     return variable.removeprefix("ETCD_").lower().replace("_", "-")
 
 
 def variable_for_flag(flag: str) -> str:
-    """The name of the environment variable for a flag such as log-level."""
+    """Return the environment variable for a flag, such as log-level."""
     return f"ETCD_{flag.upper().replace('-', '_')}"

@@ -1,5 +1,4 @@
-"""Keys and values: how etcdctl reads them in a transaction, and how an operator types
-and sees them."""
+"""Format keys and values for etcdctl transactions, the command line and display."""
 
 from __future__ import annotations
 
@@ -12,13 +11,16 @@ from etcdops.output import one_line
 
 
 class KeyValue(NamedTuple):
-    """A key at some revision. A tuple, because a snapshot may have millions."""
+    """A key and its value at one revision.
+
+    This is a tuple to save memory, because a snapshot can contain millions of them.
+    """
 
     key: bytes
     value: bytes
-    changed: int  # the revision that has set this value
-    lease: int = 0  # 0: none
-    # how often the key has been set since it was created; 0: ``changed`` has deleted it
+    changed: int  # the revision of this change (etcd's mod_revision)
+    lease: int = 0  # 0 if the key has no lease
+    # The number of writes since the key was created, or 0 if this change deleted it.
     version: int = 1
 
     @property
@@ -27,9 +29,10 @@ class KeyValue(NamedTuple):
 
 
 def range_end(prefix: bytes) -> bytes:
-    """The first key beyond those that begin with ``prefix``.
+    """Return the exclusive end of the range of keys that start with ``prefix``.
 
-    For etcd a NUL as the end means: all that follow.
+    If there is no upper bound, return a NUL byte, which etcd reads as "all following
+    keys".
     """
     stem = prefix.rstrip(b"\xff")
     if not stem:
@@ -38,18 +41,20 @@ def range_end(prefix: bytes) -> bytes:
 
 
 def request(command: str, *operands: bytes) -> str:
-    """A get, put or del in a transaction, such as "get --limit=5" of a key."""
+    """Format one operation of a transaction. ``command`` may include flags."""
     return " ".join([command, "--", *map(quote, operands)])
 
 
 def unchanged_since(revision: int, key: bytes) -> str:
-    """The condition in a transaction that nobody has changed ``key`` since
-    ``revision``; 0: that it does not exist."""
+    """Format a transaction condition that ``key`` was last modified at ``revision``.
+
+    A revision of 0 requires that the key does not exist.
+    """
     return f'mod({quote(key)}) = "{revision}"'
 
 
 def quote(data: bytes) -> str:
-    """Any bytes as one word of a transaction, with the escapes of a string in Go."""
+    """Quote arbitrary bytes as a Go string literal, for use in a transaction."""
     return f'"{"".join(map(ESCAPED.__getitem__, data))}"'
 
 
@@ -70,13 +75,15 @@ def parse_key(text: str, in_hex: bool) -> bytes:
 
 
 def to_text(data: bytes, in_hex: bool) -> str:
-    """A key or value as text; bytes that are not UTF-8 become \\x.."""
+    r"""Decode a key or value for display, escaping invalid UTF-8 as \xNN."""
     return data.hex() if in_hex else data.decode("utf-8", "backslashreplace")
 
 
 def as_argument(key: bytes) -> str:
-    """``key`` as it has to be typed in a command: in hexadecimal if a terminal cannot
-    show it, or if it has a dash."""
+    """Format ``key`` as a command-line argument.
+
+    Use hexadecimal and --hex if the key is not printable or starts with a dash.
+    """
     text = os.fsdecode(key)
     return (
         shlex.quote(text)
@@ -86,11 +93,10 @@ def as_argument(key: bytes) -> str:
 
 
 def prefix_clause(prefix: bytes, in_hex: bool) -> str:
-    """The words behind 'no key' in a message; '' if ``prefix`` is empty, which means
-    all keys."""
+    """Return the clause that follows "key" in a message, or '' for an empty prefix."""
     return f" that begins with {to_single_line(prefix, in_hex)}" if prefix else ""
 
 
 def to_single_line(name: bytes, in_hex: bool) -> str:
-    """``to_text``, with line breaks and control characters escaped."""
+    """Decode like ``to_text``, and escape line breaks and control characters."""
     return one_line(to_text(name, in_hex))

@@ -1,6 +1,6 @@
-"""Which releases of etcd have which bugs, and which get no more fixes.
+"""Known bugs and end-of-life dates of etcd releases.
 
-Sources: etcd's CHANGELOG, README, blog and security advisories.
+The sources are etcd's CHANGELOG, README, blog and security advisories.
 """
 
 from __future__ import annotations
@@ -13,14 +13,19 @@ from etcdops.formats.etcd.releases import parse_version
 
 @dataclass(frozen=True)
 class KnownBug:
-    """A bug of a release, and the first release without it."""
+    """A bug in an etcd release.
+
+    Attributes:
+        what: A description that completes the sentence "etcd VERSION ...".
+        fixed_in: The first release without the bug.
+    """
 
     what: str
     fixed_in: str
 
     @property
     def affects_adding_members(self) -> bool:
-        """Whether it shows only after a learner was promoted."""
+        """Whether the bug appears only after a learner has been promoted."""
         return self.what in {PROMOTION_IS_LOST, STOPS_AFTER_PROMOTION}
 
 
@@ -30,7 +35,8 @@ PROMOTION_IS_LOST = (
 STOPS_AFTER_PROMOTION = "may not start after a learner was promoted"
 HTTP_PORT = "listen-client-http-urls"
 ACCEPTS_REVOKED = f"with {HTTP_PORT} accepts revoked certificates (GHSA-3wh4-j44w-pg92)"
-# Each bug, with the first release that has it and the first one without it, by minor
+# For each bug and affected minor release, the first release with the bug and the first
+# release with the fix.
 BUGS = {
     "is older than 3.4.22, and etcd does not recommend that for production": {
         "3.4.0": "3.4.22"
@@ -71,7 +77,8 @@ BUGS = {
     "lets any user turn authentication off while the quota is full (etcd pull request"
     " 22386)": {"3.5.0": "3.5.36"},
 }
-# Bugs that are worth a note, but no warning: etcd has published no advisory for them.
+# These bugs get a note instead of a warning, because etcd has not published an advisory
+# for them.
 _UNTIL_DECEMBER_2026 = {"3.5.0": "3.5.37", "3.6.0": "3.6.18", "3.7.0": "3.7.5"}
 MINOR_BUGS = {
     "can get its old database back in a power cut right after a defragmentation by"
@@ -84,9 +91,9 @@ END_OF_LIFE = {"3.4": "3.4 gets no more bug fixes (its support ended in June 202
 
 
 def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, ...]:
-    """The known bugs of a release in a cluster with these settings.
+    """Return the known bugs that affect a release with these settings.
 
-    The one that ``data_loss_bug`` reports is left out.
+    The result does not include the bug that ``data_loss_bug`` reports.
     """
     return tuple(
         bug
@@ -112,7 +119,7 @@ def _bugs_in_release(
 
 
 def data_loss_bug(version: str) -> str:
-    """Why a release must not be used at all, or ''."""
+    """Describe the data loss bug that makes a release unusable, or return ''."""
     if (3, 5, 0) <= parse_version(version) <= (3, 5, 2):
         return (
             "loses data when a member is killed under load (etcd issue 13766, fixed in"

@@ -1,39 +1,38 @@
-"""What etcd and its tools say and etcdops matches, and what to do if etcd does not
-start.
+"""Patterns that match the messages of etcd and its tools, and hints for failures.
 
-Regular expressions, each text once. Real releases are made to say them in
-tests/lab/test_messages.py. `./inv dev.releases` looks for them in new releases.
+Each regular expression is defined once, here. tests/lab/test_messages.py provokes the
+messages from real releases, and `./inv dev.releases` searches new releases for them.
 """
 
 import json
 import re
 
-# Answers to requests
+# Responses to requests
 TIMED_OUT = "context deadline exceeded"
-# The request was sent, and nobody knows what became of it: a change may have happened
-# or not.
+# The request was sent but its outcome is unknown, so the change may or may not have
+# been applied.
 UNCERTAIN = (
     f"{TIMED_OUT}|request timed out|error reading from server|transport is closing"
 )
-# the answer to a change of the members that may succeed a little later
+# A membership change was rejected, but may succeed shortly.
 IS_NOT_READY = "unhealthy cluster|no leader"
-# a learner's answer to most requests, such as the check of a password
+# A learner's response to most requests, including authentication.
 UNSUPPORTED_FOR_LEARNER = "rpc not supported for learner"
 IS_COMPACTED = "has been compacted"
 IS_FUTURE_REVISION = "future revision"
-IS_NOT_IN_SYNC = "in sync"  # the answer to the promotion of a learner that still lags
+IS_NOT_IN_SYNC = "in sync"  # a lagging learner cannot be promoted yet
 QUOTA_IS_FULL = "database space exceeded"
 REQUEST_IS_TOO_LARGE = "request is too large"
 MESSAGE_IS_TOO_LARGE = "message larger than max"
-WRONG_PASSWORD = "authentication failed, invalid user ID or password"  # noqa: S105 - no password
+WRONG_PASSWORD = "authentication failed, invalid user ID or password"  # noqa: S105 - not a password
 NO_USER = "user name is empty"
 USER_NOT_FOUND = "user name not found"
 CERTIFICATE_USER_NOT_FOUND = "auth: user not found"
-# a file that etcd may not read has the last two words, too
+# The prefix distinguishes this from a file permission error.
 PERMISSION_DENIED = "etcdserver: permission denied"
 
-# Errors with which etcd ends if its database or its write-ahead log is damaged, or if
-# one lacks what the other has
+# Fatal errors that mean that the database or the WAL is damaged, or that the two are
+# inconsistent.
 DAMAGE = (
     "invalid database|database snapshot file|cannot be repaired|crc mismatch|invalid"
     " freelist|already freed|fatal error: fault|file size too small|slice bounds out of"
@@ -41,7 +40,7 @@ DAMAGE = (
     r" pages|cannot use none as id|checksum error|proto:\s"
     "|wal: file not found"
 )
-# Other errors with which it ends
+# Other fatal errors
 WAL_TRUNCATED = r"tocommit\(\d+\) is out of range"
 DATA_INCONSISTENT = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
@@ -49,13 +48,13 @@ V2_REQUEST_IN_WAL = "disallowed v2 WAL"
 V2_KEYS = "disallowed custom content in v2"
 HAS_V2_DATA = f"{V2_REQUEST_IN_WAL}|{V2_KEYS}"
 DISK_IS_FULL = "no space left on device"
-# The kernel says these, and etcd or systemd repeats them.
+# These come from the kernel, and are logged by etcd or systemd.
 DISK_ERROR = "input/output error|structure needs cleaning"
 EXEC_DENIED = "Failed at step EXEC .*: (Operation not permitted|Permission denied)"
 INVALID_SETTING = (
     "failed to verify flags|error verifying flags|is shadowed by corresponding"
 )
-# or etcd may not read it
+# Also matches a file that etcd is not permitted to read.
 FILE_IS_MISSING = (
     r"open /etc/etcd/\S+: (no such file|permission denied)|Failed at step"
     r" (EXEC|USER)|Failed to load environment files|another tool has replaced"
@@ -63,7 +62,7 @@ FILE_IS_MISSING = (
 DATA_IS_NEWER = "server version is lower than determined"
 MEMBER_MISMATCH = "member count is unequal|no match found for existing member"
 
-# What the scripts in files/ match. They have these texts in their own lines.
+# Patterns that the scripts in files/ match. Each script contains its own copy.
 IN_SCRIPTS = {
     "apply.sh": ("not defined",),
     "backup.sh": ("connection refused",),
@@ -87,7 +86,7 @@ REPAIR_DISK_HINT = (
     f" disk, then {{start}}; or {REPLACE_HOST_HINT}"
 )
 
-# Errors with which etcd ends, and what to do about each.
+# The hint for each fatal error. The first matching pattern wins.
 HINTS = {
     DISK_ERROR: REPAIR_DISK_HINT,
     EXEC_DENIED: (
@@ -141,15 +140,18 @@ HINTS = {
 
 
 def is_damage(error: str) -> bool:
-    """Whether etcd ended with the error ``error`` because this member's data is damaged.
+    """Return whether a fatal etcd error means that the member's data is damaged.
 
-    No new start helps then.
+    Restarting the member does not help in that case.
     """
     return re.search(DAMAGE, error) is not None
 
 
 def find_hint(error: str, name: str, start: str = START) -> str:
-    """What to do about a member that did not start; '' if the error is unknown."""
+    """Return the hint for a startup error, or '' if the error is not recognized.
+
+    ``name`` is the member, and ``start`` is the command to recommend for starting it.
+    """
     hints = (
         hint.format(name=name, start=start)
         for pattern, hint in HINTS.items()
@@ -158,21 +160,23 @@ def find_hint(error: str, name: str, start: str = START) -> str:
     return next(hints, "")
 
 
-# What systemd says of each start. Other lines of its own say why one has failed.
+# SYSTEMD_LINE matches systemd's routine messages about a unit. Its other messages can
+# explain why a start failed.
 SYSTEMD_STARTING = "Starting "
 SYSTEMD_STARTED = "Started "
 SYSTEMD_LINE = re.compile(
     rf"{SYSTEMD_STARTED}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
     r"|\S+\.service: .*, ignoring: "
 )
-# in a line that is no JSON
+# Keywords that mark an error in a log line that is not JSON.
 ERROR_KEYWORDS = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
 
 
 def explain_journal(journal: str) -> str:
-    """The error that has ended the last start of etcd, '' if none has.
+    """Return the error that made etcd's last start fail, or '' if there is none.
 
-    systemd may have begun another start since, which has not said anything yet.
+    systemd may already have started a new attempt that has not logged anything yet. In
+    that case, use the previous attempt.
     """
     for start in reversed(re.split(f"(?m)^{SYSTEMD_STARTING}.*$", journal)):
         lines = start.splitlines()
@@ -187,22 +191,22 @@ def explain_journal(journal: str) -> str:
 
 
 def explain_failure(output: str) -> str:
-    """Why etcd did not start, in one line, from what it has logged."""
-    last_by_severity = {0: ""}  # the last line of each kind; 3 is the worst
+    """Return the most severe message in etcd's log, to explain a failed start."""
+    last_by_severity = {0: ""}  # severity ranges from 0 to 3 (fatal)
     for line in output.splitlines():
         try:
             entry = json.loads(line)
         except ValueError:
             last_by_severity[1 if ERROR_KEYWORDS.search(line) else 0] = line.strip()
             continue
-        # some lines of level info have an error, such as that of a missing route
+        # Some info messages have a harmless error field, such as for a missing route.
         if not isinstance(entry, dict) or entry.get("level") in {"info", "debug"}:
             continue
         keys = ("msg", "environment-variable", "panic", "error")
         text = ": ".join(str(entry[key]) for key in keys if entry.get(key))
         if entry.get("level") in {"fatal", "panic"}:
             last_by_severity[3] = text
-        # etcd logs a flag that it cannot parse as a warning
+        # etcd logs an invalid flag only as a warning, but with an error field.
         elif entry.get("level") == "error" or entry.get("error"):
             last_by_severity[2] = text
     return last_by_severity[max(last_by_severity)]

@@ -1,5 +1,4 @@
-"""What the answers of all members say together: who has a quorum, who leads, who is a
-member, and which alarms are raised."""
+"""Derive the quorum, leader, membership and alarms from the views of all members."""
 
 from __future__ import annotations
 
@@ -17,28 +16,28 @@ Views = HostResults[View]
 
 
 def has_quorum(views: Mapping[str, View]) -> bool:
-    """Whether any member reaches a quorum."""
+    """Return whether any member can reach a quorum."""
     return any(view.has_quorum for view in views.values())
 
 
 def statuses_of(views: Mapping[str, View]) -> dict[str, EndpointStatus]:
-    """The status of each member that has answered with one."""
+    """Return the status of each member that reported one."""
     return {name: view.status for name, view in views.items() if view.status}
 
 
 def cluster_id_of(views: Mapping[str, View]) -> str:
-    """The id of the cluster, '' if no member tells it."""
+    """Return the cluster ID in hexadecimal, or '' if no member reported it."""
     return next(iter(cluster_ids_of(views).values()), "")
 
 
 def cluster_ids_of(views: Mapping[str, View]) -> dict[str, str]:
-    """The id of the cluster of each member that tells it."""
+    """Return the hexadecimal cluster ID of each member that reported one."""
     statuses = statuses_of(views)
     return {name: f"{status.cluster_id:x}" for name, status in statuses.items()}
 
 
 def member_list(views: Mapping[str, View]) -> tuple[ClusterMember, ...]:
-    """The member list of the first member that tells it; empty if none does."""
+    """Return the first member list that any member reported, or an empty tuple."""
     for view in views.values():
         if view.members:
             return view.members
@@ -46,7 +45,7 @@ def member_list(views: Mapping[str, View]) -> tuple[ClusterMember, ...]:
 
 
 def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:
-    """The status of each voter that can commit."""
+    """Return the status of each voter that can commit."""
     return {
         name: view.status
         for name, view in views.items()
@@ -55,14 +54,17 @@ def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:
 
 
 def members_without_quorum(views: Views) -> list[str]:
-    """The members that do not reach a quorum, or whose hosts do not answer."""
+    """Return the members that cannot reach a quorum or whose hosts are unreachable."""
     serving = [name for name, view in views.items() if view.has_quorum]
     return [name for name in views.names if name not in serving]
 
 
 def has_lost_quorum(views: Views) -> bool:
-    """Whether nobody can write for certain: all hosts have answered, or a member that
-    runs says so."""
+    """Return whether the cluster is known to have lost its quorum.
+
+    That requires a response from every host, or a status from at least one running
+    member. The result is False if any host has never been deployed.
+    """
     if views.errors and not any(view.status for view in views.values()):
         return False
     return not has_quorum(views) and not any(view.is_new for view in views.values())
@@ -73,13 +75,13 @@ def is_corrupt(views: Mapping[str, View]) -> bool:
 
 
 def raised_alarms(views: Mapping[str, View]) -> list[Alarm]:
-    """The alarms of all members: each member that answers knows them."""
+    """Return the cluster's alarms, which every responding member knows about."""
     statuses = statuses_of(views).values()
     return sorted({alarm for status in statuses for alarm in status.alarms})
 
 
 def find_leader(views: Mapping[str, View]) -> str:
-    """The name of the leader, '' if no member says that it leads."""
+    """Return the name of the leader, or '' if no member claims to be the leader."""
     for name, view in views.items():
         if view.is_leader:
             return name
@@ -87,15 +89,20 @@ def find_leader(views: Mapping[str, View]) -> str:
 
 
 def leader_last(names: Iterable[str], views: Mapping[str, View]) -> list[str]:
-    """The order of restarts: then the leadership moves once only, and to a member that
-    has restarted already."""
+    """Sort members for a rolling restart, with the leader last.
+
+    Leadership then moves only once, and to a member that has already restarted.
+    """
     return sorted(names, key=lambda name: views[name].is_leader)
 
 
 def quorum_loss_reason(
     names: Collection[str], views: Mapping[str, View], name: str
 ) -> str:
-    """Why ``name`` must not be stopped now, '' if the others are a quorum."""
+    """Explain why stopping ``name`` would lose the quorum, or return ''.
+
+    A cluster with only one member is exempt.
+    """
     voters = len(names)
     healthy = [other for other, view in views.items() if view.healthy]
     if name not in healthy or voters == 1 or can_stop_one(voters, len(healthy)):
@@ -107,17 +114,17 @@ def quorum_loss_reason(
 
 
 def quorum(voters: int) -> int:
-    """How many of ``voters`` are a majority."""
+    """Return the number of voters that form a majority."""
     return voters // 2 + 1
 
 
 def can_stop_one(voters: int, healthy: int) -> bool:
-    """Whether a quorum remains if one of the ``healthy`` voters is stopped."""
+    """Return whether a quorum remains after stopping one of the ``healthy`` voters."""
     return healthy - 1 >= quorum(voters)
 
 
 def even_size_warning(members: int) -> str:
-    """What is wrong with a cluster of so many members; '' for an odd number."""
+    """Return a warning if the number of members is even, otherwise ''."""
     if members % 2:
         return ""
     text = "an even number of members survives no more failures than one member less"

@@ -1,4 +1,4 @@
-"""The size of a member's database, its quota, and what a defragmentation would free."""
+"""Compare a member's database size with its quota, and decide when to defragment."""
 
 from __future__ import annotations
 
@@ -7,22 +7,27 @@ from dataclasses import dataclass
 
 from etcdops.output import MIB, format_size
 
-# for less, a defragmentation is not worth the time in which the member does not answer
+# A smaller gain does not justify blocking the member during a defragmentation.
 MIN_DEFRAG_GAIN = 100 * MIB
-RESERVE = 64 * MIB  # must stay free on the host's disk
+RESERVE = 64 * MIB  # disk space that must remain free on the host
 DEFAULT_QUOTA = 2 << 30  # etcd's default
-FULL = 0.95  # of the quota. etcd's own alert calls this critical
-NEARLY_FULL = 0.8  # of the quota, with keys alone: the alarm will be back soon
-# of a quota that is nearly full: to get so much of it back is worth a defragmentation
+FULL = 0.95  # fraction of the quota that etcd's own alert treats as critical
+# If live data alone fills this fraction of the quota, the alarm will soon return.
+NEARLY_FULL = 0.8
+# When the quota is nearly full, reclaiming this fraction of it justifies a
+# defragmentation.
 MIN_DEFRAG_SHARE = 0.1
 
 
 @dataclass(frozen=True)
 class DatabaseSize:
-    """Sizes in bytes.
+    """The size of a member's database and its limits, in bytes.
 
-    ``quota`` is 0 if there is no limit. ``free`` is the free space on the member's
-    disk.
+    Attributes:
+        size: The size of the database file.
+        used: The part of the file that is in use.
+        quota: The backend quota, or 0 if there is no limit.
+        free: The free space on the member's disk.
     """
 
     size: int
@@ -32,26 +37,31 @@ class DatabaseSize:
 
     @property
     def unused(self) -> int:
-        """How much a defragmentation would free."""
+        """The space that a defragmentation would free."""
         return self.size - self.used
 
     @property
     def share(self) -> float:
-        """How much of the quota it takes; 0 if there is none."""
+        """The size as a fraction of the quota, or 0 if there is no quota."""
         return self.size / self.quota if self.quota else 0.0
 
     @property
     def is_worth_defragmenting(self) -> bool:
-        """Whether less than half is in use, as in etcd's own alert, or the quota needs
-        what is not in use."""
+        """Whether a defragmentation would free a worthwhile amount of space.
+
+        Either the quota must be nearly full, or less than half of the file must be in
+        use, which is the threshold of etcd's own alert.
+        """
         if self.share > NEARLY_FULL and self.unused > MIN_DEFRAG_SHARE * self.quota:
             return True
         return self.used < self.size / 2 and self.unused > MIN_DEFRAG_GAIN
 
     @property
     def disk_needed(self) -> int:
-        """Free space that a defragmentation needs: etcd writes the new database before
-        it deletes the old one."""
+        """The free disk space that a defragmentation needs.
+
+        etcd writes the new database before it deletes the old one.
+        """
         return self.used + self.used // 10 + RESERVE
 
     def __str__(self) -> str:
@@ -59,23 +69,25 @@ class DatabaseSize:
 
 
 def quota(flag_value: str) -> int:
-    """The quota that follows from quota-backend-bytes: etcd's default if it is 0 or not
-    set, none if it is negative."""
+    """Return the effective quota for a value of quota-backend-bytes.
+
+    An empty value or 0 selects etcd's default. A negative value disables the quota, and
+    is returned as 0.
+    """
     base = 16 if "x" in flag_value.lower() else 10
     return max(0, int(flag_value or "0", base) or DEFAULT_QUOTA)
 
 
 def quota_in_config(settings: Mapping[str, object]) -> int:
-    """The quota that follows from cluster.settings; 0 if there is none, or if it is no
-    number."""
+    """Return the quota from cluster.settings, or 0 if it is disabled or invalid."""
     try:
         return quota(str(settings.get("quota-backend-bytes", "")))
-    except ValueError:  # etcd refuses it when it tests its configuration
+    except ValueError:  # the configuration test on the host reports this
         return 0
 
 
 def members_near_quota(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
-    """The members whose quota is nearly used up, each with the sizes in words."""
+    """Describe the database size of each member that has nearly reached its quota."""
     return {
         name: f"takes {format_size(database.size)} of its quota of"
         f" {format_size(database.quota)}"
@@ -85,9 +97,9 @@ def members_near_quota(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
 
 
 def full_keyspace_hint(databases: Mapping[str, DatabaseSize]) -> str:
-    """What to do if the keys nearly fill the quota, '' if they do not.
+    """Return a warning with advice if the keys nearly fill the quota, otherwise ''.
 
-    Only after their history was dropped.
+    Call this only after a compaction, because history also counts as used space.
     """
     shares = [size.used / size.quota for size in databases.values() if size.quota]
     share = max(shares, default=0)

@@ -1,5 +1,4 @@
-"""The releases of etcd that we know, how versions compare, and what an archive
-holds."""
+"""Known etcd releases, their capabilities and archives, and version comparison."""
 
 from __future__ import annotations
 
@@ -9,14 +8,15 @@ from pathlib import Path
 
 from etcdops.errors import Reason
 
-# The releases that we know; for a new one, record its flags, too (flags.py).
-# 3.8 will have neither max-snapshots nor v2-deprecation, and will write no *.snap,
-# on which raft-snapshot.sh and the raise_index of restore.sh depend.
+# The newest known patch of each minor release. When you add a release, also record its
+# flags in flags.py.
+# etcd 3.8 will drop max-snapshots and v2-deprecation. It will also stop writing *.snap
+# files, which raft-snapshot.sh and raise_index in restore.sh depend on.
 LATEST_PATCHES = {"3.4": "3.4.45", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(LATEST_PATCHES)
-# How far a restore raises the revision, because clients remember those that they have
-# seen. The manuals of etcd and Kubernetes advise this number: a week of 1500 writes a
-# second.
+# How much a restore bumps the revision, because clients remember the revisions they
+# have seen. The etcd and Kubernetes manuals recommend this value, which covers a week
+# at 1500 writes per second.
 BUMP = 1_000_000_000
 
 _VERSION = re.compile(r"[0-9]+(\.[0-9]+)+(-.*)?")
@@ -24,7 +24,7 @@ _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "
 
 
 def parse_version(version: str) -> tuple[int, ...]:
-    """A version as numbers that compare: 3.5.30 is newer than 3.5.9.
+    """Parse a version into a tuple of integers, so that 3.5.30 sorts after 3.5.9.
 
     A member may run a pre-release; 3.8.0-alpha.0 counts as 3.8.0.
     """
@@ -33,18 +33,23 @@ def parse_version(version: str) -> tuple[int, ...]:
 
 
 def minor(version: str) -> str:
-    """The minor release that a version belongs to, such as ``3.6``."""
+    """Return the minor release of a version, such as ``3.6`` for ``3.6.4``."""
     return version.rpartition(".")[0]
 
 
 def is_newer_minor(version: str, other: str) -> bool:
-    """Whether ``other`` may be unable to read the data of ``version``."""
+    """Return whether ``version`` has a newer minor release than ``other``.
+
+    If so, ``other`` may be unable to read data written by ``version``.
+    """
     return parse_version(version)[:2] > parse_version(other)[:2]
 
 
 def unsupported_release_reason(version: str) -> Reason | None:
-    """Why the backups of this release cannot be restored, if it is newer than all that
-    we know. kubeadm or a person may have upgraded to it."""
+    """Report a minor release that is too new for etcdops to restore its backups.
+
+    kubeadm or an operator may have upgraded the cluster to such a release.
+    """
     newest = SUPPORTED_MINORS[-1]
     if not _VERSION.fullmatch(version) or not is_newer_minor(version, newest):
         return None
@@ -57,7 +62,7 @@ def unsupported_release_reason(version: str) -> Reason | None:
 
 @dataclass(frozen=True)
 class Archive:
-    """A checked archive on the control machine; ``size`` is in bytes."""
+    """A verified release archive on the control machine. ``size`` is in bytes."""
 
     version: str
     arch: str
@@ -72,13 +77,15 @@ class Archive:
 
 
 def architecture(machine: str) -> str | None:
-    """etcd's name for the architecture that ``uname -m`` prints; None if etcd does not
-    fully support it."""
+    """Translate the output of ``uname -m`` to etcd's name for the architecture.
+
+    Return None if etcd does not fully support the architecture.
+    """
     return _MACHINES.get(machine)
 
 
 def binary_names(version: str) -> tuple[str, ...]:
-    """The binaries of a release; 3.4 has no etcdutl."""
+    """Return the names of a release's binaries. etcd 3.4 has no etcdutl."""
     return (
         ("etcd", "etcdctl")
         if version.startswith("3.4.")
@@ -87,33 +94,33 @@ def binary_names(version: str) -> tuple[str, ...]:
 
 
 def archive_root_dir(version: str, arch: str) -> str:
-    """The only folder in the official archive.
+    """Return the name of the top-level directory in the official release archive.
 
-    The name of the archive is the same, with ``.tar.gz``.
+    The archive has the same name, followed by ``.tar.gz``.
     """
     return f"etcd-v{version}-linux-{arch}"
 
 
 def needs_all_voters_to_add_member(version: str) -> bool:
-    """Whether etcd refuses a new member while any voter is down.
+    """Return whether this release refuses to add a member while any voter is down.
 
-    Newer releases only need a quorum.
+    Newer releases need only a quorum.
     """
     number = parse_version(version)
     return number < (3, 5, 30) or (3, 6) <= number < (3, 6, 11)
 
 
 def saves_index_too_early(version: str) -> bool:
-    """Whether a snapshot may name an entry whose write it does not have yet."""
+    """Return whether a snapshot's consistent index may be ahead of its data."""
     return version in ("3.5.0", "3.5.1", "3.5.2")
 
 
 def can_bump_revision(version: str) -> bool:
-    """Whether its `snapshot restore` has --bump-revision."""
+    """Return whether this release's `snapshot restore` supports --bump-revision."""
     number = parse_version(version)
     return number >= (3, 5, 10) or (3, 4, 27) <= number < (3, 5)
 
 
 def restore_tool(version: str) -> str:
-    """The program that has `snapshot restore`."""
+    """Return the binary that provides `snapshot restore` in this release."""
     return "etcdctl" if parse_version(version) < (3, 5) else "etcdutl"

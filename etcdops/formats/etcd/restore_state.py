@@ -1,7 +1,7 @@
-"""What restores have left on one host, as etcd-status.sh reports it.
+"""The state of the restores on one host, as reported by etcd-status.sh.
 
-The hosts themselves record how far a restore has come, so that the next run can finish
-or undo it. restore.sh writes these records.
+restore.sh records the progress of a restore on the hosts themselves, so that a later
+run can finish or undo it.
 """
 
 from __future__ import annotations
@@ -17,18 +17,28 @@ UNFINISHED_RESTORE_HINT = (
 
 @dataclass(frozen=True)
 class RestoreState:
-    """The restores in each state, by their ids."""
+    """The IDs of the restores that are recorded on a host, by state.
 
-    # begun to swap the data, and neither finished nor undone
+    Attributes:
+        swapped: Restores that started to swap the data, and were neither finished nor
+            undone.
+        sealed: Restores that succeeded on every host. They can be finished but not
+            undone.
+        set_aside: Finished restores whose old data is still on the host.
+        blocked_by: The restore that keeps etcd from starting until it is finished or
+            undone.
+        running: The task that holds the lock, such as "restore by ann@laptop".
+    """
+
     swapped: tuple[str, ...] = ()
-    sealed: tuple[str, ...] = ()  # succeeded on every host: can be finished, not undone
-    set_aside: tuple[str, ...] = ()  # finished, and the old data is still there
-    blocked_by: str = ""  # until this one is finished or undone, no etcd starts
-    running: str = ""  # the task that holds the lock, as in "restore by ann@laptop"
+    sealed: tuple[str, ...] = ()
+    set_aside: tuple[str, ...] = ()
+    blocked_by: str = ""
+    running: str = ""
 
     @property
     def unfinished(self) -> str:
-        """The id of a restore that was interrupted after its first change, else ''."""
+        """The ID of a restore that was interrupted after its first change, or ''."""
         return next(iter(self.swapped + self.sealed), self.blocked_by)
 
 
@@ -36,7 +46,7 @@ NO_RESTORE = RestoreState()
 
 
 def parse(rows: Sequence[Sequence[str]]) -> RestoreState:
-    """The state in the lines "restore", STATE, ID."""
+    """Parse the report rows of the form ``["restore", STATE, ID]``."""
 
     def ids(state: str) -> tuple[str, ...]:
         return tuple(row[2] for row in rows if row[:2] == ["restore", state])

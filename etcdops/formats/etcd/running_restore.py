@@ -1,7 +1,8 @@
-"""Detects a restore that another process is running, from any control machine.
+"""Detect a restore that another process is running, from any control machine.
 
 A restore passes through states that look like faults: empty hosts, stopped members, and
-a timeline that the store does not know. The usual advice for these is another restore.
+a timeline that is not in the store yet. The usual advice for those faults is to
+restore, which would be wrong while a restore is in progress.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Who runs a member: where its data, binaries and log are, and how it stops and starts.
+"""Describe what runs a member: a systemd unit, a container or a kubeadm pod.
 
-There is a class for each kind. The record of `inv adopt` on a host says which it is,
-and member.sh gives the same answers there. hosts/runtime_support.py says which tasks
-work with which kind.
+The runtime determines where the member's data, binaries and logs are, and how it is
+stopped and started. `inv adopt` records it in adopted.conf on the host, where member.sh
+derives the same information from it. hosts/runtime_support.py lists which tasks support
+each runtime.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from etcdops import paths
 
 @dataclass(frozen=True)
 class Runtime:
-    """The fields are those of adopted.conf, as they were at `inv adopt`.
+    """The base class of all runtimes, with the values that `inv adopt` recorded.
 
-    The paths are those that etcd sees, which may be in its container.
+    Paths are as etcd sees them, which may be inside its container.
     """
 
-    unit: str = ""  # of systemd, whose journal has the log; a container has none
+    unit: str = ""  # the systemd unit, whose journal has the log; '' for a container
     manager: str = ""  # the tool that runs the container
     user: str = ""
     data_dir: str = ""
@@ -31,40 +32,41 @@ class Runtime:
     peer_certificate: str = ""
 
     is_adopted = True
-    # Then another tool issues its certificates, and only root can reach its files.
+    # If set, another tool issues the certificates, and only root can access the files.
     in_container = False
-    # how a plan says what stop_member and start_member of member.sh do
+    # The plan lines for stop_member and start_member in member.sh.
     stop = "systemctl stop etcd  (on all hosts at once)"
     start = "systemctl start etcd"
-    change_hint = ""  # what to do where a task is refused
+    change_hint = ""  # the hint for a task that this runtime does not support
 
     @property
     def advice(self) -> str:
-        """A short ``change_hint``, for a line among others."""
+        """A short form of ``change_hint``, for use as one clause of a longer hint."""
         return f"{self.manager} runs this etcd, so change it there: docs/kubernetes.md"
 
     def bin_dir(self, version: str) -> str:
-        """The folder with the binaries that work on its data while it is stopped.
+        """Return the directory of the binaries to use while the member is stopped.
 
-        Those of a container are gone then, so a task installs ``version`` first.
+        A stopped container's binaries are unavailable, so the task must install
+        ``version`` on the host first.
         """
         return f"{paths.RELEASES}/{version}" if self.in_container else paths.CURRENT
 
 
 class ManagedUnit(Runtime):
-    """etcd.service as `inv deploy` writes it. A new host counts as this kind, too."""
+    """The etcd.service unit that `inv deploy` writes. Also used for a new host."""
 
     is_adopted = False
 
 
 class AdoptedUnit(Runtime):
-    """A unit that somebody else has set up, until `inv deploy` replaces it."""
+    """A unit that was set up without etcdops, until `inv deploy` replaces it."""
 
     change_hint = "first run `inv deploy`; if a member has lost its data: docs/adopt.md"
 
 
 class Container(Runtime):
-    """A container, as of Docker or Podman, which etcdops neither stops nor starts."""
+    """A container, such as Docker's or Podman's, that etcdops never stops or starts."""
 
     in_container = True
 
@@ -74,7 +76,7 @@ class Container(Runtime):
 
 
 class KubeadmPods(Runtime):
-    """A static pod, which stops and starts together with the API server of its host."""
+    """A static pod that is stopped and started together with the host's API server."""
 
     in_container = True
     stop = "move the manifests of etcd and the API server away"
@@ -90,7 +92,10 @@ MANAGED_UNIT = ManagedUnit(paths.SERVICE, user=paths.USER, data_dir=paths.DATA_D
 
 
 def parse(record: Mapping[str, str]) -> Runtime:
-    """Who runs the member, by the variables of its adopted.conf; ours has none."""
+    """Return the runtime that the variables in adopted.conf describe.
+
+    An empty ``record`` means that etcdops manages the unit.
+    """
     if not record:
         return MANAGED_UNIT
     kinds = {"": AdoptedUnit, "kubeadm": KubeadmPods}

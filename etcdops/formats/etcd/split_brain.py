@@ -1,9 +1,10 @@
-"""Whether the members are one cluster at all. If not, nothing else that they say can be
-compared.
+"""Detect a split brain: members that are running as separate clusters.
 
-Their cluster ids do not tell. `etcdutl snapshot restore` without its flags makes a
-cluster of one member on each host, and gives all of them the same cluster id and the
-same member id. `--force-new-cluster` keeps the ids, too.
+In a split brain, the members' other responses cannot be compared with each other.
+
+Cluster IDs alone do not reveal it. Running `etcdutl snapshot restore` without flags on
+each host creates single-member clusters that all have the same cluster ID and member
+ID. `--force-new-cluster` also preserves the IDs.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 
 @dataclass(frozen=True)
 class Subcluster:
-    """Members that are a cluster together, the one with the newest data first."""
+    """A group of members that form one cluster, with the highest revision first."""
 
     names: tuple[str, ...]
     revision: int
@@ -29,13 +30,13 @@ class Subcluster:
 
 @dataclass(frozen=True)
 class SplitBrain:
-    """The members run in several clusters."""
+    """The separate clusters that the members have split into."""
 
     parts: tuple[Subcluster, ...]
 
     @property
     def largest(self) -> Subcluster:
-        """The part with most members; of several, that with the highest revision."""
+        """The subcluster with the most members; the highest revision breaks a tie."""
         return max(self.parts, key=lambda part: (len(part.names), part.revision))
 
     @property
@@ -48,13 +49,13 @@ class SplitBrain:
 
 
 def find_split_brain(views: Mapping[str, View]) -> SplitBrain | None:
-    """None if the members that answer are one cluster."""
+    """Return the split brain, or None if the responding members form one cluster."""
     parts = find_subclusters(views)
     return SplitBrain(parts) if len(parts) > 1 else None
 
 
 def find_subclusters(views: Mapping[str, View]) -> tuple[Subcluster, ...]:
-    """The clusters in which the members run that have told their status."""
+    """Group the members that reported a status by the cluster they belong to."""
     members = [
         _Member(name, view, view.status) for name, view in views.items() if view.status
     ]
@@ -77,12 +78,12 @@ class _Member:
     status: EndpointStatus
 
     def knows(self, other: _Member) -> bool:
-        """Whether its member list has the other one; True if it has told no list."""
+        """Return whether this member lists ``other``, or reported no member list."""
         own = self.view.members
         if not own:
             return True
         if self.status.member_id == other.status.member_id:
-            # With the same list, config.yaml names one host twice.
+            # Identical lists mean that config.yaml lists the same host twice.
             return own == (other.view.members or own)
         return any(listed.id == other.status.member_id for listed in own)
 
@@ -92,10 +93,10 @@ class _Member:
 
 
 def _in_different_clusters(first: _Member, second: _Member) -> bool:
-    """Whether they are certainly in different clusters.
+    """Return whether two members are definitely in different clusters.
 
-    They have not answered in the same instant, so an election or a new member may lie
-    between their answers.
+    The members did not respond at the same instant, so an election or a membership
+    change may have happened between their responses.
     """
     if first.status.cluster_id != second.status.cluster_id:
         return True

@@ -1,7 +1,7 @@
-"""Say the same settings with the flags of another release, for an upgrade.
+"""Translate settings to the flags of a different etcd release, for an upgrade.
 
-Flags were renamed, removed, or became feature gates. Sources: etcd's CHANGELOG, and
-``etcd --help`` of each release.
+Between releases, flags are renamed, removed, or replaced by feature gates. The sources
+are etcd's CHANGELOG and ``etcd --help`` of each release.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from etcdops.formats.etcd.releases import minor
 
 Pairs = tuple[tuple[str, FlagValue], ...]
 
-# flags up to 3.6, and the feature gates that 3.6 and newer releases have for them
+# Flags of releases up to 3.6, and the feature gates that replace them from 3.6 on.
 GATES = {
     "experimental-initial-corrupt-check": "InitialCorruptCheck",
     "experimental-compact-hash-check-enabled": "CompactHashCheck",
@@ -33,7 +33,7 @@ GATES = {
     "experimental-txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
 }
 PREFIX = "experimental-"
-# Flags and values that can be left out: they switch on nothing, or what is always on.
+# Settings that can be dropped, because they enable nothing or only what is always on.
 HARMLESS = {
     ("enable-v2", "false"),
     ("experimental-enable-v2v3", ""),
@@ -44,11 +44,14 @@ HARMLESS = {
 
 @dataclass(frozen=True)
 class Translation:
-    """``settings`` for the new release.
+    """The result of translating settings to a different release.
 
-    ``replaced`` has the new settings for each old one, none if it is only removed.
-    ``reasons`` has one line for each setting that the new release cannot express. The
-    user must decide about these.
+    Attributes:
+        settings: The settings for the new release.
+        replaced: The replacements for each changed setting; empty if the setting is
+            simply removed.
+        reasons: One line for each setting that has no equivalent in the new release.
+            The user must decide what to do about these.
     """
 
     settings: dict[str, FlagValue]
@@ -69,14 +72,14 @@ class Translation:
 
 
 def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translation:
-    """Say the same as ``settings`` with the flags of another minor release."""
+    """Express ``settings`` with the flags of the release ``version``."""
     names = flags_of_minor(minor(version))
     switches = [name for name in settings if name in GATES and "feature-gates" in names]
     replaced: dict[str, Pairs] = {}
     reasons = []
     for name, value in settings.items():
         new = () if name in switches else _successors(name, value, names)
-        # a patch release that is newer than our list may have a new flag
+        # A patch release that is newer than our list may have added the flag.
         if new is None and (known(version) or was_removed(name, version)):
             reasons.append(
                 f"etcd {version} has no setting that replaces cluster.settings.{name}:"
@@ -104,9 +107,9 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
 
 
 def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | None:
-    """The settings that say the same in a release with the flags ``names``.
+    """Return the equivalent settings for a release that has the flags ``names``.
 
-    None if it has none that does.
+    Return None if the release has no equivalent.
     """
     if (name, format_flag_value(value).lower()) in HARMLESS:
         return ()
@@ -124,5 +127,5 @@ def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | N
 
 
 def _parse_gates(value: FlagValue) -> dict[str, str]:
-    """The state of each gate in a value of feature-gates: 'A=true,B=false'."""
+    """Parse a value of feature-gates, such as 'A=true,B=false'."""
     return dict(re.findall(r"(\w+) *= *(\w+)", str(value)))

@@ -1,7 +1,7 @@
-"""The releases through which an upgrade or a downgrade leads.
+"""Compute the intermediate releases of an upgrade or downgrade.
 
-Sources: etcd's upgrade and downgrade guides, its CHANGELOG, and tests on real clusters
-(docs/etcd.md).
+The sources are etcd's upgrade and downgrade guides, its CHANGELOG, and tests on real
+clusters (docs/etcd.md).
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from etcdops.formats.etcd.releases import (
     parse_version,
 )
 
-# The oldest patch release from which a rolling upgrade to this minor release works.
-# From older ones to 3.6, removed members come back and voters become learners. From
-# older ones to 3.7, the members do not understand each other.
+# The oldest release from which a rolling upgrade to each minor release works. When
+# upgrading to 3.6 from an older one, removed members reappear and voters become
+# learners. When upgrading to 3.7 from an older one, the members cannot communicate.
 MIN_UPGRADE_SOURCE = {"3.6": "3.5.26", "3.7": "3.6.11"}
-# the first release that takes removed members out of its data when it starts
+# The first release that purges removed members from its data at startup.
 REMOVES_OLD_MEMBERS = (3, 5, 26)
-# from this 3.7 on, etcd skips the entries in its WAL that 3.5 has written
+# The first 3.7 release that skips WAL entries written by 3.5.
 SKIPS_ENTRIES_OF_3_5 = (3, 7, 4)
 UNSUPPORTED_DOWNGRADE_TARGET = "3.4"  # etcd cannot be downgraded to this minor release
 
@@ -48,11 +48,10 @@ class VersionStep:
 
     @property
     def needs_new_wal(self) -> bool:
-        """Whether each member needs a new write-ahead log first, because the new
-        release misreads the old one.
+        """Whether members need a new WAL first, because ``end`` misreads the old one.
 
-        3.5.26 and newer take members in a WAL of 3.4 for removed ones, and 3.6 then
-        stops them. 3.7.0 to 3.7.3 stop at the first entry that 3.5 has written.
+        3.5.26 and later mistake the members in a WAL from 3.4 for removed members, and
+        3.6 then stops them. 3.7.0 to 3.7.3 exit at the first entry written by 3.5.
         """
         start = parse_version(self.start)
         end = parse_version(self.end)
@@ -72,7 +71,7 @@ class VersionStep:
 
     @property
     def rollback_hint(self) -> str:
-        """How to return once every member runs the new release."""
+        """The way to roll back once every member runs the new release."""
         if data_loss_bug(self.start):
             return "none that is safe"
         if self.is_downgrade:
@@ -86,8 +85,10 @@ class VersionStep:
 
 
 def upgrade_path(start: str, to: str) -> list[VersionStep]:
-    """The steps of an upgrade: one minor release at a time, each from a patch release
-    that allows it."""
+    """Return the steps of an upgrade, one minor release at a time.
+
+    Insert a patch upgrade wherever the next minor release requires one.
+    """
     _refuse_data_loss_bug(to)
     if parse_version(to) < parse_version(start):
         raise UsageError(
@@ -106,8 +107,10 @@ def upgrade_path(start: str, to: str) -> list[VersionStep]:
 
 
 def downgrade_path(start: str, to: str) -> list[VersionStep]:
-    """The steps of a downgrade: one minor release at a time, as far as etcd supports
-    it."""
+    """Return the steps of a downgrade, one minor release at a time.
+
+    Raise ``Refused`` for a downgrade to 3.4 from a later minor release.
+    """
     _refuse_data_loss_bug(to)
     if parse_version(to) > parse_version(start):
         raise UsageError(

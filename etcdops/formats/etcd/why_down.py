@@ -1,6 +1,7 @@
-"""Find out why etcd does not serve on a host, and the command that helps.
+"""Diagnose why etcd is not serving on a host, and recommend a command.
 
-etcd-status.sh reports the facts. Every task takes its words from here.
+etcd-status.sh collects the facts. All tasks use this module, so that they describe a
+failure in the same words.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ from etcdops.output import format_size
 
 START = messages.START
 DEPLOY = "`inv deploy`"
-# With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
+# etcd needs this many free bytes to create a new WAL file.
 WAL_FILE_SIZE = 64_000_000
-CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
+CANNOT_OPEN = "permission denied"  # etcd's error for a file owned by another user
 LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
-KILLED = "9"  # the signal that a process cannot catch
-# what shows the container of etcd, by the tool that runs it
+KILLED = "9"  # SIGKILL
+# The commands that inspect etcd's container, for each tool that can run it.
 CONTAINER_COMMANDS = {
     "kubeadm": "`crictl ps --all --name etcd`; `journalctl -u kubelet`",
     "Docker": "`docker ps --all`",
@@ -37,38 +38,40 @@ CONTAINER_COMMANDS = {
 
 @dataclass(frozen=True)
 class ServiceFacts:
-    """What is true on a host where etcd does not serve."""
+    """The facts about a host on which etcd is not serving."""
 
-    active: str = "inactive"  # as `systemctl show` prints ActiveState
-    # how the last process ended: success, exit-code, signal, oom-kill ...
+    active: str = "inactive"  # ActiveState from `systemctl show`
+    # How the last process exited: success, exit-code, signal, oom-kill and so on.
     result: str = "success"
-    exit_status: str = ""  # its exit code, or the number of the signal
-    failure: str = ""  # the last error that etcd has logged in its last start
-    is_new: bool = False  # nothing was ever deployed
-    lost_data: bool = False  # it has been a member, and its data is not there
-    lost_log: bool = False  # only its write-ahead log is not there
-    waits_for_disk: bool = False  # a thread of etcd does, for a second or more
-    disk_error: bool = False  # the kernel cannot read its data
-    cannot_execute: bool = False  # the program is on a file system with noexec
-    missing: tuple[str, ...] = ()  # paths that etcd needs
-    replaced_conf: bool = False  # by another tool, so the guard stops etcd
-    drop_ins: tuple[str, ...] = ()  # files that change the unit
-    foreign_file: str = ""  # one in its data that belongs to another account
-    read_only: bool = False  # of the disk with its data
+    exit_status: str = ""  # the exit code or signal number
+    failure: str = ""  # the error that etcd logged during its last start
+    is_new: bool = False  # nothing has ever been deployed
+    lost_data: bool = False  # the host has been a member, but its data is missing
+    lost_log: bool = False  # only the WAL is missing
+    waits_for_disk: bool = False  # an etcd thread was blocked on I/O for about a second
+    disk_error: bool = False  # reading the data causes an I/O error
+    cannot_execute: bool = False  # the binary is on a noexec file system
+    missing: tuple[str, ...] = ()  # required paths or accounts that do not exist
+    # Another tool has replaced the configuration file, so the guard drop-in keeps etcd
+    # from starting.
+    replaced_conf: bool = False
+    drop_ins: tuple[str, ...] = ()  # drop-in files that override the unit
+    foreign_file: str = ""  # a file in the data directory that etcd does not own
+    read_only: bool = False  # the file system with the data is read-only
     free_bytes: int = WAL_FILE_SIZE
-    has_old_wal: bool = False  # files on that disk that only our links keep
-    port: str = ""  # one that it needs, and that another program has
-    port_owner: str = ""  # that program, or its unit
-    runs: bool = False  # there is a process
-    files: str = ""  # that it has open, if it takes no more connections: 905 of 1024
-    manager: str = ""  # the tool that runs its container
-    pods_stopped: bool = False  # a restore has taken their manifests from the kubelet
-    assertion: str = ""  # of its unit, which has failed at its last start
-    denial: str = ""  # of SELinux at its last start, as a line of the audit log
+    has_old_wal: bool = False  # old WAL files exist that only our hard links keep
+    port: str = ""  # a port that etcd needs but another process is using
+    port_owner: str = ""  # that process or its unit
+    runs: bool = False  # an etcd process exists
+    files: str = ""  # open files, such as "905 of 1024", if etcd has hit its limit
+    manager: str = ""  # the tool that runs the container, if any
+    pods_stopped: bool = False  # a restore has moved the static pod manifests away
+    assertion: str = ""  # the unit assertion that failed at the last start
+    denial: str = ""  # the audit log line of an SELinux denial at the last start
 
 
 def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
-    """The facts in the lines "service", NAME, VALUE; None if there are none."""
+    """Parse the report rows ``["service", NAME, VALUE]``; None if there are none."""
     facts = [(row[1], row[2]) for row in rows if row[0] == "service"]
     if not facts:
         return None
@@ -115,10 +118,14 @@ def find_cause(
     failure_prefix: str = "etcd does not start: ",
     start: str = START,
 ) -> Reason:
-    """Why etcd does not serve on the host of the member ``name``.
+    """Return the reason why etcd is not serving on the host of member ``name``.
 
-    What is wrong on the host now comes before what etcd has said: it may have been
-    corrected since. ``failure_prefix``: the words before what etcd has said.
+    Current problems on the host take precedence over etcd's last error, whose cause may
+    have been fixed since.
+
+    Args:
+        failure_prefix: The text to put before etcd's own error.
+        start: The command that hints recommend for starting etcd.
     """
     for message, hint in _causes(service, name, restore, start):
         return Reason(message, hint, name)
@@ -131,14 +138,16 @@ def find_cause(
 def _causes(
     service: ServiceFacts, name: str, restore: RestoreState, start: str
 ) -> Iterator[tuple[str, str]]:
-    """What is wrong on the host, and what helps."""
-    # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
+    """Yield a message and a hint for each problem on the host, in order of priority."""
+    # For pods, the task must have been `inv restore MEMBER`, because `inv recover` does
+    # not support them.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
         yield (
             "recover was interrupted, so etcd does not start",
             "continue with: `inv recover`",
         )
-    # the kubelet starts a pod whose manifest is back, however far the restore is
+    # The kubelet starts a pod as soon as its manifest is back, even if the restore is
+    # unfinished.
     if service.pods_stopped or (restore.unfinished and not service.manager):
         yield (
             "a restore was interrupted, so etcd does not start",
@@ -223,7 +232,11 @@ def _causes(
 
 
 def _selinux_denial(line: str, start: str) -> tuple[str, str]:
-    """``line``: avc:  denied  { read } for  comm="systemd" name="wal" tcontext=..."""
+    """Return a message and a hint for an SELinux denial in the audit log.
+
+    ``line`` looks like this: avc: denied { read } for comm="systemd" name="wal"
+    tcontext=...
+    """
     fields = dict(re.findall(r'(\w+)="?([^"\s]+)', line))
     access = line.partition("{")[2].partition("}")[0].strip()
     program = fields.get("comm", "etcd").strip("()")
@@ -244,7 +257,7 @@ def _selinux_denial(line: str, start: str) -> tuple[str, str]:
 def disk_problem(
     service: ServiceFacts, name: str, start: str = START
 ) -> tuple[str, str] | None:
-    """What is wrong with the disk itself, and the way around it."""
+    """Return a message and a hint if the disk itself is hung or has failed."""
     if service.waits_for_disk:
         return (
             "etcd waits for its disk, which hangs, is frozen or is far too slow",
@@ -261,12 +274,12 @@ def replace_host_hint(name: str) -> str:
 
 
 def host_command_hint(command: str, then: str) -> str:
-    """A hint with a command for the host itself, and the task that comes after it."""
+    """Return a hint to run ``command`` on the host, followed by the task ``then``."""
     return f"on the host: `{command}`; then {then}"
 
 
 def drop_in_reason(path: str, name: str) -> Reason:
-    """The drop-in ``path`` changes the unit of a member that runs."""
+    """Report that the drop-in ``path`` overrides the unit of a running member."""
     return Reason(
         f"{path} changes the unit of etcd; what you need of it belongs in cluster.unit"
         " or cluster.settings",
@@ -276,8 +289,10 @@ def drop_in_reason(path: str, name: str) -> Reason:
 
 
 def _remove_drop_in(path: str) -> str:
-    """The command that takes a drop-in away, and keeps its text: systemd reads only
-    names that end with .conf."""
+    """Return a command that disables a drop-in without deleting it.
+
+    Renaming is enough, because systemd reads only files that end in .conf.
+    """
     return f"mv {path} {path}.off && systemctl daemon-reload"
 
 

@@ -1,7 +1,7 @@
-"""Why one member is not healthy, and the command that helps.
+"""Diagnose why a member is unhealthy, and recommend a command.
 
-Which command does may depend on the other members. why_down.py has the causes on the
-member's own host.
+why_down.py finds the causes on the member's own host. This module also considers the
+other members, because the right command can depend on their state.
 """
 
 from __future__ import annotations
@@ -36,18 +36,20 @@ IN_OLD_CLUSTER = (
 def no_member_error(
     predicate: str, views: Views, error: type[OpsError] = Unhealthy
 ) -> OpsError:
-    """The ``error`` that no member ``predicate`` something, with the reasons and one next
-    step."""
+    """Return an error of the form "no member PREDICATE: REASONS".
+
+    The hint is `inv status`, unless one of the reasons has its own hint.
+    """
     reasons = unhealthy_members(views)
     hint = "" if any(reason.hint for reason in reasons) else "`inv status`"
     return error(f"no member {predicate}: {join_reasons(reasons)}", hint=hint)
 
 
 def unhealthy_members(views: Views) -> list[Reason]:
-    """Members that do not answer, or do not say that they are healthy.
+    """Return a reason for each member that is unreachable or unhealthy.
 
-    `inv start` refuses while a host lacks files. Then `inv deploy` is advised for all:
-    it starts the others as well.
+    `inv start` refuses to run while any host is missing files. In that case, recommend
+    `inv deploy` for every member, since it also starts the others.
     """
 
     def reasons_with(start: str) -> list[Reason]:
@@ -61,16 +63,19 @@ def unhealthy_members(views: Views) -> list[Reason]:
 
 
 def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
-    """What is wrong with a member, and what helps; None if it is healthy."""
+    """Return the reason why a member is unhealthy, or None if it is healthy.
+
+    ``start`` is the command that the hint recommends for starting etcd.
+    """
     if error := views.errors.get(name):
-        # without its hint, it reads like a host that is off
+        # Without its hint, a timeout would read as if the host were powered off.
         hint = error.hint if isinstance(error, CommandTimeout) else ""
         return Reason(error.message, hint, name)
     view = views[name]
     if view.healthy and not view.error:
         if view.status and view.members:
             return None
-        # in 3.4 only the status has the alarms
+        # The status is required, because 3.4 reports alarms only there.
         return Reason(
             "healthy, but does not show its status and member list", host=name
         )
@@ -83,7 +88,7 @@ def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
             name,
         )
     service = view.service
-    # what a running etcd says itself is more exact, unless it is only a timeout
+    # A running etcd's own error is more precise, unless it is just a timeout.
     is_unresponsive = view.hangs or view.waits_for_disk
     if not service or (service.runs and view.error and not is_unresponsive):
         return Reason(view.error or "etcd does not answer", host=name)
@@ -93,12 +98,12 @@ def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
 def _why_service_is_down(
     name: str, service: ServiceFacts, views: Views, start: str
 ) -> Reason:
-    """The cause on its host, with a hint that also fits the other members."""
+    """Return the cause on the host, with a hint that accounts for the other members."""
     view = views[name]
     reason = find_cause(service, name, view.restore, start=start)
     hint = reason.hint
     members = member_list(views)
-    # in the middle of a restore, its data may be away for a moment
+    # During a restore, the data may be missing temporarily.
     if disk_problem(service, name) or view.restore.blocked_by:
         return reason
     if service.lost_data:
@@ -109,7 +114,7 @@ def _why_service_is_down(
     elif service.is_new and (recovery_hint := lost_majority_hint(views)):
         hint = recovery_hint
     elif view.hangs and not has_quorum(views):
-        # `inv stop` needs all hosts
+        # `inv stop` requires every host to be reachable.
         one_host = host_command_hint("systemctl stop etcd", start)
         hint = one_host if views.errors else f"`inv stop`; then {start}"
     elif service.is_new and members:
@@ -123,22 +128,26 @@ def _why_service_is_down(
 
 
 def is_non_member(name: str, views: Mapping[str, View]) -> bool:
-    """Whether the member list certainly lacks ``name``: one that has never started has
-    no name there."""
+    """Return whether ``name`` is definitely not in the member list.
+
+    An unnamed entry makes this uncertain, because a member that has never started has
+    no name.
+    """
     names = {member.name for member in member_list(views)}
     return bool(names) and names.isdisjoint({name, ""})
 
 
 def hanging_members(views: Mapping[str, View]) -> list[str]:
-    """The members to restart because they run and do not answer.
+    """Return the members that need a restart because they are running but hung.
 
-    None if nobody has a quorum: a cluster that is too busy to answer looks the same.
+    The list is empty if there is no quorum, because an overloaded cluster looks the
+    same.
     """
     return [name for name, view in views.items() if view.hangs and has_quorum(views)]
 
 
 def _replace_data_hint(name: str, views: Views, start: str) -> str:
-    """What gives data to a member that has none, or none that etcd can read."""
+    """Return a hint for a member whose data is missing or unreadable."""
     if views[name].manager == "kubeadm":
         return "docs/kubernetes.md#a-member-is-down says what to do"
     if has_quorum(views):
@@ -147,17 +156,17 @@ def _replace_data_hint(name: str, views: Views, start: str) -> str:
 
 
 def lost_majority_hint(views: Views) -> str:
-    """What helps if the cluster is down and most members have lost their data; else ''.
+    """Return a hint if too few members still have data to form a quorum, otherwise ''.
 
-    A host where nothing is deployed may be a new one, unless another host has lost the
-    data of a member.
+    A host with nothing deployed may simply be new, so it counts as lost only if another
+    host is known to have lost its data.
     """
     missing_data = [name for name, view in views.items() if view.is_missing_data]
     lost = [name for name, view in views.items() if view.is_missing_data or view.is_new]
     others = len(views.names) - len(lost)
     if has_quorum(views) or not missing_data or others >= quorum(len(views.names)):
         return ""
-    # one with a damaged database still has its WAL, and the other way round
+    # A member with a damaged database still has its WAL, and vice versa.
     has_partial_data = any(
         view.is_damaged or view.has_lost_wal for view in views.values()
     )
@@ -168,6 +177,5 @@ def lost_majority_hint(views: Views) -> str:
 
 
 def has_lost_data_quorum(total: int, views: Iterable[View]) -> bool:
-    """Whether the members with good data are no quorum of ``total``, even if all of
-    them are started."""
+    """Return whether too few of ``total`` members have intact data for a quorum."""
     return total - sum(view.is_missing_data for view in views) < quorum(total)

@@ -1,14 +1,14 @@
-"""Reads and checks bbolt files: etcd's database is one.
+"""Read and check bbolt files, the format of etcd's database.
 
-The format is that of go.etcd.io/bbolt (internal/common: page.go, inode.go, meta.go). A
-file consists of pages of one size. The first two are metas, of which the valid one with
-the higher transaction counts. From there B+ trees of pages are found: a branch has keys
-and the pages below them, a leaf has keys and values. A page that needs more space
-continues in those after it.
+The format is defined in go.etcd.io/bbolt (internal/common: page.go, inode.go, meta.go).
+A file consists of fixed-size pages. The first two are meta pages; the valid one with
+the higher transaction ID is current, and points to the B+ trees. A branch page holds
+keys and child pages, and a leaf page holds keys and values. A page that needs more
+space continues in the overflow pages that follow it.
 
 The file may be damaged anywhere, so every length is checked before it is used. Pages
-are read, not mapped: a bad disk then raises an error instead of killing the process,
-and a large file needs no more memory than a small one.
+are read instead of memory-mapped, so that a bad disk raises an error instead of killing
+the process, and memory use stays low for large files.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, OpsError
 from etcdops.formats.etcd_files.file_damage import DamagedFile
 
-# flags of a page
+# Page flags
 BRANCH = 0x01
 LEAF = 0x02
 META = 0x04
 FREELIST = 0x10
-BUCKET = 0x01  # flag of a leaf's element: the value is a bucket
-MAX_KEY = 32768  # bytes; bbolt accepts no longer key
+BUCKET = 0x01  # leaf element flag: the value is a bucket
+MAX_KEY = 32768  # bbolt's maximum key size, in bytes
 
-# id, flags, number of elements, number of pages that follow and belong to it
+# The page header: ID, flags, number of elements, number of overflow pages.
 PAGE = struct.Struct("<QHHI")
 HEADER = PAGE.size
 BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
@@ -45,40 +45,41 @@ ELEMENT = LEAF_ELEMENT.size
 
 MAGIC = 0xED0CDAED
 VERSION = 2
-# etcd has bbolt rebuild the list when it opens the file
+# Marks a file without a freelist. bbolt rebuilds the list when it opens the file.
 NO_FREELIST = 0xFFFFFFFFFFFFFFFF
 PAGE_SIZES = [1024 << power for power in range(7)]
 
-# magic number, version, size of a page, flags; root page of the buckets, sequence, page
-# of the freelist, number of pages, transaction, checksum of all that
+# Magic number, version, page size, flags, root page, root bucket sequence, freelist
+# page, number of pages, transaction ID, and a checksum of the preceding fields.
 _META = struct.Struct("<IIIIQQQQQQ")
-# root page, or 0 if the bucket is inline; sequence
+# The root page (0 for an inline bucket) and the sequence.
 BUCKET_HEADER = struct.Struct("<QQ")
 
 
 @dataclass(slots=True)
 class Page:
-    """The elements of a page. Values are read when they are asked for."""
+    """The elements of a page. Values are read on demand."""
 
     is_leaf: bool
     keys: list[bytes]
     children: list[int]
-    # each with its key, and where in the page it begins and ends
+    # Each item is a key, and the start and end of its value within the page.
     values: list[tuple[bytes, int, int]]
     buckets: list[tuple[bytes, int, int]]
     read: Callable[[int, int], bytes]
-    offset: int  # in the file
-    has_bad_elements: bool = False  # they point out of the page, and are read as empty
+    offset: int  # of the page within the file
+    # Whether any element is out of bounds. Such elements are read as empty.
+    has_bad_elements: bool = False
 
 
 @dataclass(frozen=True)
 class Meta:
-    """Where the trees of a database begin."""
+    """The contents of a meta page, which describes one commit of the database."""
 
     page_size: int
     root: int
     freelist: int
-    pages: int  # how many pages the file has, free ones included
+    pages: int  # the number of pages, including free ones
     transaction: int
 
     @property
@@ -96,11 +97,11 @@ class Meta:
 
 
 class NotADatabase(DamagedFile):
-    """The file is something else, or nothing of it can be read."""
+    """A file that is not a bbolt database, or is completely unreadable."""
 
 
 class Database:
-    """A bbolt file, open for reading. If it is damaged, ``DamagedData`` says where."""
+    """A read-only bbolt file. Methods raise ``DamagedFile`` on damage."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -115,8 +116,11 @@ class Database:
         self._file.close()
 
     def check(self) -> None:
-        """Check every page: it is either free, or used once and of the right kind, with
-        its keys in order."""
+        """Check the structure of the entire database.
+
+        Every page must be either free or used exactly once. A used page must have the
+        right type and sorted keys.
+        """
         used = bytearray(self.meta.pages)
         used[0] = used[1] = 1
         free = self._freelist(used)
@@ -129,8 +133,10 @@ class Database:
             self._raise_damaged(lost)
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The keys and values of a bucket, in order; none if it does not exist. Keeps
-        one page in memory."""
+        """Yield the keys and values of a bucket in order, reading one page at a time.
+
+        Yield nothing if the bucket does not exist.
+        """
         for leaf in self._bucket_leaves(name):
             for key, start, end in leaf.values:
                 yield key, leaf.read(start, end)
@@ -140,7 +146,7 @@ class Database:
         return leaf.keys[-1] if leaf and leaf.keys else None
 
     def value_offset(self, name: bytes, key: bytes) -> int:
-        """Where in the file the value of a key of this bucket begins."""
+        """Return the file offset of the value of ``key`` in the bucket ``name``."""
         for leaf in self._bucket_leaves(name):
             for other, start, _ in leaf.values:
                 if other == key:
@@ -150,10 +156,10 @@ class Database:
         )
 
     def truncation_headers(self, name: bytes, end: bytes) -> list[tuple[int, bytes]]:
-        """What to write where, so that a bucket ends before the key ``end``.
+        """Return the page headers, with offsets, that truncate a bucket before ``end``.
 
-        bbolt can then read it, but it must be defragmented before any key is deleted:
-        a branch may have only one page below it.
+        bbolt can read the result, but it must be defragmented before any key is
+        deleted, because a branch may be left with only one child.
         """
         headers = []
         used = bytearray(self.meta.pages)
@@ -238,7 +244,7 @@ class Database:
         free: Sequence[int] = struct.unpack_from(
             f"<{(len(data) - HEADER) // 8}Q", data, HEADER
         )
-        if count == 0xFFFF:  # the number is too large for the header, and follows it
+        if count == 0xFFFF:  # an oversized count is stored after the header
             count, *free = free
         free = free[:count]
         if len(free) < count or not _is_strictly_increasing(
@@ -248,8 +254,8 @@ class Database:
         return free
 
     def _check_tree(self, root: int, used: bytearray) -> None:
-        # Pages to check, each with the lowest key that it may contain, and the first
-        # one that it may not.
+        # The pages to check, each with its inclusive lower and exclusive upper key
+        # bound.
         pending: list[tuple[int, bytes, bytes | None]] = [(root, b"", None)]
         roots = {root}
         while pending:
@@ -305,8 +311,7 @@ class Database:
                 pending.extend(page.children if backwards else reversed(page.children))
 
     def _open_bucket(self, value: bytes, page: int = 0) -> int | Page:
-        """The root page of a bucket: its number, or the page itself if the bucket is so
-        small that its value is it."""
+        """Return a bucket's root page number, or the page itself if it is inline."""
         if len(value) < BUCKET_HEADER.size:
             self._raise_damaged(page)
         root: int = BUCKET_HEADER.unpack_from(value)[0]
@@ -314,16 +319,16 @@ class Database:
             return root
         data = value[BUCKET_HEADER.size :]
         inline = self._parse(page, lambda start, end: data[start:end], len(data))
-        # such a bucket has no others in it
+        # An inline bucket is a single leaf without nested buckets.
         if not inline.is_leaf or inline.buckets:
             self._raise_damaged(page)
         return inline
 
     def _page(self, page: int, used: bytearray, *kinds: int) -> tuple[bytes, int]:
-        """The content of a page, and the number of pages after it in which it
-        continues.
+        """Return a page's content and its number of overflow pages.
 
-        Marks all of them as ``used``; ``DamagedData`` if one is already.
+        Mark all of these pages as ``used``. Raise ``DamagedFile`` if one already is, or
+        if the header is invalid.
         """
         meta = self.meta
         if not 1 < page < meta.pages:
@@ -342,7 +347,7 @@ class Database:
         offset = page * self.meta.page_size
         size = len(data)
 
-        # the pages after it mostly hold one value: read only if asked for
+        # Overflow pages usually hold one large value, so read them only on demand.
         def read(start: int, end: int) -> bytes:
             return (
                 data[start:end]
@@ -375,15 +380,17 @@ class Database:
 
 
 def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) -> Page:
-    """Parse a page of ``length`` bytes, read by ``read(start, end)``; ``ValueError`` if
-    its header is damaged."""
+    """Parse a page of ``length`` bytes, using ``read(start, end)`` to read it.
+
+    Raise ``ValueError`` if the header is damaged.
+    """
     _, flags, count, _ = PAGE.unpack(read(0, HEADER))
     body = HEADER + ELEMENT * count
     if body > length:
         raise ValueError("more elements than there is room")
     page = Page(flags == LEAF, [], [], [], [], read, offset)
     element_format = LEAF_ELEMENT if page.is_leaf else BRANCH_ELEMENT
-    element = HEADER  # a position counts from its element
+    element = HEADER  # positions are relative to their element
     for numbers in element_format.iter_unpack(read(HEADER, body)):
         if page.is_leaf:
             flags, position, key_size, value_size = numbers
@@ -413,7 +420,7 @@ def _is_strictly_increasing(keys: Sequence[Any]) -> bool:
 
 
 def fnv64a(data: bytes) -> int:
-    """The checksum of a meta: FNV-1a with 64 bits."""
+    """Return the 64-bit FNV-1a hash, which is the checksum of a meta page."""
     value = 0xCBF29CE484222325
     for byte in data:
         value = (value ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF

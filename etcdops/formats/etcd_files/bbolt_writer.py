@@ -1,4 +1,4 @@
-"""Writes a new bbolt file from sorted keys and values (format: see bbolt.py)."""
+"""Write a new bbolt file from sorted keys and values. bbolt.py describes the format."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files import bbolt
 
 PAGE_SIZE = 4096
-MAX_CHILDREN = 64  # of a branch; this many of etcd's keys fit into one page
+MAX_CHILDREN = 64  # per branch; this many etcd keys fit in one page
 
 Item = tuple[bytes, bytes]  # key and value
 Child = tuple[bytes, int]  # first key and page number

@@ -1,10 +1,11 @@
-"""Finds what matters among millions of changes of keys: changes that belong together
-become one group.
+"""Summarize millions of key changes as a few groups of related changes.
 
-Somebody has deleted or changed the wrong keys, in one transaction or in thousands,
-while applications went on writing. So a group has changes of one kind below one folder,
-with few other revisions in between, and weighs about as much as there are keys whose
-value is lost.
+The goal is to find an accidental deletion or overwrite, which may span one transaction
+or thousands, among the normal writes of applications.
+
+A group holds changes of one kind (added, changed or deleted) that are under one
+directory and close together in revisions. A directory here is a key prefix that ends in
+a slash. A group's weight approximates the number of keys whose values were lost.
 """
 
 from __future__ import annotations
@@ -17,33 +18,35 @@ from typing import Any
 
 from etcdops.formats.etcd.key_format import KeyValue
 
-MAX_UNMERGED_GROUPS = 20  # groups: up to here, each revision has its own
-MAX_GROUPS = 10_000  # groups: beyond that, what is farther apart is joined as well
-MAX_NEW_KEYS = 50_000  # in new groups: then they are joined, and a key is held once
-MAX_REVISION_GAP = 100  # revisions between two changes that still belong together
-# keys: a transaction with so many does not belong to the small ones around it
+MAX_UNMERGED_GROUPS = 20  # with at most this many groups, none are merged
+MAX_GROUPS = 10_000  # above this, merge groups that are farther apart as well
+# Merge once the new groups hold this many keys, so that repeated keys are stored once.
+MAX_NEW_KEYS = 50_000
+MAX_REVISION_GAP = 100  # the most revisions between two changes of one group
+# A transaction with this many keys is not merged with the small ones around it.
 LARGE_TXN_KEYS = 100
-MAX_DIR_DEPTH = 3  # slashes in the name of a folder, such as /registry/pods/
-MAX_DIRS = 200  # beyond that, the folders above them are used
+MAX_DIR_DEPTH = 3  # slashes in a directory name, such as /registry/pods/
+MAX_DIRS = 200  # above this, group by the parent directories
 
 
 @dataclass(slots=True)
 class ChangeGroup:
-    """Changes that belong together."""
+    """A group of related changes."""
 
     kind: str  # added, changed or deleted
-    # the keys had a lease, so they are deleted when their application is gone
+    # Whether the keys had a lease, and so expire when their application stops.
     leased: bool
-    first: int  # revision
+    first: int  # the first and last revision
     last: int
-    count: int  # of changes
-    prefix: bytes  # the only key, or the folder that has all keys
+    count: int  # the number of changes
+    prefix: bytes  # the only key, or the directory that contains all the keys
     weight: float
-    # keys; those that were added or deleted mostly were so once
+    # The distinct keys, for the kind "changed" only. Additions and deletions rarely
+    # repeat a key, so ``count`` is close enough for those.
     changed: set[bytes] = field(default_factory=set)
-    large: bool = False  # is of one transaction, or of several that were as large
-    writers: set[Any] = field(default_factory=set)  # who has made them
-    changes_objects: bool = False  # some of the changed keys are objects of Kubernetes
+    large: bool = False  # consists of transactions of at least LARGE_TXN_KEYS keys
+    writers: set[Any] = field(default_factory=set)  # who made the changes
+    changes_objects: bool = False  # some changed keys are Kubernetes objects
 
     @property
     def keys(self) -> int:
@@ -51,12 +54,12 @@ class ChangeGroup:
 
     @property
     def is_single(self) -> bool:
-        """Whether ``prefix`` is a key, not a folder."""
+        """Whether ``prefix`` is a single key rather than a directory."""
         is_dir = self.prefix[-1:] in (b"/", b"")
         return self.count == 1 or len(self.changed) == 1 or not is_dir
 
     def add(self, other: ChangeGroup) -> None:
-        """Add changes that came later."""
+        """Merge a later group into this one."""
         self.last = max(self.last, other.last)
         self.count += other.count
         self.prefix = _common_dir(self.prefix, other.prefix)
@@ -68,7 +71,7 @@ class ChangeGroup:
         self.writers |= other.writers
 
     def add_key(self, key: bytes, weight: float) -> None:
-        """Add a change of the same revision."""
+        """Add another change from the same revision."""
         self.count += 1
         self.prefix = _common_dir(self.prefix, key)
         if self.kind == "changed":
@@ -79,7 +82,7 @@ class ChangeGroup:
 
 
 def _common_dir(prefix: bytes, other: bytes) -> bytes:
-    if prefix.endswith(b"/") and other.startswith(prefix):  # as it mostly is
+    if prefix.endswith(b"/") and other.startswith(prefix):  # the common case
         return prefix
     if prefix != other:
         prefix = prefix[: prefix.rfind(b"/") + 1]
@@ -90,9 +93,13 @@ def _common_dir(prefix: bytes, other: bytes) -> bytes:
 
 @dataclass
 class ChangeGroups:
-    """All groups, the oldest first; ``count`` is the number of changes in them.
+    """The result of grouping changes.
 
-    ``joined``: there were many, so changes that belong together are in one.
+    Attributes:
+        all: The groups, oldest first.
+        count: The total number of changes.
+        joined: Whether there were so many groups that related ones were merged across
+            revisions.
     """
 
     all: list[ChangeGroup]
@@ -100,9 +107,9 @@ class ChangeGroups:
     joined: bool
 
     def largest(self, number: int) -> list[ChangeGroup]:
-        """The groups with the largest weight, the newest first.
+        """Return up to ``number`` of the heaviest groups, newest first.
 
-        Call it once, at the end.
+        This modifies the groups, so call it only once, at the end.
         """
 
         def by_weight(group: ChangeGroup) -> tuple[float, int]:
@@ -115,7 +122,7 @@ class ChangeGroups:
         heaviest = sorted(candidates, key=by_weight)[-number:]
         chosen: list[ChangeGroup] = []
         for group in sorted(heaviest, key=attrgetter("first")):
-            # A program that deletes one key after the other goes from folder to folder.
+            # A client that deletes keys one by one moves from directory to directory.
             same = [other for other in chosen if _is_same_bulk_deletion(other, group)]
             if self.joined and same:
                 same[0].add(group)
@@ -124,9 +131,9 @@ class ChangeGroups:
         return sorted(chosen, key=attrgetter("last"), reverse=True)
 
     def _lost_since(self, deletion: ChangeGroup) -> int:
-        """How many keys fewer its folder has now than before.
+        """Estimate the net loss of keys in the directory since ``deletion`` started.
 
-        Some were added again, and some folders are queues.
+        Deleted keys may have been added again, and some directories are used as queues.
         """
         lost = 0.0
         for group in self.all:
@@ -145,10 +152,9 @@ class ChangeGroups:
 def _merge_groups(
     groups: Sequence[ChangeGroup], start: int, gap: int
 ) -> list[ChangeGroup]:
-    """``groups``, with those in one that are of the same kind, below the same folder
-    and at most ``gap`` revisions apart.
+    """Merge groups of the same kind and directory that are within ``gap`` revisions.
 
-    The first ``start`` bytes of all keys are equal.
+    All keys share their first ``start`` bytes.
     """
     for depth in range(MAX_DIR_DEPTH, -1, -1):
         directories = [_key_dir(group.prefix, start, depth) for group in groups]
@@ -180,10 +186,9 @@ def group(
     after: int = 0,
     writer_of: Callable[[int], Hashable] = lambda revision: None,
 ) -> ChangeGroups:
-    """The groups of all ``changes`` after a revision, of keys that begin with
-    ``prefix``.
+    """Group the changes after revision ``after`` to keys that start with ``prefix``.
 
-    ``writer_of`` tells who has written a revision.
+    ``writer_of`` returns the client that wrote a given revision.
     """
     groups: list[ChangeGroup] = []
     count = new_keys = 0
@@ -203,7 +208,7 @@ def group(
             if revision <= after:
                 continue
             kind, weight = _kind_and_weight(version)
-            if has_lease:  # its application will set it again
+            if has_lease:  # the application will recreate the key
                 weight /= 1000
             if same := by_kind.get((kind, has_lease)):
                 same.add_key(key, weight)
@@ -230,17 +235,20 @@ def group(
 
 
 def _kind_and_weight(version: int) -> tuple[str, float]:
-    """What a change to this version of a key is, and how much is lost by it."""
+    """Classify a change by the key's new version, and estimate how much it loses."""
     if version == 0:
         return "deleted", 1
     if version == 1:
         return "added", 0.01
-    return "changed", 1 / version  # a value that changes all the time is worth little
+    return "changed", 1 / version  # frequently updated values matter less
 
 
 def most_damaging(groups: Iterable[ChangeGroup]) -> ChangeGroup | None:
-    """The group that somebody wants to undo most likely: of the largest ones a
-    deletion, and then the newest."""
+    """Return the group that the user most likely wants to undo.
+
+    Rank by the order of magnitude of the weight, then prefer deletions, and then the
+    newest group.
+    """
     lost = [
         group
         for group in groups
@@ -258,8 +266,7 @@ def most_damaging(groups: Iterable[ChangeGroup]) -> ChangeGroup | None:
 
 
 def _is_same_bulk_deletion(before: ChangeGroup, after: ChangeGroup) -> bool:
-    """Whether both are deletions of about the same size, one after the other or at the
-    same time."""
+    """Return whether two groups are nearby or overlapping deletions of similar size."""
     kinds = {(group.kind, group.leased) for group in (before, after)}
     lighter, heavier = sorted((before.weight, after.weight))
     return (

@@ -1,13 +1,12 @@
-"""CRC-32C, the checksum in etcd's write-ahead log.
+"""CRC-32C, the checksum that etcd's WAL uses.
 
-``crc32c(previous, data)`` is the checksum of everything that has the checksum
-``previous``, and ``data``.
+``crc32c(previous, data)`` extends the running checksum ``previous`` with ``data``.
 """
 
 import warnings
 
-# The library has no wheel for musl (Alpine). There it installs a slower version in
-# Python, and asks for a compiler at each import.
+# The library has no wheel for musl (Alpine). There it falls back to a slower pure
+# Python implementation, and warns about that on every import.
 with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
     from google_crc32c import extend as crc32c
 

@@ -1,7 +1,8 @@
-"""Reads what is left of a damaged database, and says what is not.
+"""Read what remains of a damaged database, and report what is missing.
 
-bbolt has no checksums for its pages. So a record counts as readable if etcd could have
-written it at its place, and a changed byte inside a value goes unnoticed.
+bbolt has no checksums for its data pages. A record therefore counts as readable if etcd
+could have written it at that position, and a changed byte inside a value goes
+unnoticed.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.verify import SnapshotInfo, compaction
 from etcdops.formats.etcd_files.wal import SECTOR
 
-# The key of a record is its revision, "_", and its number within that revision. After
-# a deletion, a "t" follows.
+# A record's key consists of its revision, "_", and its sequence number within that
+# revision. The key of a deletion (a tombstone) has an additional "t".
 REVISION_KEY_SIZE = 17
-# stands for a page that cannot be read; bbolt has no empty key
+# A placeholder for an unreadable page. bbolt never stores an empty key.
 BAD_PAGE = Page(True, [b""], [], [(b"", 0, 0)], [], lambda start, end: b"", 0)
 NO_PAGE = replace(BAD_PAGE, keys=[], values=[])
-NO_END = b"\xff"  # higher than the key of any record
+NO_END = b"\xff"  # sorts after the key of every record
 # The shortest run of zeros at the end of a record that may be part of a lost sector
 TRAILING_ZEROS = bytes(16)
 NEARBY_LEAVES = 100  # more than the copies of one leaf that free pages usually hold
@@ -53,7 +54,7 @@ REWRITTEN = "cannot be verified, and a compaction may just have rewritten it"
 class Suspect(NamedTuple):
     """A record whose value may be damaged, and the evidence for that.
 
-    ``is_damaged`` is set if a correct value is very unlikely to look like this.
+    ``is_damaged`` is set if a correct value is very unlikely to look like this one.
     """
 
     revision_key: bytes
@@ -62,8 +63,13 @@ class Suspect(NamedTuple):
 
 
 class DamagedDatabase(Database):
-    """Leaves out what cannot be read. ``is_scanned``: it has had to search all pages
-    for keys. It reads the latest commit, unless ``commit`` selects a different one."""
+    """A database reader that skips unreadable parts instead of raising an error.
+
+    It reads the latest commit, unless ``commit`` selects a different one.
+
+    Attributes:
+        is_scanned: Whether damage to the tree forced a scan of all pages for keys.
+    """
 
     is_scanned = False
 
@@ -73,7 +79,7 @@ class DamagedDatabase(Database):
 
     @cached_property
     def meta(self) -> Meta:
-        """If the file is cut off, the database ends there."""
+        """The selected commit, limited to the pages that a truncated file still has."""
         metas = self.commits() or self._guess_meta()
         meta = self._commit or (metas[0] if metas else self._newest_meta())
         return replace(meta, pages=min(meta.pages, self._size // meta.page_size))
@@ -126,9 +132,10 @@ class DamagedDatabase(Database):
     def suspects(self, *, after_compaction: bool = False) -> Iterator[Suspect]:
         """Yield the records that show signs of a lost write inside their value.
 
-        A large value continues in pages without a header, so the structure of the tree
-        cannot reveal that one of them is outdated. Right ``after_compaction``, every
-        such value is a suspect, because a compaction rewrites old leaves.
+        A large value continues in overflow pages, which have no header, so the
+        structure of the tree cannot reveal that one of them is stale. If
+        ``after_compaction`` is set, every large value is a suspect, because a
+        compaction rewrites old leaves.
         """
         size = self.meta.page_size
         for leaf in self._bucket_leaves(b"key"):
@@ -176,7 +183,7 @@ class DamagedDatabase(Database):
         return ((key, value) for key, value in super().bucket(name) if key)
 
     def history(self) -> Iterator[tuple[bytes, bytes] | None]:
-        """The bucket of the keys, with a None wherever something cannot be read."""
+        """Yield the records of the `key` bucket, and None for each unreadable part."""
         valid = (
             record if _is_valid_record(*record) else None
             for record in super().bucket(b"key")
@@ -190,11 +197,15 @@ class DamagedDatabase(Database):
                 yield None
 
     def _bucket_leaves(self, name: bytes, *, backwards: bool = False) -> Iterator[Page]:
-        """A branch has the first key of each page below it. A page with another one
-        may be an old one, in the place of what is lost."""
+        """Yield the leaves of a bucket, with ``BAD_PAGE`` wherever one may be missing.
+
+        A branch records the first key of each child. A child that starts with a
+        different key may be a stale page that has taken the place of a lost one.
+        """
         assert not backwards
         used = bytearray(self.meta.pages)
-        # each page with its first key, that of the next one, and the branch above it
+        # Each item is a page number, its first key, the first key of the next page, and
+        # its parent branch.
         pending: list[tuple[int, bytes, bytes, Page]] = []
         page = self._root_of(name) or BAD_PAGE
         if page is BAD_PAGE and name == b"key":
@@ -217,12 +228,15 @@ class DamagedDatabase(Database):
                 page = NO_PAGE
             elif page is not BAD_PAGE and page.keys[:1] != [first_key]:
                 yield BAD_PAGE
-                # there is no such page, so a gap follows, too
+                # Page 0 is never a tree page, so this also marks a gap after the child.
                 pending.append((0, b"", b"", NO_PAGE))
 
     def _scan_leaves(self, first: bytes, end: bytes) -> Iterator[Page]:
-        """In place of a lost branch: the records in this range from any leaf, each as a
-        page of its own. Free pages have earlier copies, so leaves overlap."""
+        """Yield the records in a key range from all leaves, to replace a lost branch.
+
+        Leaves can overlap, because free pages hold earlier copies. Each record is
+        therefore yielded once, as a page of its own.
+        """
         self.is_scanned = True
         leaves = self._all_leaves
         leaves = leaves[bisect_left(leaves, first) : bisect_left(leaves, end)]
@@ -241,8 +255,11 @@ class DamagedDatabase(Database):
 
     @cached_property
     def _all_leaves(self) -> list[bytes]:
-        """The first key and the number of each one with records, in order. As bytes,
-        they need 17 MiB for each GiB of the database."""
+        """The first key and page number of every leaf that has records, sorted.
+
+        Each pair is packed into one bytes object, which takes 17 MiB per GiB of
+        database.
+        """
         leaves = []
         for number in range(2, self.meta.pages):
             if first := next(_valid_records(self._leaf(number)), None):
@@ -250,7 +267,7 @@ class DamagedDatabase(Database):
         return sorted(leaves)
 
     def _leaf(self, number: int) -> Page:
-        """``NO_PAGE`` if it is none, or if bbolt has used its later pages again."""
+        """Parse a leaf, or return ``NO_PAGE`` if it is invalid or partly reused."""
         id_, flags, _, overflow = self._header(number)
         later = range(number + 1, number + 1 + overflow)
         if (id_, flags) != (number, LEAF) or later.stop > self.meta.pages:
@@ -275,7 +292,10 @@ class DamagedDatabase(Database):
         return PAGE.unpack(self._read(offset, HEADER).ljust(HEADER, b"\0"))
 
     def _has_branches(self, branch: Page) -> bool:
-        """All pages below a branch are of one kind."""
+        """Return whether the children of ``branch`` are branches.
+
+        All children of a branch have the same type, so one readable child is enough.
+        """
         return any(
             self._header(child)[:2] == (child, BRANCH) for child in branch.children
         )
@@ -289,7 +309,7 @@ class DamagedDatabase(Database):
             return BAD_PAGE
 
     def _check_branch(self, page: int) -> None:
-        """Its keys are short, and begin right after its elements."""
+        """Check that a branch fits in one page and its keys follow its elements."""
         _, _, count, overflow = self._header(page)
         position = self._read(page * self.meta.page_size + HEADER, 4)
         if overflow or int.from_bytes(position, "little") != count * ELEMENT:
@@ -302,7 +322,7 @@ class DamagedDatabase(Database):
             return BAD_PAGE
 
     def _on_bad_elements(self, page: int) -> None:
-        """The other elements of the page can be read."""
+        """Ignore invalid elements, because the rest of the page is still readable."""
 
 
 def is_database(path: Path) -> bool:
@@ -321,7 +341,10 @@ def _valid_records(leaf: Page) -> Iterator[tuple[bytes, int, int]]:
 
 
 def _is_valid_record(revision_key: bytes, record: bytes) -> bool:
-    """The numbers are those of the fields of an mvccpb.KeyValue."""
+    """Return whether etcd could have stored ``record`` under ``revision_key``.
+
+    The field numbers are from mvccpb.KeyValue.
+    """
     if revision_key[8:9] != b"_" or len(revision_key) < REVISION_KEY_SIZE:
         return False
     numbers, strings = read_fields(record)
@@ -329,7 +352,7 @@ def _is_valid_record(revision_key: bytes, record: bytes) -> bool:
         return revision_key[REVISION_KEY_SIZE:] == b"t" and record == message(
             (1, strings[1])
         )
-    if not record:  # `snapshot restore --bump-revision` has written it
+    if not record:  # written by `snapshot restore --bump-revision`
         return True
     fields = [(number, strings[number] or numbers[number]) for number in range(1, 7)]
     is_canonical = record == message(*(field for field in fields if field[1]))
@@ -338,9 +361,10 @@ def _is_valid_record(revision_key: bytes, record: bytes) -> bool:
 
 
 def seems_zeroed(record: bytes) -> bool:
-    """Whether a record has zeros for a whole sector, or for its part of the last one.
+    """Return whether a record contains a sector's worth of zeros, or ends in zeros.
 
-    A large value goes on in pages without a header. Nothing else shows their loss.
+    This is the only sign that an overflow page of a large value was lost, because those
+    pages have no header.
     """
     return SECTOR in record or record.endswith(TRAILING_ZEROS)
 
@@ -370,8 +394,13 @@ def _is_valid_item(bucket: bytes, key: bytes, value: bytes) -> bool:
 
 @dataclass(frozen=True)
 class ReadableExtent:
-    """``gaps``: for each part that cannot be read, the revisions before and after it;
-    None if no readable one follows. ``is_scanned``: as for a ``DamagedDatabase``."""
+    """The readable part of a damaged database.
+
+    Attributes:
+        gaps: For each unreadable part, the revisions before and after it. The second is
+            None if no readable revision follows.
+        is_scanned: See ``DamagedDatabase``.
+    """
 
     info: SnapshotInfo
     gaps: list[tuple[int, int | None]]
@@ -383,7 +412,7 @@ class ReadableExtent:
 
     @property
     def unreadable(self) -> str:
-        """Such as 'changes between the revisions 5 and 9, after revision 20'."""
+        """The gaps as text, such as 'changes between revisions 5 and 9'."""
         ranges = [
             f"between the revisions {before} and {after}"
             if after
@@ -396,7 +425,7 @@ class ReadableExtent:
 
 
 def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
-    """How far the history of the keys in a damaged database can be read."""
+    """Determine which parts of the key history in a damaged database are readable."""
     gaps: list[tuple[int, int | None]] = []
     with DamagedDatabase(path, commit) as db:
         compacted = max(compaction(dict(db.bucket(b"meta"))))
@@ -408,7 +437,7 @@ def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
                 has_gap = True
                 continue
             following = int.from_bytes(element[0][:8])
-            # since the last compaction, each revision has a record
+            # Every revision after the last compaction must have a record.
             if has_gap or following > max(revision, compacted) + 1:
                 gaps.append((revision, following))
             has_gap = False

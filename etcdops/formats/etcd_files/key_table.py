@@ -1,5 +1,4 @@
-"""Sorts and sums up the keys of a snapshot on the disk, so that millions of them need
-no more memory than a few."""
+"""Sort and aggregate a snapshot's keys on disk, to keep memory use bounded."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from typing import NamedTuple
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.key_format import KeyValue
 
-# bytes that the database needs for each revision besides the key and its value
+# The bytes that each revision takes in the database, in addition to its key and value.
 OVERHEAD = 60
 # With max(), SQLite takes the other columns from the row that has the maximum.
 SCHEMA = """
@@ -32,16 +31,16 @@ FROM keys GROUP BY name ORDER BY sum(size) DESC, name
 
 
 class Usage(NamedTuple):
-    """What the keys of one group take in the database, their history included."""
+    """The space that a group of keys takes in the database, including their history."""
 
     name: bytes
-    keys: int  # that exist now
+    keys: int  # the number of live keys
     revisions: int
     size: int  # bytes
 
 
 class KeyTable:
-    """The changes of keys without their values, in a temporary file of SQLite."""
+    """A temporary SQLite table of key changes, without their values."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._db = connection
@@ -52,7 +51,8 @@ class KeyTable:
         changes: Iterable[KeyValue],
         label_of: Callable[[KeyValue], str] = lambda change: "",
     ) -> None:
-        # sqlite3 looks for an adapter for each bytes, but not for a bytearray
+        # A bytearray is faster, because sqlite3 looks up an adapter for every bytes
+        # object.
         rows = (
             (
                 bytearray(change.key),
@@ -65,13 +65,13 @@ class KeyTable:
         self._db.executemany("INSERT INTO changes VALUES (?, ?, ?, ?)", rows)
 
     def live_keys(self) -> Iterator[tuple[bytes, str]]:
-        """The keys that exist after all changes, in order, with their last labels."""
+        """Return the live keys in sorted order, each with its last label."""
         return self._db.execute(
             "SELECT key, label FROM keys WHERE is_live ORDER BY key"
         )
 
     def common_prefix(self) -> bytes | None:
-        """What all keys begin with; None if there is none."""
+        """Return the longest common prefix of all keys, or None if there are none."""
         ends = self._db.execute("SELECT min(key), max(key) FROM changes").fetchone()
         if ends[0] is None:
             return None
@@ -79,7 +79,7 @@ class KeyTable:
         return bytes(byte for byte, _ in equal)
 
     def usage(self, group_of: Callable[[bytes], bytes]) -> Iterator[Usage]:
-        """The largest group comes first."""
+        """Return the usage of each group of keys, largest first."""
         self._db.create_function("group_of", 1, group_of, deterministic=True)
         return map(Usage._make, self._db.execute(USAGE))
 
@@ -87,7 +87,7 @@ class KeyTable:
 @contextmanager
 def key_table() -> Iterator[KeyTable]:
     try:
-        # SQLite deletes the file of a database without a name as soon as it is open.
+        # With an empty name, SQLite uses a temporary file that it unlinks immediately.
         with closing(sqlite3.connect("")) as connection:
             yield KeyTable(connection)
     except sqlite3.OperationalError as error:

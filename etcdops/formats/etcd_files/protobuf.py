@@ -1,5 +1,7 @@
-"""Reads and writes the protobuf messages in etcd's files: integers and byte strings,
-without a schema."""
+"""Read and write protobuf messages without a schema.
+
+Only varints and byte strings are supported.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ MAX_VARINT_SIZE = 10  # bytes
 
 
 def read_varint(data: bytes, offset: int) -> tuple[int, int]:
-    """The integer that begins at ``offset``, and where it ends."""
+    """Return the varint at ``offset``, and the offset that follows it."""
     if offset < len(data) and data[offset] < 0x80:
         return data[offset], offset + 1
     number = shift = 0
@@ -22,7 +24,6 @@ def read_varint(data: bytes, offset: int) -> tuple[int, int]:
 
 
 def varint(number: int) -> bytes:
-    """``number`` as protobuf writes it."""
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -31,7 +32,7 @@ def varint(number: int) -> bytes:
 
 
 def message(*fields: tuple[int, int | bytes]) -> bytes:
-    """A message with these fields: the number and the value of each."""
+    """Encode a message from pairs of field number and value."""
     encoded = b""
     for field, value in fields:
         if isinstance(value, int):
@@ -44,11 +45,12 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
 def read_fields(
     message: bytes, in_order: list[tuple[int, bytes]] | None = None
 ) -> tuple[defaultdict[int, int], defaultdict[int, bytes]]:
-    """The integers and the byte strings of a message, by field number. As in protobuf,
-    a field that is not there is 0 or b''. ``in_order`` gets each byte string, too.
+    """Return a message's integers and byte strings, each by field number.
 
-    Stops at the first field that is neither an integer nor a byte string. Most of the
-    time of a replay is spent here, so it reads short numbers itself.
+    As in protobuf, a missing field reads as 0 or b''. If ``in_order`` is given, also
+    append every byte string to it. Parsing stops at the first field of any other type.
+
+    A replay spends most of its time here, so short varints are decoded inline.
     """
     numbers: defaultdict[int, int] = defaultdict(int)
     strings: defaultdict[int, bytes] = defaultdict(bytes)
@@ -80,8 +82,7 @@ def read_fields(
 
 
 def all_strings(message: bytes) -> list[tuple[int, bytes]]:
-    """The byte strings of a message with the numbers of their fields, in order; some
-    may be repeated."""
+    """Return the field number and value of every byte string, including repeats."""
     strings: list[tuple[int, bytes]] = []
     read_fields(message, strings)
     return strings

@@ -1,11 +1,11 @@
-"""Raises the raft index in the data that `etcdutl snapshot restore` has written.
+"""Raise the Raft index in a data directory that `etcdutl snapshot restore` wrote.
 
-A client's login token ends with the index at which it logged in, and etcd does not
-answer until it has reached that index. A restored cluster counts from 1 again, so such
-a client would wait for ever. With a higher index, etcd says at once that the token is
-invalid, and the client logs in again.
+A client's auth token ends with the Raft index at which the client logged in, and etcd
+does not respond until it has reached that index. A restored cluster counts from 1
+again, so such a client would wait forever. With a higher index, etcd rejects the token
+immediately, and the client logs in again.
 
-The data then looks as if the member had been sent a snapshot of that index.
+The modified data looks as if the member had received a Raft snapshot at that index.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from etcdops.formats.etcd_files.protobuf import message, read_fields
 
 
 def wal_records_for_index(log: bytes, index: int) -> tuple[int, bytes]:
-    """Where the first file of a ``log`` ends, and the records to write there."""
+    """Return the end offset of the WAL file ``log``, and the records to write there."""
     records = list(wal.records(io.BytesIO(log)))
     last = {kind: content for kind, content, _, _ in records}
     _, _, checksum, end = records[-1]
-    # In protobuf, a field that is there twice has the later value.
+    # In protobuf, the last value of a duplicated field wins.
     snapshot = last[wal.SNAPSHOT] + message((1, index))
     state = last[wal.STATE] + message((3, index))
     added = b""
@@ -33,7 +33,7 @@ def wal_records_for_index(log: bytes, index: int) -> tuple[int, bytes]:
 
 
 def snap_file_for_index(content: bytes, index: int) -> bytes:
-    """A file *.snap with this ``content``, but for ``index``."""
+    """Return the ``content`` of a *.snap file with its index set to ``index``."""
     _, file = read_fields(content)
     _, snapshot = read_fields(file[2])
     numbers, metadata = read_fields(snapshot[2])

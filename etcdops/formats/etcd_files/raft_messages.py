@@ -1,5 +1,7 @@
-"""The messages in the records of a WAL, as far as we read them. Their fields are in
-raft.proto and in etcd's raft_internal.proto."""
+"""The protobuf messages in WAL records, with only the fields that etcdops reads.
+
+They are defined in raft.proto and in etcd's raft_internal.proto.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ class RaftEntry(Message):
 
 @protobuf_message
 class RaftMessage(Message):
-    """``entries`` follow the one with ``index`` and ``log_term``."""
+    """A Raft message. ``entries`` follow the entry with ``index`` and ``log_term``."""
 
     type: int = field(1)
     receiver: int = field(2)
@@ -49,7 +51,7 @@ class Header(Message):
 
 @protobuf_message
 class InternalRequest(Message):
-    """It names only the kinds that are frequent."""
+    """etcd's InternalRaftRequest, with only the frequent kinds of request."""
 
     id: int = field(1)
     v2_request: bytes = field(2)

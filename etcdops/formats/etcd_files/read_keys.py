@@ -1,9 +1,8 @@
-"""Reads the keys in a verified snapshot: what happened to them, and how many there
-are.
+"""Read the history of the keys in a verified snapshot, and count them.
 
-etcd's bucket `key` has every revision since the last compaction, in order. Of the time
-before, it has only the last revision of each key. `SnapshotInfo` says where this
-history begins and ends: `compact_revision` and `revision`.
+etcd's `key` bucket holds every revision since the last compaction, in order. From
+before the compaction, it holds only the last revision of each key. In ``SnapshotInfo``,
+``compact_revision`` and ``revision`` give the range of this history.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.protobuf import message, read_fields, read_varint
 from etcdops.formats.etcd_files.verify import compaction
 
-# What follows the key in an mvccpb.KeyValue: create_revision, mod_revision, version,
-# and the length of the value, which is left out if it is 0. After a deletion there is
-# nothing. A regular expression needs a quarter of the time of a loop.
+# The fields after the key in an mvccpb.KeyValue: create_revision, mod_revision,
+# version, and the length of the value, which is omitted if it is 0. A deletion has none
+# of them. A regular expression is four times as fast as a loop.
 _NUMBER = rb"[\x80-\xff]*[\x00-\x7f]"
 _FIELDS = re.compile(
     rb"\x10%b\x18%b\x20(?P<version>%b)(?:\x2a(?P<value_size>%b))?" % ((_NUMBER,) * 4)
@@ -33,14 +32,14 @@ def read_changes(
     is_wanted: Callable[[bytes], object] | None = None,
     reader: type[Database] = Database,
 ) -> Iterator[KeyValue]:
-    """Each change of a key, the oldest first.
+    """Yield every change to a key, oldest first.
 
-    One transaction changes several keys at the same revision. To skip a key with
-    ``is_wanted`` is much faster than to parse its changes.
+    A transaction can change several keys at the same revision. Filtering keys with
+    ``is_wanted`` is much faster than parsing their changes and discarding them.
     """
     with reader(path) as db:
         for revision, data in db.bucket(b"key"):
-            # `snapshot restore --bump-revision` writes a revision without a key
+            # `snapshot restore --bump-revision` writes a revision without a key.
             if not data:
                 continue
             number = int.from_bytes(revision[:8])
@@ -54,7 +53,7 @@ def read_changes(
 def read_key(
     path: Path, key: bytes, up_to: int, reader: type[Database] = Database
 ) -> tuple[KeyValue | None, int]:
-    """The last change of one key ``up_to`` a revision, and its create_revision."""
+    """Return the last change to ``key`` up to a revision, and its create_revision."""
     start = message((1, key))
     number = 0
     record = b""
@@ -79,9 +78,9 @@ def _damage_error(path: Path, revision: int, error: ValueError) -> DamagedFile:
 
 
 def parse(revision: int, data: bytes) -> KeyValue:
-    """The change that a revision of the bucket contains: an mvccpb.KeyValue.
+    """Parse a record of the `key` bucket, which is an mvccpb.KeyValue.
 
-    ``ValueError`` if it is damaged.
+    Raise ``ValueError`` if the record is damaged.
     """
     key, key_end = _read_record_key(data)
     fields = _FIELDS.match(data, key_end)
@@ -93,13 +92,13 @@ def parse(revision: int, data: bytes) -> KeyValue:
     if value_end > len(data):
         raise ValueError("the value is longer than its record")
     value = data[fields.end() : value_end]
-    # Only the lease can follow, after a byte with the number of its field.
+    # Only the lease can follow the value, after a one-byte field tag.
     lease, _ = read_varint(data, value_end + 1)
     return KeyValue(key, value, revision, lease, version)
 
 
 def _read_record_key(data: bytes) -> tuple[bytes, int]:
-    """The key with which a record begins, and where that key ends."""
+    """Return the key at the start of a record, and the offset that follows it."""
     size, start = read_varint(data, 1)
     end = start + size
     if end > len(data):
@@ -108,16 +107,16 @@ def _read_record_key(data: bytes) -> tuple[bytes, int]:
 
 
 def count_keys(path: Path) -> int:
-    """The number of live keys in a verified snapshot.
+    """Return the number of live keys in a verified snapshot.
 
-    Takes about 2 s for a million revisions.
+    This takes about 2 s per million revisions.
     """
     with Database(path) as db:
         meta = dict(db.bucket(b"meta"))
     finished, scheduled = compaction(meta)
     # A finished compaction leaves one revision of each live key. An unfinished one may
-    # leave several, of which the newest tells whether the key is live. Later revisions
-    # are all there: version 1 is a new key.
+    # leave several, and the newest determines whether the key is live. After the
+    # compaction, every revision is present, and version 1 marks a new key.
     compacted = finished if finished >= scheduled else 0
     half_compacted: dict[bytes, bool] = {}
     number = 0

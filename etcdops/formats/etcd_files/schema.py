@@ -1,7 +1,7 @@
-"""Declares protobuf messages for Google's library, which reads them in C.
+"""Declare protobuf messages for Google's protobuf library, which parses them in C.
 
-It is for the few messages of which a WAL has millions: it reads them in a third of the
-time that protobuf.py needs, but takes 30 ms to load.
+Use this for the few message types that occur millions of times in a WAL. The library
+parses three times as fast as protobuf.py, but takes 30 ms to import.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ _POOL = descriptor_pool.DescriptorPool()
 
 
 class Message:
-    """What the library gives each message. A field that is not there is 0 or empty."""
+    """The interface of the library's message classes. Missing fields are 0 or empty."""
 
     if TYPE_CHECKING:
 
         def __init__(self, **fields: object) -> None:
-            """A field that is None is not set."""
+            """Create a message, leaving fields that are None unset."""
 
         @classmethod
         def FromString(cls, data: bytes | bytearray) -> Self:
-            """``DecodeError`` if ``data`` is no protobuf."""
+            """Parse ``data``. Raise ``DecodeError`` if it is not valid protobuf."""
 
         def WhichOneof(self, name: str) -> str | None: ...
 
@@ -47,15 +47,18 @@ class _Field(NamedTuple):
 
 
 def field(number: int, *, is_kind: bool = False) -> Any:
-    """A message has only one of the fields with ``is_kind``, and ``WhichOneof("kind")``
-    tells which."""
+    """Declare a field with this number.
+
+    Fields with ``is_kind`` form a oneof, and ``WhichOneof("kind")`` returns the one
+    that is set.
+    """
     return _Field(number, is_kind)
 
 
 def protobuf_message(declaration: type[T]) -> type[T]:
-    """The library's class for a class with lines such as ``key: bytes = field(1)``.
+    """Build a message class from declarations such as ``key: bytes = field(1)``.
 
-    A field is an int, bytes, another declared message, or a list of those messages.
+    A field's type is int, bytes, another declared message, or a list of such messages.
     """
     name = declaration.__name__
     file = FileDescriptorProto(name=name)

@@ -1,7 +1,7 @@
-"""Verifies a snapshot file, and reads from it what it is.
+"""Verify a snapshot file and read its metadata.
 
-A snapshot is a bbolt database, followed by the SHA-256 of it: 32 bytes
-(server/etcdserver/api/v3rpc/maintenance.go in etcd).
+A snapshot is a bbolt database followed by the 32-byte SHA-256 of that database (see
+server/etcdserver/api/v3rpc/maintenance.go in etcd).
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.file_damage import DamagedFile
 
 AGE = b"age-encryption.org/v1\n"
-# Files that people take for a snapshot: how each begins, what it is, and what to do
+# File types that are often mistaken for a snapshot, by signature, each with a
+# description and a hint.
 OTHER_FILE_TYPES = {
     re.escape(AGE) + rb"|-----BEGIN AGE": (
         "is encrypted with age",
@@ -43,14 +44,15 @@ OTHER_FILE_TYPES = {
     rb"\xfd7zXZ\0": ("is compressed with xz", "decompress it first: unxz"),
     rb"BZh[1-9]1AY": ("is compressed with bzip2", "decompress it first: bunzip2"),
 }
-# bytes; with smaller ones, the two threads would mostly wait for each other
+# The read size in bytes. With smaller chunks, the two threads would mostly wait for
+# each other.
 CHUNK = 8 << 20
 SHA256_SIZE = 32  # bytes
 
 
 @dataclass(frozen=True)
 class RecordedMember:
-    """A member as the snapshot and the manifest record it; ``id`` is hexadecimal."""
+    """A member as recorded in a snapshot or manifest. ``id`` is hexadecimal."""
 
     id: str
     name: str
@@ -61,21 +63,29 @@ class RecordedMember:
 
 @dataclass(frozen=True)
 class SnapshotInfo:
-    """What a verified snapshot contains.
+    """The metadata of a verified snapshot.
 
-    Versions are '' if etcd did not store them (before 3.5 and 3.6).
+    Attributes:
+        size: The size of the entire file, in bytes.
+        sha256: The SHA-256 of the entire file.
+        raw: Whether the file was copied from a member's disk. Such a file has no
+            trailing SHA-256, so some damage cannot be detected.
+        revision: The revision at which etcd resumes after a restore. `snapshot status`
+            may show a lower one.
+        stored_revision: The newest revision in the file, or 0 if there is none.
+            `--bump-revision` adds to this number.
+        compact_revision: The revision of the last compaction, or None if there was
+            none.
+        cluster_version: The cluster version; '' before etcd 3.5.
+        storage_version: The storage version; '' before etcd 3.6.
     """
 
-    size: int  # bytes of the whole file
-    sha256: str  # of the whole file
-    # copied from a member's disk, without a SHA-256 at its end: some damage cannot be
-    # found
+    size: int
+    sha256: str
     raw: bool
-    # at which etcd continues after a restore; `snapshot status` may show a lower one
     revision: int
-    # the newest in the file, to which `--bump-revision` adds; 0 if there is none
     stored_revision: int
-    compact_revision: int | None  # None: never compacted
+    compact_revision: int | None
     members: tuple[RecordedMember, ...]
     cluster_version: str
     storage_version: str
@@ -83,18 +93,19 @@ class SnapshotInfo:
 
 
 def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
-    """Check every byte and every page of ``path``: ``DamagedData`` if it is damaged,
-    ``OpsError`` if unreadable.
+    """Verify the checksum and every page of the snapshot in ``path``.
 
-    ``raw``: the file is a database from a member's disk, without a SHA-256 at its end,
-    so only its pages are checked.
+    Pass ``raw`` for a database from a member's disk. It has no trailing SHA-256, so
+    only its pages are checked.
+
+    Raise ``DamagedFile`` if the file is damaged, or ``OpsError`` if it cannot be read.
     """
     refuse_other_files(path)
     size = path.stat().st_size
     with Database(path) as db, ThreadPoolExecutor(1) as pool:
         if not raw:
             _check_trailer(db, size)
-        checked = pool.submit(db.check)  # while another core computes the SHA-256
+        checked = pool.submit(db.check)  # runs in parallel with the SHA-256
         sha256, matches = _read_sha256(path, size)
         if not raw and not matches:
             raise DamagedFile(
@@ -107,8 +118,10 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
 
 
 def seal(path: Path) -> SnapshotInfo:
-    """Make a snapshot of a database that an etcd has just written, as etcd would: cut
-    off the space that it does not use, and add the SHA-256."""
+    """Convert a database file to a snapshot in place, as etcd would produce it.
+
+    Truncate the unused space at the end, and append the SHA-256.
+    """
     with Database(path) as db, file_errors(path), path.open("r+b") as file:
         file.truncate(db.meta.size)
         digest = hashlib.file_digest(file, "sha256")
@@ -119,7 +132,7 @@ def seal(path: Path) -> SnapshotInfo:
 
 
 def refuse_other_files(path: Path) -> None:
-    """``OpsError`` if ``path`` cannot be read, or is another kind of file."""
+    """Raise ``OpsError`` if ``path`` is unreadable or is a known other type of file."""
     start = next(read_chunks(path, 300), b"")
     for signature, (what, hint) in OTHER_FILE_TYPES.items():
         if re.match(signature, start, re.DOTALL):
@@ -158,7 +171,7 @@ def _check_trailer(db: Database, size: int) -> None:
 
 
 def _read_sha256(path: Path, size: int) -> tuple[str, bool]:
-    """The SHA-256 of the file, and whether its last 32 bytes are that of the others."""
+    """Return the file's SHA-256, and whether its trailing checksum is correct."""
     digest = hashlib.sha256()
     left = max(size - SHA256_SIZE, 0)
     with file_errors(path, "read"), path.open("rb") as stream:
@@ -183,8 +196,8 @@ def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
         size=size,
         sha256=sha256,
         raw=raw,
-        # If the newest revisions were deletions, compaction may have removed them. etcd
-        # continues at its own revision.
+        # If the newest revisions were deletions, a compaction may have removed them.
+        # etcd then resumes at the compaction revision.
         revision=max(stored, compacted, 1),
         stored_revision=stored,
         compact_revision=compacted or None,
@@ -198,8 +211,7 @@ def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
 
 
 def compaction(meta: dict[bytes, bytes]) -> tuple[int, int]:
-    """The revisions of the last compaction that finished and of the last one that was
-    requested; 0 if never."""
+    """Return the last finished and last scheduled compaction revisions; 0 if none."""
     finished = meta.get(b"finishedCompactRev", b"")
     scheduled = meta.get(b"scheduledCompactRev", b"")
     return int.from_bytes(finished[:8]), int.from_bytes(scheduled[:8])

@@ -1,10 +1,9 @@
-"""Reads a member's write-ahead log: which entry is its last, and up to where entries
-are known to be committed.
+"""Read the records of a member's WAL, and find its last entry and commit index.
 
-The format is that of go.etcd.io/etcd/server/wal. A WAL is a sequence of frames: 8 bytes
-with the length of the record and, in the highest byte, of its padding; then the record,
-a protobuf message. Each record has the CRC-32C of all content so far. The last file
-contains zeros after its last record.
+The format is defined in go.etcd.io/etcd/server/wal. A WAL is a sequence of frames. Each
+frame starts with 8 bytes that give the length of the record and, in the highest byte,
+the length of its padding. The record is a protobuf message that includes a running
+CRC-32C of all content so far. The last file is filled with zeros after its last record.
 """
 
 from __future__ import annotations
@@ -18,15 +17,16 @@ from typing import BinaryIO
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 
-# types of a record
+# Record types
 METADATA = 1
 ENTRY = 2
 STATE = 3
 CHECKSUM = 4
 SNAPSHOT = 5
-DAMAGED = -1  # not etcd's: ``records`` gives it to a wrong checksum or type
-# The checksum does not cover the type. But each type has other fields: here are their
-# tags, and N for a number. A state has a term; an entry that changes members has data.
+DAMAGED = -1  # our own marker for a record with a bad checksum or type
+# The checksum does not cover the type, so verify the type by the fields that the
+# content has. These patterns match the field tags, with N standing for a varint. A
+# state record must have a term, and a membership change must have data.
 _FIELDS = {
     METADATA: rb"(\x08N)?(\x10N)?\Z",
     ENTRY: rb"(\x08\x00)?\x10N\x18N(\x22|\Z)|\x08[\x01\x02]\x10N\x18N\x22",
@@ -38,8 +38,8 @@ _CONTENTS = {
     kind: re.compile(fields.replace(b"N", rb"[\x80-\xff]*[\x00-\x7f]"))
     for kind, fields in _FIELDS.items()
 }
-MAX_RECORD = 512 << 20  # bytes; a larger length is no length
-# after a power failure, a sector that was not written contains zeros
+MAX_RECORD = 512 << 20  # bytes; a larger length is treated as garbage
+# After a power failure, a sector that was never written contains zeros.
 SECTOR = bytes(512)
 _RECORD_START = re.compile(rb"\x08[\x01-\x05]\x10")  # the type, and the checksum's tag
 _SEARCH_CHUNK = 1 << 20  # bytes; a multiple of 8
@@ -47,9 +47,9 @@ _SEARCH_CHUNK = 1 << 20  # bytes; a multiple of 8
 
 @dataclass(frozen=True, order=True)
 class Position:
-    """The last entry of a WAL. Positions compare as in raft: by term, then by index.
+    """The last entry of a WAL. Positions compare as in Raft: by term, then by index.
 
-    ``committed`` is the last entry of which the member knew that a majority has it.
+    ``committed`` is the last index that the member knew to be committed.
     """
 
     term: int = 0
@@ -59,11 +59,17 @@ class Position:
 
 @dataclass(frozen=True)
 class Wal:
-    """The complete part of a WAL: its first ``end`` bytes, with the checksum ``crc``.
+    """A summary of the complete records in a WAL.
 
-    ``term`` and ``vote`` are the member's own: raft calls them its hard state.
-    ``member_id`` and ``cluster_id`` are 0 if the WAL is empty. ``is_damaged``: one of
-    these records has a wrong checksum or type, and its content does not count.
+    Attributes:
+        end: The number of bytes that the complete records take.
+        crc: The running checksum at ``end``.
+        term: The member's own term, from its Raft hard state.
+        vote: The member's vote, from its Raft hard state.
+        member_id: The member's ID, or 0 if the WAL is empty.
+        cluster_id: The cluster's ID, or 0 if the WAL is empty.
+        is_damaged: Whether any record has a bad checksum or type. The content of such a
+            record is ignored.
     """
 
     position: Position
@@ -76,12 +82,11 @@ class Wal:
     is_damaged: bool = False
 
     def commit_record(self) -> bytes:
-        """The record to append to the WAL so that all of its entries are committed; b''
-        if they are already.
+        """Return a record that marks all entries as committed, or b'' if they are.
 
-        A member that starts with --force-new-cluster drops the entries that are not
-        committed (restartAsStandaloneNode in etcd's server). But the lost members may
-        have committed them, and told clients.
+        A member that starts with --force-new-cluster discards uncommitted entries (see
+        restartAsStandaloneNode in etcd's server). But the lost members may have
+        committed those entries and acknowledged them to clients.
         """
         if self.position.index <= self.position.committed:
             return b""
@@ -90,8 +95,7 @@ class Wal:
 
 
 def read(stream: BinaryIO) -> Wal:
-    """Read the files of a WAL, one after the other, up to the first record that is
-    incomplete."""
+    """Read the concatenated files of a WAL, up to the first incomplete record."""
     term = index = committed = crc = end = 0
     own_term = vote = member_id = cluster_id = 0
     is_damaged = False
@@ -120,11 +124,13 @@ def read(stream: BinaryIO) -> Wal:
 
 @dataclass(frozen=True)
 class WalBeginning:
-    """What the first records of a WAL's file tell.
+    """The information in the first records of a WAL file.
 
-    ``has_first_entry``: the WAL begins with its cluster; that of a member which has
-    joined later may begin with a snapshot. ``is_empty``: the cluster had no data then,
-    as it has after a restore.
+    Attributes:
+        has_first_entry: Whether the WAL goes back to the creation of the cluster. The
+            WAL of a member that joined later may start with a snapshot instead.
+        is_empty: Whether the cluster was created without data, as opposed to being
+            restored from a snapshot.
     """
 
     cluster_id: int = 0
@@ -134,8 +140,11 @@ class WalBeginning:
 
 
 def read_beginning(stream: BinaryIO) -> WalBeginning:
-    """The first entries of a cluster add its members. Before the first leader writes
-    one, only a restore has recorded a snapshot."""
+    """Read the first records of a WAL to find out how the cluster was created.
+
+    A cluster's first entries add its members. If a snapshot record comes before the
+    first leader's entry, the cluster was created by a restore.
+    """
     cluster_id = member_id = 0
     has_first_entry = is_empty = False
     for kind, content, _, _ in records(stream):
@@ -157,12 +166,12 @@ def read_beginning(stream: BinaryIO) -> WalBeginning:
 def records(
     stream: BinaryIO, previous_crc: int = 0
 ) -> Iterator[tuple[int, bytes, int, int]]:
-    """The type, content and checksum of each complete record, and where it ends.
+    """Yield the type, content, checksum and end offset of each complete record.
 
-    A record with a wrong checksum may be torn: a power failure came before all of its
-    sectors were written, or etcd is writing it now. No client was told that it is
-    stored, and the WAL ends before it. Any other one is ``DAMAGED``. The WAL goes on
-    after that, so to end there would lose writes unseen.
+    A record with a bad checksum may be torn: the power failed before all of its sectors
+    were written, or etcd is still writing it. Such a record was never acknowledged to a
+    client, so the WAL ends before it. Any other bad record is yielded as ``DAMAGED``,
+    because the WAL continues after it and stopping there would silently lose writes.
 
     ``previous_crc`` is needed only if the stream starts in the middle of a file.
     """
@@ -172,7 +181,7 @@ def records(
         if not record:
             return
         kind, content, crc = _parse_record(record)
-        # Each file begins with the checksum of the files before it, which may be gone.
+        # Each file starts with the checksum of the earlier files, which may be gone.
         if kind != CHECKSUM and crc32c(previous_crc, content) != crc:
             if _may_be_torn(record):
                 return
@@ -228,12 +237,12 @@ def _read_frame(stream: BinaryIO) -> tuple[bytes, int]:
 
 
 def first_record_size(records: bytes) -> int:
-    """At least as many bytes as the first of these records has, with its frame."""
+    """Return an upper bound for the size of the first frame in ``records``."""
     return 8 + int.from_bytes(records[:7], "little") + 7
 
 
 def _may_be_torn(record: bytes) -> bool:
-    """Whether it has zeros for a whole sector, or for its part of one."""
+    """Return whether a record has a sector of zeros, or starts or ends with a zero."""
     return not record[0] or not record[-1] or SECTOR in record
 
 
@@ -243,9 +252,9 @@ def _parse_record(record: bytes) -> tuple[int, bytes, int]:
 
 
 def encode_record(kind: int, content: bytes, checksum: int) -> bytes:
-    """A record with the 8 bytes before it, as etcd writes it.
+    """Encode a record with its 8-byte length and padding, as etcd writes it.
 
-    ``checksum`` is that of all contents up to this one.
+    ``checksum`` is the running checksum, including this record's content.
     """
     data = message((1, kind), (2, checksum))
     if content:

@@ -1,11 +1,11 @@
-"""Reads the entries of a member's write-ahead log: each request that the cluster has
-agreed on, with the name of the client that sent it.
+"""Read the entries of a member's WAL, and the client requests in them.
 
-A WAL has neither times nor revisions. That a request is in it does not mean that it
-changed anything: etcd may have refused it, or its condition was not met.
+A WAL contains neither timestamps nor revisions. A request in the WAL did not
+necessarily change anything: etcd may have rejected it, or its condition may have been
+false.
 
-The WAL is as secret as the data: it has all values, and etcd 3.4 writes passwords into
-it.
+The WAL is as sensitive as the data. It contains every value written, and etcd 3.4 also
+writes passwords to it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 # 3.4 to 3.7 have the same numbers.
 HEADER = 100
 KINDS = {
-    # A request of etcd's old API. 3.4 and 3.5 write them for members and the version.
+    # A v2 API request. 3.4 and 3.5 use these for member attributes and the cluster
+    # version.
     2: "members",
     4: "put",
     5: "delete",
@@ -61,7 +62,8 @@ KINDS = {
     1302: "downgrade",
     9900: "downgrade version test",
 }
-# Bytes. Python is a fifth faster if it does one kind of work for a while.
+# Decode this many bytes of entries at a time. Python is about 20% faster when it does
+# one kind of work for a while.
 READ_AHEAD = 128 << 10
 RESTORE_WITHOUT_WAL_HINT = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"
@@ -73,8 +75,8 @@ RESTORE_WITHOUT_WAL_HINT = (
 class WalEntry:
     """An entry of the WAL.
 
-    ``data`` is a request; b'' if the entry changes the member list, or if a new leader
-    wrote it, as each one does.
+    ``data`` is the encoded request. It is b'' for a membership change, and for the
+    empty entry that every new leader writes.
     """
 
     index: int
@@ -83,12 +85,15 @@ class WalEntry:
 
 
 class Request(NamedTuple):
-    """What a client, or etcd itself, has asked for.
+    """A request from a client or from etcd itself.
 
-    ``client`` is the CN of its certificate, or the user that it has logged in as; '' if
-    it has neither. ``member`` has the lowest 16 bits of the id of the member that took
-    the request. ``content`` is the message of this ``kind``, such as a PutRequest.
-    ``auth_revision``: how often users and roles had changed when it was sent.
+    Attributes:
+        kind: The type of request, usually a value of ``KINDS``.
+        client: The CN of the client's certificate or the user that it logged in as, or
+            '' if it has neither.
+        member: The lowest 16 bits of the ID of the member that received the request.
+        content: The encoded message for this kind, such as a PutRequest.
+        auth_revision: The revision of the users and roles when the request was sent.
     """
 
     kind: str
@@ -99,18 +104,20 @@ class Request(NamedTuple):
 
 
 def last_entry_in(snapshot: Path) -> int:
-    """The last entry of the WAL whose effect is in a snapshot."""
+    """Return a snapshot's consistent index: the last WAL entry that it includes."""
     with Database(snapshot) as db:
-        # 3.4 has none as long as no key was written
+        # etcd 3.4 stores no index until the first key is written.
         return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
 
 
 class EntryReader:
-    """Reads the files of one WAL, one after the other.
+    """A reader for the consecutive files of one WAL.
 
-    ``tail`` has the last entries, of which the WAL does not say that they are
-    committed. A new leader may replace them. ``end``: where in its file the last
-    complete record ends. ``ends_in_damage``: no entry follows the last damaged record.
+    Attributes:
+        tail: The last entries, which the WAL does not mark as committed yet. A new
+            leader may replace them.
+        end: The offset in the last file at which its last complete record ends.
+        ends_in_damage: Whether a record is damaged and no entry follows it.
     """
 
     def __init__(self) -> None:
@@ -120,11 +127,11 @@ class EntryReader:
         self._committed = 0
 
     def committed_in(self, stream: BinaryIO, crc: int = 0) -> Iterator[WalEntry]:
-        """The committed entries in the next file.
+        """Read the next file, and yield the entries that it marks as committed.
 
-        If a member was sent a snapshot because it had been away for long, the entries
-        before that are missing: the indexes then have a gap. A damaged record leaves a
-        gap, too. ``crc`` is the previous checksum, if the stream starts in mid-file.
+        The indexes can have gaps: after a damaged record, and where the member fell so
+        far behind that the leader sent it a snapshot. ``crc`` is the previous checksum,
+        if the stream starts in the middle of a file.
         """
         from etcdops.formats.etcd_files.raft_messages import (
             DecodeError,
@@ -151,12 +158,12 @@ class EntryReader:
                 data = b"" if entry.changes_members else entry.data
                 tail.append(WalEntry(index, entry.term, data))
                 self.ends_in_damage = False
-            elif kind == wal.SNAPSHOT:  # what it stands for may be other entries
+            elif kind == wal.SNAPSHOT:  # the snapshot may supersede these entries
                 index = read_fields(content)[0][1]
                 while tail and tail[0].index <= index:
                     tail.popleft()
             elif kind == wal.DAMAGED:
-                tail.clear()  # it may have replaced them
+                tail.clear()  # the damaged record may have replaced them
                 self.ends_in_damage = True
             while tail and tail[0].index <= self._committed:
                 ready.append(tail.popleft())
@@ -169,16 +176,16 @@ class EntryReader:
 
 
 def read_entries(stream: BinaryIO) -> Iterator[WalEntry]:
-    """All entries in the files of a WAL, which follow each other in ``stream``."""
+    """Yield all entries, even uncommitted ones, from concatenated WAL files."""
     reader = EntryReader()
     yield from reader.committed_in(stream)
     yield from reader.tail
 
 
 def parse_request(entry: WalEntry) -> Request | None:
-    """The request in an entry; None if it has none.
+    """Return the request in an entry, or None if the entry has no request.
 
-    The kind of a request that no known release writes is its number.
+    For an unknown type of request, ``kind`` is the field number as a string.
     """
     format_, error = _request_format()
     try:
@@ -205,7 +212,7 @@ def parse_request(entry: WalEntry) -> Request | None:
 
 @cache
 def _request_format() -> tuple[type[InternalRequest], type[Exception]]:
-    """`status` needs this module, and must not wait for the library of protobuf."""
+    """Import protobuf lazily, so that `status` can load this module without delay."""
     from etcdops.formats.etcd_files.raft_messages import DecodeError, InternalRequest
 
     return InternalRequest, DecodeError

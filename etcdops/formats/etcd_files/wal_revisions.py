@@ -1,13 +1,13 @@
-"""Finds out which requests in a WAL can have written each revision.
+"""Determine which requests in a WAL could have produced each revision.
 
-A WAL has no revisions. But a snapshot has what each revision has changed. So the
-requests are followed one by one, from a revision on at which all keys are known. One
-that would now change what the next revision has changed can have written it.
+A WAL does not record revisions, but a snapshot records what each revision changed.
+Starting from a revision at which all keys are known, step through the requests. A
+request is a candidate for the next revision if it would make exactly the same changes.
 
-Perhaps etcd has refused it, and an equal request of another client has written the
-revision later. So the requests are also followed backwards, from the last revision on.
-This gives the last request that can have written each revision. All others that can
-have are between these two.
+The first candidate is not necessarily the right one: etcd may have rejected it and
+accepted an identical request from a different client later. A second pass therefore
+runs backward from the last revision to find the last candidate for each revision. All
+other candidates lie between the two.
 """
 
 from __future__ import annotations
@@ -22,27 +22,29 @@ from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.wal_entries import Request
 
-MAX_COMPARED = 1000  # requests for one revision; more would take too long
-# The operations in a TxnRequest have these numbers.
+MAX_COMPARED = 1000  # requests per revision; comparing more would take too long
+# PUT, DELETE and TXN are the field numbers of the operations in a TxnRequest.
 PUT = 2
 DELETE = 3
 TXN = 4
 LEASE_REVOKE = 9
 OPERATIONS = {"put": PUT, "delete": DELETE, "txn": TXN, "lease revoke": LEASE_REVOKE}
-BRANCHES = 2, 3  # of a TxnRequest: what is done if its conditions hold, and if not
+BRANCHES = 2, 3  # the success and failure fields of a TxnRequest
 
-Changes = dict[bytes, tuple[bytes, int] | None]  # value and lease; None: deleted
+Changes = dict[bytes, tuple[bytes, int] | None]  # value and lease, or None if deleted
 
 
 def find_revisions(
     requests: Sequence[Request], snapshot: Path, after: int
 ) -> dict[int, list[Request]]:
-    """The requests that can have written each revision after the revision ``after``;
-    none if there are too many to compare.
+    """Return the candidate requests for each revision after ``after``.
 
-    ``requests`` must have all that were applied since then; some before and after them
-    do no harm. ``snapshot`` must have the whole history since then. The result is {} if
-    the requests do not lead to the data in it.
+    ``requests`` must include every request that was applied since that revision; extra
+    requests before or after are harmless. ``snapshot`` must have the complete history
+    since that revision.
+
+    A revision's list is empty if there are too many requests to compare. The result is
+    {} if the requests cannot produce the snapshot's data.
     """
     keys = _Keys()
     revisions: dict[int, Changes] = {}
@@ -61,8 +63,8 @@ def find_revisions(
             if keys.would_write(requests[position], written):
                 yield position
 
-    first_positions = {}  # the place of the first request that can have written each revision
-    before = {}  # what the keys were that each revision has changed
+    first_positions = {}  # the position of each revision's first candidate
+    before = {}  # the previous values of the keys that each revision changed
     start = 0
     for number, written in revisions.items():
         forwards = range(start, len(requests))
@@ -90,14 +92,14 @@ def find_revisions(
 
 
 class _Keys:
-    """All keys at some revision."""
+    """The values and leases of all keys at one revision."""
 
     def __init__(self) -> None:
         self._current: dict[bytes, tuple[bytes, int]] = {}
         self._by_lease: defaultdict[int, set[bytes]] = defaultdict(set)
 
     def apply(self, changes: Changes) -> Changes:
-        """Change keys, and return what they were before."""
+        """Apply ``changes``, and return the previous values of those keys."""
         before: Changes = {}
         for name, new in changes.items():
             old = self._current.pop(name, None)
@@ -112,18 +114,20 @@ class _Keys:
         return before
 
     def would_write(self, request: Request, written: Changes) -> bool:
-        """Whether a request could now change what a revision has ``written``."""
+        """Return whether ``request`` could produce exactly the changes ``written``."""
         operation = OPERATIONS.get(request.kind, 0)
         return self._matching_changes(written, operation, request.content) == written
 
     def _matching_changes(
         self, written: Changes, operation: int, content: bytes
     ) -> Changes | None:
-        """How much of what a revision has ``written`` an operation could now change;
-        None if it would also change something else.
+        """Return the subset of ``written`` that an operation could produce.
 
-        Of a transaction, this is the branch that changes more: its conditions are not
-        looked at, and etcd lets no other part of it write the same keys.
+        Return None if the operation would also change something else.
+
+        For a transaction, ignore the conditions and use the matching branch that
+        changes the most keys. That is safe because etcd lets no other part of the
+        transaction write the same keys.
         """
         if operation != TXN:
             changes = self._changes(operation, content)

@@ -1,6 +1,7 @@
-"""What a member holds, and how each request of its WAL changes that.
+"""A model of a member's state, and of how each request in the WAL changes it.
 
-It has the rules of etcd's server/etcdserver/apply that all releases share, and raises
-``Doubt`` at any other request. It serves to look at the past, and writes no database.
-tests/lab/test_state.py compares it with real releases.
+The model implements the rules in etcd's server/etcdserver/apply that are common to all
+releases, and raises ``UnsupportedRequest`` for any other request. It is used to inspect
+past states, and does not write an etcd database. tests/lab/test_state.py compares it
+with real releases.
 """

@@ -1,4 +1,4 @@
-"""Computes etcd's HashKV without keeping the history that it covers.
+"""Compute etcd's HashKV without storing the history that it covers.
 
 HashKV is the CRC-32C of the keys that have not changed since the last compaction,
 followed by all changes since then.
@@ -18,7 +18,7 @@ BLOCK = 1 << 20
 
 
 class IncrementalHashKV:
-    """The checksum and the length of all changes, and both before each revision."""
+    """A running checksum and length of all changes, with a checkpoint per revision."""
 
     def __init__(self) -> None:
         self._crc = self._length = self._newest = 0
@@ -40,13 +40,13 @@ class IncrementalHashKV:
         del self._revisions[:count], self._crcs[:count], self._lengths[:count]
 
     def after(self, unchanged: Iterable[bytes], compacted: int) -> int:
-        """The hash of the ``unchanged`` keys and the changes after ``compacted``."""
+        """Return the hash of ``unchanged`` plus the changes after ``compacted``."""
         self.compact(compacted)
         start: int = reduce(crc32c, unchanged, crc32c(0, BUCKET))
         if not self._revisions:
             return start
-        # A CRC is linear: another start changes the checksum of any data in the same
-        # way as that of as many zeros.
+        # A CRC is linear, so changing its initial value has the same effect on the
+        # checksum of any data as on the checksum of an equally long run of zeros.
         length = self._length - self._lengths[0]
         return (
             self._crc

@@ -1,8 +1,8 @@
-"""The keys of a member, without their history.
+"""The current keys of a member, without their history.
 
-They are in a file of SQLite, so that millions need no more memory than a few. Each row
-has an element of etcd's bucket `key`, byte for byte: its place, followed by its record.
-The rows are in the order of that bucket.
+The keys are stored in an SQLite file to keep memory use bounded. Each row holds an
+"element" of etcd's `key` bucket, byte for byte: the revision key followed by the
+record. Rows are in the same order as in the bucket.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from etcdops.formats.etcd.key_format import KeyValue, range_end
 from etcdops.formats.etcd_files.schema import Message, field, protobuf_message
 from etcdops.formats.etcd_state.hashkv import IncrementalHashKV
 
-# The file lives as long as one run, so it needs no protection against a crash.
+# The file is deleted after the run, so it does not need to survive a crash.
 SCHEMA = """
 PRAGMA journal_mode = OFF;
 PRAGMA synchronous = OFF;
@@ -30,23 +30,23 @@ CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, element BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 """
 REVISION_KEY = struct.Struct(">QcQ")
-RECORD = slice(REVISION_KEY.size, None)  # of an element
+RECORD = slice(REVISION_KEY.size, None)  # the record's part of an element
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?)"
-ROWS_PER_INSERT = 100  # in one statement, which takes half the time of one for each
+ROWS_PER_INSERT = 100  # twice as fast as one statement per row
 PUT_ROWS = PUT + ", (?, ?, ?)" * (ROWS_PER_INSERT - 1)
-# Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
-# of a key that is written again and again it gets only the last value.
+# The size of the write buffer. SQLite is faster with batches of rows, and a key that is
+# overwritten repeatedly is inserted only once per batch.
 MAX_PENDING_BYTES = 1 << 20
-OVERHEAD = 200  # bytes that a key takes there besides its name and value
-HASH_SLOTS = 1 << 22  # each takes a byte of memory
-OPEN_RANGE_END = b"\0"  # as the end of a range
+OVERHEAD = 200  # bytes per buffered key, in addition to its name and value
+HASH_SLOTS = 1 << 22  # one byte of memory each
+OPEN_RANGE_END = b"\0"  # a range end that means "all following keys"
 
 Row = tuple[bytearray, bytes | int, bytearray]
 
 
 @protobuf_message
 class MvccRecord(Message):
-    """A record: etcd's mvccpb.KeyValue. That of a deletion has only the key."""
+    """etcd's mvccpb.KeyValue. The record of a deletion contains only the key."""
 
     key: bytes = field(1)
     created: int = field(2)
@@ -57,49 +57,49 @@ class MvccRecord(Message):
 
 
 def encode_revision(revision: int, number: int = 0) -> bytes:
-    """Where the bucket has a change. ``number`` counts those of one revision."""
+    """Return the bucket key for change ``number`` of a revision, counting from 0."""
     return REVISION_KEY.pack(revision, b"_", number)
 
 
 def _lease_column(lease: int) -> bytes | int:
-    """SQLite's integers are too small for the highest ids."""
+    """Encode a lease ID as bytes, because SQLite's signed integers are too small."""
     return lease and lease.to_bytes(8)
 
 
 class Keys:
-    """The keys in the new file ``path``.
+    """A set of keys that is stored in the new file ``path``.
 
-    A range is as in etcd's requests: from ``key`` to before ``end``, or only ``key`` if
-    ``end`` is empty.
+    Ranges work as in etcd's requests: they include ``key`` and exclude ``end``. An
+    empty ``end`` selects only ``key``.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._connection = sqlite3.connect(path)
         self._connection.executescript(SCHEMA)
-        self._lookup_cursor = (
-            self._connection.cursor()
-        )  # a new one for each key takes longer
+        # Reusing one cursor is faster than creating one for each lookup.
+        self._lookup_cursor = self._connection.cursor()
         self.history = IncrementalHashKV()
-        # `snapshot restore --bump-revision` writes a revision without a key
+        # `snapshot restore --bump-revision` writes a revision without a key.
         self._bump: list[bytes] = []
         self._pending: dict[bytes, Row] = {}
         self._pending_size = 0
-        # 1 for the hash of each key so far; it tells most new keys without a query
+        # Marks the hash of every key seen so far, so that most lookups of new keys need
+        # no query.
         self._hashes = bytearray(HASH_SLOTS)
 
     @property
     def _db(self) -> sqlite3.Connection:
-        """The database, with all keys that were waiting."""
+        """The database connection, after flushing any buffered keys."""
         if self._pending:
             self._flush_pending()
         return self._connection
 
     def _add(self, key: bytes, lease: int, element: bytes) -> None:
         self._hashes[hash(key) % HASH_SLOTS] = 1
-        self._pending.pop(key, None)  # the order is that of the last changes
-        # sqlite3 looks for an adapter for each bytes and None, and so takes twice as
-        # long as with bytearray and 0.
+        self._pending.pop(key, None)  # keep the keys in order of their last change
+        # sqlite3 looks up an adapter for every bytes object and None, so bytearray and
+        # 0 are twice as fast.
         column = lease and _lease_column(lease)
         self._pending[key] = bytearray(key), column, bytearray(element)
         self._pending_size += len(element) + OVERHEAD
@@ -118,12 +118,12 @@ class Keys:
         self._pending_size = 0
 
     def close(self) -> None:
-        """Delete the file."""
+        """Close the database and delete its file."""
         self._connection.close()
         self._path.unlink(missing_ok=True)
 
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
-        """Add what is left after these elements of a snapshot's bucket."""
+        """Replay the elements of a snapshot's `key` bucket, keeping only live keys."""
         for revision_key, record in elements:
             element = revision_key + record
             self.history.add(int.from_bytes(revision_key[:8]), element)
@@ -135,12 +135,12 @@ class Keys:
         self._db.execute("DELETE FROM keys WHERE length(element) = 0")
 
     def elements(self) -> Iterator[bytes]:
-        """The content of etcd's bucket, as it is after a compaction."""
+        """Return the elements of the `key` bucket as a compaction would leave them."""
         rows = self._db.execute("SELECT element FROM keys ORDER BY rowid")
         return map(itemgetter(0), rows)
 
     def hash(self, compacted: int) -> int:
-        """etcd's HashKV, if its history begins after the revision ``compacted``."""
+        """Return the HashKV that etcd reports after compacting to ``compacted``."""
         end = encode_revision(compacted + 1)
         elements = merge(self.elements(), self._bump)
         older = takewhile(lambda element: element < end, elements)
@@ -179,19 +179,19 @@ class Keys:
         return [key for (key,) in self._db.execute(query, (_lease_column(lease),))]
 
     def count_by_lease(self) -> dict[int, int]:
-        """How many keys each lease has."""
+        """Return the number of keys that are attached to each lease."""
         query = "SELECT lease, count(*) FROM keys WHERE lease != 0 GROUP BY lease"
         return {int.from_bytes(id_): number for id_, number in self._db.execute(query)}
 
     def put(self, new: KeyValue, created: int, number: int) -> None:
-        """Write a key as the change ``number`` of its revision."""
+        """Store a key as change ``number`` of its revision."""
         key, value, changed, lease, version = new
         record = MvccRecord(
             key=key,
             created=created,
             changed=changed,
             version=version,
-            value=value or None,  # etcd leaves out a field that is empty
+            value=value or None,  # etcd omits empty fields
             lease=lease or None,
         )
         element = REVISION_KEY.pack(changed, b"_", number) + record.SerializeToString()

@@ -1,4 +1,4 @@
-"""The requests that change keys, decoded. Their fields are in etcd's rpc.proto."""
+"""Decode the requests that change keys. etcd's rpc.proto defines their fields."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from etcdops.formats.etcd_files.wal_entries import HEADER, Request
 from etcdops.formats.etcd_state.keys import MvccRecord
 from etcdops.formats.etcd_state.users import UnsupportedRequest
 
-# of a condition, by their numbers
+# The operators and targets of a transaction's condition, by enum value.
 RELATIONS = dict(enumerate((eq, gt, lt, ne)))
 TARGETS = dict(enumerate(("version", "created", "changed", "value", "lease")))
 
@@ -23,7 +23,7 @@ class Get(Message):
     key: bytes = field(1)
     end: bytes = field(2)
     revision: int = field(4)
-    # these only shape the answer
+    # The remaining fields affect only the response.
     limit: int = field(3)
     sort_order: int = field(5)
     sort_target: int = field(6)
@@ -55,8 +55,11 @@ class Delete(Message):
 
 @protobuf_message
 class Condition(Message):
-    """That the ``target`` of each key in a range has a ``relation`` to the field of
-    that name."""
+    """A transaction's condition, which must hold for every key in its range.
+
+    ``target`` selects an attribute of the key, and ``relation`` compares that attribute
+    with this message's field of the same name.
+    """
 
     relation: int = field(1)
     target: int = field(2)
@@ -74,7 +77,7 @@ class RequestOp(Message):
     get: Get = field(1, is_kind=True)
     put: Put = field(2, is_kind=True)
     delete: Delete = field(3, is_kind=True)
-    # not decoded yet: etcd allows more levels of transactions than the library does
+    # Decoded separately, because etcd allows deeper nesting than the protobuf library.
     txn: bytes = field(4, is_kind=True)
 
 
@@ -93,7 +96,7 @@ DECODERS: dict[str, Callable[[bytes], Operation]] = {
 }
 
 
-# How many fields the other requests have. Those that are not here have one.
+# The number of fields in each other kind of request. Unlisted kinds have one field.
 FIELD_COUNTS = {
     "compact": 2,
     "lease grant": 2,
@@ -110,7 +113,7 @@ FIELD_COUNTS = {
 
 
 def check_fields(decoded: Message, size: int) -> None:
-    """``UnsupportedRequest`` unless all ``size`` bytes of a message were fields that we know."""
+    """Raise ``UnsupportedRequest`` unless known fields fill all ``size`` bytes."""
     decoded.DiscardUnknownFields()
     if decoded.ByteSize() != size:
         raise UnsupportedRequest("a request with an unknown field or operation")
@@ -123,7 +126,7 @@ def decode(kind: str, content: bytes) -> Operation:
 
 
 def check_envelope(data: bytes, request: Request) -> None:
-    """``UnsupportedRequest`` if the entry with this ``data`` has more than we know."""
+    """Raise ``UnsupportedRequest`` if a WAL entry's ``data`` has unknown fields."""
     if request.kind in DECODERS:
         check_fields(InternalRequest.FromString(data), len(data))
         return
@@ -138,13 +141,15 @@ def check_envelope(data: bytes, request: Request) -> None:
 
 
 def signed(number: int) -> int:
-    """What an int64 of protobuf stands for."""
+    """Interpret an unsigned 64-bit number as a protobuf int64."""
     return number - (1 << 64) if number >> 63 else number
 
 
 def condition_holds(condition: Condition, key: MvccRecord | None) -> bool:
-    """etcd accepts unknown numbers, too: such a target is equal, and such a relation
-    holds."""
+    """Evaluate a condition for one key, which is None if it does not exist.
+
+    As in etcd, an unknown target compares as equal, and an unknown relation is true.
+    """
     target = TARGETS.get(condition.target, "")
     if key is None and target == "value":
         return False
@@ -167,8 +172,11 @@ def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
 
 
 def top_level_parts(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
-    """``parts_of``, without those of nested transactions, which older releases overlook
-    when they check rights and the quota."""
+    """Yield the same parts as ``parts_of``, but skip nested transactions.
+
+    Older releases overlook nested transactions when they check permissions and the
+    quota.
+    """
     if not isinstance(operation, Transaction):
         yield operation
         return
@@ -179,7 +187,7 @@ def top_level_parts(operation: Operation) -> Iterator[Condition | Get | Put | De
 
 
 def parts_of(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
-    """All that an operation has, also in the branches that are not taken."""
+    """Yield every condition and operation recursively, from both branches."""
     if isinstance(operation, Transaction):
         yield from operation.conditions
         for inner in operations_in([*operation.then, *operation.otherwise]):

@@ -1,4 +1,4 @@
-"""Reads a ``State`` from a snapshot, and compares it with one."""
+"""Load a ``State`` from a snapshot, and compare states and snapshots."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ from etcdops.formats.etcd_state.users import Users
 
 @contextmanager
 def empty_state(work: Path) -> Iterator[State]:
-    """That of a new cluster. Its keys are in the folder ``work`` until the block
-    ends."""
+    """Provide the state of a new cluster, with a temporary key file in ``work``."""
     try:
         with (
             tempfile.TemporaryDirectory(dir=work) as directory,
@@ -42,10 +41,10 @@ def empty_state(work: Path) -> Iterator[State]:
 
 
 def load(state: State, snapshot: Path, revision: int) -> None:
-    """Fill an empty ``state`` from a verified snapshot, with the keys as they were
-    right after ``revision``, which must be in its history.
+    """Fill an empty ``state`` from a verified snapshot, as of ``revision``.
 
-    Only keys have a history. All else is as it was when the snapshot was taken.
+    The revision must be in the snapshot's history. Only keys have a history, so
+    everything else is loaded as it was when the snapshot was taken.
     """
     with Database(snapshot) as db, _translate_decode_errors(snapshot):
         state.keys.load(_elements_until(db, revision))
@@ -57,7 +56,7 @@ def load(state: State, snapshot: Path, revision: int) -> None:
 
 
 def alarms_in(snapshot: Path) -> set[tuple[int, int]]:
-    """The member and the kind of each."""
+    """Return the member ID and kind of each alarm in a snapshot."""
     with Database(snapshot) as db:
         alarms = [read_fields(data)[0] for data, _ in db.bucket(b"alarm")]
     return {(numbers[1], numbers[2]) for numbers in alarms}
@@ -70,31 +69,34 @@ def users_in(snapshot: Path) -> Users:
 
 
 def password_hashes_in(snapshot: Path) -> dict[bytes, bytes]:
-    """The bcrypt hash of each user; b'' for one without a password."""
+    """Return each user's bcrypt hash, or b'' for a user without a password."""
     with Database(snapshot) as db:
         return {name: read_fields(data)[1][2] for name, data in db.bucket(b"authUsers")}
 
 
 def has_unfinished_compaction(snapshot: Path) -> bool:
-    """One that etcd goes on with. Old releases drop it if its revision is gone."""
+    """Return whether the snapshot has an interrupted compaction that etcd will resume.
+
+    Old releases abandon the compaction if its revision is missing from the database.
+    """
     with Database(snapshot) as db:
         finished, scheduled = compaction(dict(db.bucket(b"meta")))
         return finished < scheduled <= int.from_bytes((db.last_key(b"key") or b"")[:8])
 
 
 def keys_match(state: State, snapshot: Path) -> bool:
-    """Whether a snapshot had the keys of ``state`` at its revision, with the same
-    values, revisions, versions and leases.
+    """Return whether a snapshot had the same keys as ``state`` at ``state.revision``.
 
-    Both are in the order of their changes. What only the snapshot has must have been
-    changed or deleted later.
+    Values, revisions, versions and leases must all match. Both sides are ordered by
+    revision. A record that is only in the snapshot must have been overwritten or
+    deleted by a later one.
     """
     state_elements = state.keys.elements()
     expected = next(state_elements, None)
     missing = set()
     with Database(snapshot) as db, _translate_decode_errors(snapshot):
         for revision_key, record in _elements_until(db, state.revision):
-            if not record:  # `snapshot restore --bump-revision` has written it
+            if not record:  # written by `snapshot restore --bump-revision`
                 continue
             if revision_key + record == expected:
                 expected = next(state_elements, None)
@@ -111,12 +113,15 @@ def keys_match(state: State, snapshot: Path) -> bool:
 
 
 def have_same_keys(first: Path, second: Path, revision: int) -> bool:
-    """Whether two snapshots had the same keys at a ``revision`` of both histories."""
+    """Return whether two snapshots had the same keys at ``revision``.
+
+    The revision must be in the history of both snapshots.
+    """
     with Database(first) as first_db, Database(second) as second_db:
         histories = (_elements_until(db, revision) for db in (first_db, second_db))
         if all(starmap(eq, zip_longest(*histories))):
             return True
-    # they may be compacted to different revisions
+    # The histories may differ only because of different compaction revisions.
     with empty_state(first.parent) as state:
         load(state, first, revision)
         return keys_match(state, second)

@@ -1,5 +1,4 @@
-"""All that a member holds at one point in time: keys, leases, users, roles and
-alarms."""
+"""Apply WAL requests to a member's keys, leases, users, roles and alarms."""
 
 from __future__ import annotations
 
@@ -41,10 +40,10 @@ from etcdops.formats.etcd_state.users import (
 )
 
 MAX_LEASE_TTL = 9_000_000_000  # seconds
-# what a request does with an alarm
+# Actions of an alarm request
 RAISE = 1
 DISARM = 2
-NOSPACE = 1  # the kind of an alarm
+NOSPACE = 1  # an alarm kind, not an action
 AUTH_CHANGE_KINDS = {
     kind
     for kind in KINDS.values()
@@ -55,9 +54,11 @@ AUTH_CHANGE_KINDS = {
 
 @dataclass
 class State:
-    """The defaults are those of a new cluster.
+    """A member's state at one point in time. The defaults describe a new cluster.
 
-    ``compacted``: to which revision. ``alarms``: the member and the kind of each.
+    Attributes:
+        compacted: The revision of the last compaction.
+        alarms: The member ID and kind of each active alarm.
     """
 
     keys: Keys
@@ -68,10 +69,11 @@ class State:
     alarms: set[tuple[int, int]] = field(default_factory=set)
 
     def apply(self, request: Request) -> list[KeyValue]:
-        """Do what etcd has done with a request, and return the changes of keys.
+        """Apply a request as etcd did, and return the resulting key changes.
 
-        ``UnsupportedRequest`` if only etcd can tell, and then nothing has changed. ``DamagedData``
-        if the request cannot be read.
+        Raise ``UnsupportedRequest``, leaving the state unchanged, if only etcd itself
+        can determine the outcome. Raise ``DamagedData`` if the request cannot be
+        decoded.
         """
         try:
             if self.alarms and request.kind != "alarm":
@@ -91,7 +93,7 @@ class State:
         return changes
 
     def _apply_during_alarm(self, request: Request) -> list[KeyValue]:
-        """While its quota is full, etcd rejects what needs more space."""
+        """Apply a request during an alarm. NOSPACE rejects requests that need space."""
         if any(kind != NOSPACE for _, kind in self.alarms):
             raise UnsupportedRequest("a request while the alarm CORRUPT is on")
         require(request.kind != "lease grant")
@@ -105,7 +107,7 @@ class State:
         try:
             return self._apply(request)
         except Rejected:
-            if self.users.is_enabled:  # older releases check no rights meanwhile
+            if self.users.is_enabled:  # older releases skip permission checks here
                 raise UnsupportedRequest(
                     "a rejected request while the quota is full"
                 ) from None
@@ -137,8 +139,8 @@ class State:
 
     def _write(self, request: Request, operation: Operation) -> list[KeyValue]:
         if self.users.is_enabled:
-            # All releases check this much. It also rejects a request that was sent
-            # before a change of users, which etcd then sends again.
+            # All releases check at least the top level. This also rejects a request
+            # that was sent before a change to users or roles, which etcd then retries.
             for part in top_level_parts(operation):
                 self._check_key_permission(request, part)
             try:
@@ -150,7 +152,7 @@ class State:
                         "a transaction of a user who lacks a right"
                     ) from None
                 raise
-        # etcd decides everything before it changes anything
+        # etcd evaluates all conditions and checks before it changes anything.
         steps: list[Put | Delete] = []
         self._add_steps(operation, steps)
         changes: list[KeyValue] = []
@@ -163,14 +165,14 @@ class State:
         return changes
 
     def _delete(self, names: list[bytes], first: int = 0) -> list[KeyValue]:
-        """``first``: how many changes the new revision has already."""
+        """Delete keys. ``first`` counts the earlier changes in the new revision."""
         return [
             self.keys.delete(name, self.revision + 1, number)
             for number, name in enumerate(names, first)
         ]
 
     def _add_steps(self, operation: Operation, steps: list[Put | Delete]) -> None:
-        """Add what an operation writes now. ``Rejected`` if any part of it fails."""
+        """Append an operation's writes to ``steps``, or raise ``Rejected``."""
         if isinstance(operation, Put):
             if operation.lease:
                 require(operation.lease in self.leases)
@@ -197,7 +199,7 @@ class State:
         return all(condition_holds(condition, key) for key in chain([first], keys))
 
     def _put(self, put: Put, number: int) -> KeyValue:
-        """``number``: how many changes the new revision has already."""
+        """Write a key. ``number`` counts the earlier changes in the new revision."""
         key = put.key
         revision = self.revision + 1
         if old := self.keys.get(key):
@@ -227,7 +229,7 @@ class State:
     # Leases
 
     def _check_lease_permissions(self, request: Request, lease: int) -> None:
-        """Whoever uses a lease must have the right to write all of its keys."""
+        """Check that the client may write every key that is attached to the lease."""
         if self.users.is_admin(request):
             return
         try:

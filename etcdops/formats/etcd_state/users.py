@@ -1,4 +1,4 @@
-"""The users and roles of a member: who may do what, and how requests change them."""
+"""Model etcd's users and roles: permission checks, and the requests that edit them."""
 
 from __future__ import annotations
 
@@ -12,26 +12,27 @@ from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state.keys import OPEN_RANGE_END
 
 ROOT = b"root"
-# types of a permission
+# Permission types
 READ = 0
 WRITE = 1
 READ_WRITE = 2
-AFTER_ALL_KEYS = b"\xff" * 256  # sorts after every key that a role names
-MAX_STABLE_SORT_LENGTH = (
-    12  # Go keeps equal elements in order only in a list up to this length
-)
+AFTER_ALL_KEYS = b"\xff" * 256  # sorts after any key in a permission
+# Go's sort is stable only for lists up to this length.
+MAX_STABLE_SORT_LENGTH = 12
 BASE64 = re.compile(rb"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 
 Bucket = Mapping[bytes, bytes]
 
 
 class Rejected(Exception):
-    """etcd has answered a request with an error, and changed nothing."""
+    """A request that etcd rejected with an error, without changing anything."""
 
 
 class UnsupportedRequest(Exception):
-    """Releases of etcd treat this request differently, or we do not know it. The text
-    says what it is."""
+    """A request that is unknown, or that etcd releases handle differently.
+
+    The message is a noun phrase that describes the request.
+    """
 
 
 def require(condition: object) -> None:
@@ -52,8 +53,14 @@ class StoredPermission(NamedTuple):
 
 @dataclass
 class Users:
-    """``revision`` counts the changes. etcd rejects a request that was sent before the
-    last of them. ``users`` has the roles of each user."""
+    """The authentication state of a cluster.
+
+    Attributes:
+        revision: A counter of changes to this state. etcd rejects a request that was
+            sent before the latest change.
+        users: The roles of each user.
+        roles: The permissions of each role.
+    """
 
     is_enabled: bool = False
     revision: int = 1
@@ -77,7 +84,7 @@ class Users:
         return not self.is_enabled or ROOT in roles
 
     def check(self, request: Request, type_: int, key: bytes, end: bytes = b"") -> None:
-        """``Rejected`` unless the client may read, or write, this range of keys."""
+        """Raise ``Rejected`` unless the client has ``type_`` access to the range."""
         if not self.is_enabled:
             return
         require(request.auth_revision >= self.revision)
@@ -90,13 +97,12 @@ class Users:
             if permission.type in (type_, READ_WRITE)
         ]
         require(_covers(permissions, key, end))
-        if _is_empty_range(
-            key, end
-        ):  # then it counts how etcd's tree of rights is built
+        # For an empty range, the result depends on the shape of etcd's permission tree.
+        if _is_empty_range(key, end):
             raise UnsupportedRequest("a range that ends before it begins")
 
     def apply(self, request: Request) -> None:
-        """Change users or roles, or turn authentication on or off."""
+        """Apply a request that changes users or roles, or toggles authentication."""
         require(self.is_admin(request))
         _, fields = read_fields(request.content)
         name = fields[1]
@@ -104,7 +110,7 @@ class Users:
             case ["auth", "enable"]:
                 require(ROOT in self._roles_of(ROOT))
                 self.is_enabled = True
-                return  # the only change that etcd does not count
+                return  # the only change that does not increment the revision
             case ["auth", "disable"]:
                 require(self.is_enabled)
                 self.is_enabled = False
@@ -170,7 +176,11 @@ class Users:
 
 
 def _grant(permissions: list[StoredPermission], new: StoredPermission) -> None:
-    """As etcd does it: ``new`` replaces only the first right with its key."""
+    """Add a permission as etcd does.
+
+    ``new`` can replace only the first existing permission with the same key, and only
+    if the range ends match too.
+    """
     if not new.key or _is_empty_range(new.key, new.end):
         raise UnsupportedRequest("a permission for an empty range")
     same_key = [permission for permission in permissions if permission.key == new.key]
@@ -186,8 +196,8 @@ def _grant(permissions: list[StoredPermission], new: StoredPermission) -> None:
 
 
 def _covers(permissions: Iterable[StoredPermission], key: bytes, end: bytes) -> bool:
-    """Whether the ``permissions`` together have the whole range."""
-    covered = key  # everything from ``key`` to before this one
+    """Return whether the ``permissions`` together cover the entire range."""
+    covered = key  # the exclusive end of the range covered so far
     for permission in sorted(permissions):
         if permission.key <= covered:
             covered = max(covered, _effective_end(permission.key, permission.end))

@@ -1,8 +1,8 @@
-"""Finds the old objects that would harm a present one.
+"""Find old objects that would conflict with current ones if they were restored.
 
-A write to etcd goes around the API server, which never changes a UID and gives each
-address only once. Controllers rely on both: they delete what refers to a UID that no
-object has, also a volume with its data.
+Writing to etcd bypasses the API server, which never changes a UID and never assigns an
+address twice. Controllers rely on both guarantees. They delete anything that refers to
+a nonexistent UID, including a volume and its data.
 """
 
 from __future__ import annotations
@@ -22,8 +22,13 @@ UID = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class Overwrite(NamedTuple):
-    """``old`` is to take the place of ``now``, whose key exists since the revision
-    ``created``."""
+    """An old object that would replace a current one.
+
+    Attributes:
+        old: The object to restore.
+        now: The current object under the same key.
+        created: The revision at which the current key was created.
+    """
 
     old: KubernetesObject
     now: KubernetesObject
@@ -41,19 +46,26 @@ class Overwrite(NamedTuple):
 
     @property
     def lost_versions(self) -> list[str]:
-        """The API server cannot read an object whose version its definition lacks."""
+        """The stored versions that the old CustomResourceDefinition does not have.
+
+        The API server cannot read an object whose version is missing from its
+        definition.
+        """
         return sorted({*self.now.stored_versions} - {*self.old.stored_versions})
 
     @property
     def is_harmless(self) -> bool:
-        """Whether it is the same object, with the same owners, claim and versions."""
+        """Whether the overwrite keeps the UID, owners, claim and stored versions."""
         if self.may_change_uid or self.lost_versions:
             return False
         return self.old.references == self.now.references
 
 
 class LiveObjects:
-    """The objects that exist now, and which of them contain one of some ``uids``."""
+    """An index of the objects that currently exist.
+
+    ``holders`` maps each of the given ``uids`` to the other objects that mention it.
+    """
 
     def __init__(self, entries: Iterable[KeyValue], uids: Collection[str] = ()) -> None:
         self.by_uid: dict[str, KubernetesObject] = {}
@@ -75,7 +87,7 @@ class LiveObjects:
                     self.holders[uid].append(object_)
 
     def unchanged_opaque_keys(self, old: ObjectGraph) -> set[bytes]:
-        """The keys of the opaque objects that have their old values."""
+        """Return the keys of opaque objects that have the same value as in ``old``."""
         before = {
             (object_.key, object_.digest)
             for object_ in old.objects.values()
@@ -88,7 +100,10 @@ class LiveObjects:
         }
 
     def in_same_scope(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """Those in its namespace; all for an object of the whole cluster."""
+        """Return the objects in the same namespace, or all for a cluster-scoped object.
+
+        For a Namespace, return the objects in it.
+        """
         resource, namespace, name = object_.ref
         if namespace or resource == NAMESPACES:
             return self._by_namespace[namespace or name]
@@ -101,8 +116,10 @@ def harmful_overwrites(
     incoming: Collection[KubernetesObject],
     live: LiveObjects,
 ) -> dict[KubernetesObject, str]:
-    """The old objects that must not replace the present ones, and why. ``incoming``: all
-    that are written together."""
+    """Return the old objects that must not replace the current ones, with reasons.
+
+    ``incoming`` lists all the objects that will be written together.
+    """
     keys = {item.key for item in incoming} | live.unchanged_opaque_keys(old)
     uids = {item.uid for item in incoming} | live.by_uid.keys()
 
@@ -127,7 +144,10 @@ def harmful_overwrites(
 def _users_of_uid(
     replacement: Overwrite, live: LiveObjects, reverted_keys: Collection[bytes]
 ) -> Iterator[str]:
-    """What needs the present UID. The keys ``reverted_keys`` will have old values."""
+    """Describe each object that may depend on the current object's UID.
+
+    ``reverted_keys`` lists the keys that will have their old values after the restore.
+    """
     now = replacement.now
     for holder in live.holders[now.uid]:
         yield f"{holder} refers to its new UID"
@@ -152,8 +172,10 @@ def _opaque_risks(
     live: LiveObjects,
     uids: Collection[str],
 ) -> Iterator[str]:
-    """The doubts about an opaque object that was made anew. ``uids``: those that
-    exist afterwards."""
+    """Describe the risks of overwriting an opaque object that was recreated.
+
+    ``uids`` lists the UIDs that will exist after the restore.
+    """
     if object_.ref.resource not in DATA_ONLY_RESOURCES:
         yield "it was made anew, and its UID cannot be read"
     for owner in old.inferred_owners(object_):
@@ -168,7 +190,7 @@ def _opaque_risks(
 def taken(
     wanted: Iterable[KubernetesObject], current: Iterable[KubernetesObject]
 ) -> Mapping[KubernetesObject, str]:
-    """The ``wanted`` objects with an address or a port that another one has now."""
+    """Return the ``wanted`` objects whose address or port is in use, with reasons."""
     holders = {address: object_ for object_ in current for address in object_.addresses}
     return {
         object_: f"{holders[address]} has its {address} now"

@@ -1,10 +1,12 @@
-"""Finds the deletions of Kubernetes among the changes of keys, each from its request to
-its last consequence.
+"""Trace Kubernetes deletions through key changes, from request to last effect.
 
-`kubectl delete namespace shop` deletes no key. It writes a time of deletion into the
-namespace. Then controllers delete what is in it, one key after the other, and the
-namespace last. A Deployment goes at once, and the garbage collector then deletes what
-it has owned. So the time to go back to is before the request, which may be a write.
+`kubectl delete namespace shop` does not delete any key. It sets the namespace's
+deletionTimestamp. Controllers then delete the contents one key at a time, and the
+namespace last. A Deployment is deleted immediately, and the garbage collector then
+deletes the objects that it owned. The revision to restore is therefore the one before
+the request, and the request itself may be a put rather than a delete.
+
+objects.py defines "noise" and "routine" objects.
 """
 
 from __future__ import annotations
@@ -27,19 +29,22 @@ from etcdops.formats.kubernetes.keys import (
 from etcdops.formats.kubernetes.object_selector import ObjectSelector, selector_for
 from etcdops.formats.kubernetes.objects import KubernetesObject, read_object, summary
 
-MIN_SERIES_LENGTH = 4  # from so many deletions in a row on, they count as one
-KUBERNETES_PREFIXES = (REGISTRY, COMPACTION_KEY)  # how its keys begin
+MIN_SERIES_LENGTH = 4  # this many consecutive deletions are reported as one
+KUBERNETES_PREFIXES = (REGISTRY, COMPACTION_KEY)
 
 
 @dataclass(slots=True)
 class Deletion(ChangeGroup):
-    """``requested``: what somebody has deleted; several objects for a series.
-    ``objects``: these, and all that went with them, without noise.
+    """A deletion request and everything that was deleted as a result.
 
-    ``is_start_known``: ``first`` is the revision of the request. Otherwise that is before
-    the changes that were read, or in an opaque value.
-
-    ``burst``: all deletions that have followed each other closely, with this one.
+    Attributes:
+        requested: The object that a client deleted, or several for a merged series.
+        objects: The requested objects and all that were deleted with them, except
+            noise.
+        is_start_known: Whether ``first`` is the revision of the request. If not, the
+            request predates the changes that were read, or is hidden in an opaque
+            value.
+        burst: All deletions that happened in quick succession, including this one.
     """
 
     requested: list[KubernetesObject] = field(default_factory=list)
@@ -54,7 +59,7 @@ class Deletion(ChangeGroup):
 
     @property
     def target(self) -> ObjectSelector | None:
-        """What has all its objects; None for a series outside of namespaces."""
+        """A selector that covers all objects, or None for a cluster-scoped series."""
         root, *others = self.requested
         if not others:
             return selector_for(root)
@@ -62,7 +67,7 @@ class Deletion(ChangeGroup):
         return ObjectSelector(NAMESPACES, "", namespace) if namespace else None
 
     def __str__(self) -> str:
-        """Such as 'deleted Namespace shop: 1 Deployment, 2 Services'."""
+        """Return text such as 'deleted Namespace shop: 1 Deployment, 2 Services'."""
         root, *others = self.requested
         if others:
             namespace = root.ref.namespace
@@ -76,10 +81,10 @@ class Deletion(ChangeGroup):
 
 
 class Deletions:
-    """Follows the objects through the changes of keys. ``all``: the deletions so far,
-    the oldest first.
+    """A tracker that collects deletions from a stream of key changes.
 
-    ``with_noise``: ``filter_changes`` lets the changes of routine objects through.
+    ``all`` lists the deletions found so far, oldest first. If ``with_noise`` is set,
+    ``filter_changes`` also yields the changes to routine objects.
     """
 
     def __init__(self, *, with_noise: bool = False) -> None:
@@ -88,18 +93,19 @@ class Deletions:
         self._with_noise = with_noise
         self._has_seen_kubernetes = False
         self._by_uid: dict[str, Deletion] = {}
-        self._by_container: dict[bytes, Deletion] = {}  # while that is being deleted
+        self._by_container: dict[bytes, Deletion] = {}  # deletions in progress
 
     def filter_changes(
         self, changes: Iterable[KeyValue], writer_of: Callable[[int], Hashable]
     ) -> Iterator[KeyValue]:
         """Yield the ``changes`` that are neither part of a deletion nor noise.
 
-        It has read the first change of the next revision by then.
+        By the time a change is yielded, the first change of the next revision has
+        already been consumed.
         """
         for revision, grouped in groupby(changes, attrgetter("changed")):
             transaction = list(grouped)
-            # An API server changes one key at a time, and `etcdctl del --prefix` many.
+            # The API server changes one key at a time, unlike `etcdctl del --prefix`.
             is_request = len(transaction) == 1
             for change in transaction:
                 if not change.key.startswith(KUBERNETES_PREFIXES):
@@ -122,15 +128,18 @@ class Deletions:
                     yield change
 
     def mark_objects(self, groups: Iterable[ChangeGroup]) -> None:
-        """After ``filter_changes``. Other programs may have keys below /registry/, too."""
+        """Mark the groups that change Kubernetes objects.
+
+        Call this after ``filter_changes``. The key prefix alone is not enough, because
+        other programs may also use /registry/.
+        """
         deleted = {object_.key for deletion in self.all for object_ in deletion.objects}
         keys = self._objects.keys() | deleted
         for group in groups:
             group.changes_objects = not keys.isdisjoint(group.changed)
 
     def _track_object(self, change: KeyValue) -> tuple[KubernetesObject | None, bool]:
-        """The object that is written or deleted, and whether it is seen for the first
-        time."""
+        """Return the object that ``change`` affects, and whether it is newly seen."""
         before = self._objects.pop(change.key, None)
         if not change.version:
             self._by_container.pop(change.key, None)
@@ -146,7 +155,7 @@ class Deletions:
         return object_, not before
 
     def _is_controller_write(self, object_: KubernetesObject) -> bool:
-        """Whether a write to this object is the work of a controller."""
+        """Return whether a write to this object is attributable to a controller."""
         return object_.is_routine or self._cause_of(object_) is not None
 
     def _record_deletion_step(
@@ -156,8 +165,11 @@ class Deletions:
         is_new: bool,
         writer: Hashable,
     ) -> bool:
-        """Add a step of the deletion of this object. Returns False if it is routine,
-        and no consequence of another one."""
+        """Record one step in the deletion of an object.
+
+        Return False, and record nothing, for a routine object whose deletion was not
+        caused by another deletion.
+        """
         revision = change.changed
         deletion = self._by_uid.get(object_.uid)
         if not deletion:
@@ -186,7 +198,7 @@ class Deletions:
         return True
 
     def _cause_of(self, object_: KubernetesObject) -> Deletion | None:
-        """The deletion of its owner, claim, namespace or definition."""
+        """Return the deletion of the object's owner, claim, namespace or definition."""
         uids = [*(owner.uid for owner in object_.owners), object_.claim]
         causes = [
             *map(self._by_uid.get, uids),
@@ -197,7 +209,7 @@ class Deletions:
     def _inferred_cause(
         self, object_: KubernetesObject, revision: int
     ) -> Deletion | None:
-        """A deletion that has just taken an object along, if no UID shows that."""
+        """Guess which recent deletion caused this one, when no UID links them."""
         for deletion in self.all[-MIN_SERIES_LENGTH:]:
             if revision - deletion.last > MAX_REVISION_GAP:
                 continue
@@ -211,8 +223,11 @@ class Deletions:
 
 
 def merge_series(deletions: Iterable[Deletion]) -> list[Deletion]:
-    """``deletions``, with those as one that follow each other in a namespace, or
-    outside of namespaces in one resource: `kubectl delete configmaps --all`."""
+    """Merge each series of consecutive deletions into a single deletion.
+
+    A series is confined to one namespace or one cluster-scoped resource, as produced by
+    `kubectl delete configmaps --all`.
+    """
     all_series: list[list[Deletion]] = []
     latest: dict[Hashable, list[Deletion]] = {}
     for deletion in deletions:
@@ -245,8 +260,11 @@ def _join(series: Sequence[Deletion]) -> Deletion:
 
 
 def link_bursts(deletions: Iterable[Deletion]) -> None:
-    """Set the ``burst`` of each that is not undone yet. One `kubectl delete -f` may have
-    objects of several namespaces, and of the whole cluster."""
+    """Set ``burst`` on each deletion that has not been undone.
+
+    Unlike a series, a burst can span namespaces and include cluster-scoped objects, as
+    a single `kubectl delete -f` can.
+    """
     burst: list[Deletion] = []
     end = 0
     for deletion in sorted(deletions, key=attrgetter("first")):
@@ -260,8 +278,12 @@ def link_bursts(deletions: Iterable[Deletion]) -> None:
 
 
 def in_undo_order(burst: Iterable[Deletion]) -> list[Deletion]:
-    """Namespaces and owners come before what needs them. Claims and passwords come
-    before the objects whose controllers would make new ones."""
+    """Sort the deletions of a burst into the order in which to undo them.
+
+    Containers and owners come before the objects that need them. Claims, Secrets and
+    ConfigMaps come before the objects whose controllers would otherwise create new
+    ones.
+    """
 
     def priority(deletion: Deletion) -> tuple[bool, bool, bool, int]:
         root = deletion.requested[0]
@@ -272,7 +294,10 @@ def in_undo_order(burst: Iterable[Deletion]) -> list[Deletion]:
 
 
 def worst_deletion(deletions: Iterable[Deletion]) -> Deletion | None:
-    """That which somebody wants to undo most likely: of the largest, the newest."""
+    """Return the deletion that the user most likely wants to undo.
+
+    That is the newest of the largest deletions, comparing sizes by order of magnitude.
+    """
     return max(
         (deletion for deletion in deletions if not deletion.is_undone),
         key=lambda deletion: (

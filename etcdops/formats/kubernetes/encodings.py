@@ -1,7 +1,7 @@
-"""The forms in which the API server stores an object, and how each begins.
+"""The API server's storage encodings, and the prefixes that identify them.
 
-It encodes an object as protobuf, JSON or CBOR. Then it may compress that, and then
-encrypt it.
+The API server encodes an object as protobuf, JSON or CBOR. It may then compress the
+result, and may then encrypt it.
 """
 
 from __future__ import annotations
@@ -17,19 +17,21 @@ ENCRYPTED = b"k8s:enc:"
 PLAIN = (PROTOBUF, b'{"', CBOR, COMPRESSED)
 BINARY = (PROTOBUF, CBOR, COMPRESSED, ENCRYPTED)
 
-# A compressed value has its algorithm in the fifth byte, and then a checksum
+# In a compressed value, the fifth byte identifies the algorithm, and a checksum follows
 # (pkg/storage/value/compression in k8s.io/apiserver).
 STORED = COMPRESSED + b"\0"
 DEFLATED = COMPRESSED + b"\1"
 HEADER = 9  # bytes
-MAX_DECOMPRESSED_SIZE = (
-    2 << 20
-)  # bytes; the API server compresses no object of more than 1.5 MiB
+# In bytes. The API server does not compress objects larger than 1.5 MiB.
+MAX_DECOMPRESSED_SIZE = 2 << 20
 
 
 def decompress(value: bytes) -> bytes:
-    """The object in a compressed value. Any other value is returned as it is, also one
-    that is damaged or has an unknown algorithm."""
+    """Return the decompressed value.
+
+    Return ``value`` unchanged if it is not compressed, is damaged, or uses an unknown
+    algorithm.
+    """
     if value.startswith(STORED):
         return value[HEADER:]
     if not value.startswith(DEFLATED):

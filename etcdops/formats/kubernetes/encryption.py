@@ -1,8 +1,8 @@
-"""Decrypts what the API server has encrypted at rest, with its EncryptionConfiguration.
+"""Decrypt values that the API server has encrypted at rest.
 
-A value is ``k8s:enc:PROVIDER:v1:NAME_OF_KEY:``, a nonce, and the encrypted object
-(pkg/storage/value/encrypt in k8s.io/apiserver). No message here may quote the
-configuration, because it has the keys.
+An encrypted value consists of ``k8s:enc:PROVIDER:v1:KEY_NAME:``, a nonce and the
+ciphertext (pkg/storage/value/encrypt in k8s.io/apiserver). The keys come from the API
+server's EncryptionConfiguration, so error messages must never quote that file.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue, to_single_line
 from etcdops.formats.kubernetes.encodings import PLAIN
 
-# After a rotation, k3s and RKE2 have a time with colons in the name of the key.
+# After a key rotation, k3s and RKE2 use key names that contain a time with colons.
 HEADER = re.compile(rb"k8s:enc:(?P<provider>\w+):v\d+:(?P<name>[^:]*(:\d\d[-+Z\d]*)*):")
 PROVIDERS = ("aescbc", "aesgcm", "secretbox")
 CBC_NONCE = 16  # bytes
@@ -45,11 +45,11 @@ class EncryptionKey:
 
     @property
     def header(self) -> bytes:
-        """The beginning of each value that is encrypted with this key."""
+        """The prefix of every value that is encrypted with this key."""
         return f"k8s:enc:{self.provider}:v1:{self.name}:".encode()
 
     def decrypt(self, entry: KeyValue) -> bytes:
-        """Raises an error of the library, or ``ValueError``, if the secret is wrong."""
+        """Decrypt a value. A wrong secret raises ``ValueError`` or a library error."""
         data = entry.value.removeprefix(self.header)
         if self.provider == "secretbox":
             return SecretBox(self.secret).decrypt(data)
@@ -64,16 +64,16 @@ def _decrypt_cbc(secret: bytes, data: bytes) -> bytes:
     padded = cipher.update(data[CBC_NONCE:]) + cipher.finalize()
     unpadder = PKCS7(algorithms.AES.block_size).unpadder()
     plain = unpadder.update(padded) + unpadder.finalize()
-    # CBC has no checksum, and one of 256 wrong secrets gives a valid padding.
+    # CBC is unauthenticated, and one in 256 wrong secrets produces valid padding.
     if not plain.startswith(PLAIN):
         raise ValueError("this is no object")
     return plain
 
 
 def parse_keys(text: str, file: str) -> list[EncryptionKey]:
-    """The keys in an EncryptionConfiguration, which is YAML or JSON."""
+    """Parse the keys from an EncryptionConfiguration in YAML or JSON."""
     try:
-        # "base" reads each value as text, also the name 001
+        # The "base" loader keeps every scalar a string, even a name such as 001.
         documents = YAML(typ="base").load_all(text.expandtabs())
         return list(_keys_in(next(documents, None)))
     except YAMLError as error:
@@ -99,10 +99,11 @@ def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
         for entry in resources["providers"]:
             for provider, settings in entry.items():
                 if provider not in PROVIDERS or not isinstance(settings, dict):
-                    continue  # programs write null for the providers that are not used
+                    continue  # generated files may list unused providers as null
                 for key in settings["keys"]:
                     secret = base64.b64decode(key["secret"])
-                    # JSON writes an emoji as two escapes, which YAML leaves apart
+                    # JSON escapes an emoji as a surrogate pair, which the YAML parser
+                    # does not combine.
                     name = (
                         key["name"].encode("utf-16", "surrogatepass").decode("utf-16")
                     )
@@ -110,11 +111,14 @@ def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
 
 
 def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
-    """``entry`` with its plain value. ``keys`` is None without a configuration."""
+    """Return ``entry`` with its value decrypted, if it is encrypted.
+
+    ``keys`` is None if the user did not pass a configuration.
+    """
     header = HEADER.match(entry.value)
     if not header:
         return entry
-    # Different resources may have different keys of the same name.
+    # Different resources may have different keys with the same name, so try each one.
     named = [key for key in keys or () if entry.value.startswith(key.header)]
     for key in named:
         with suppress(ValueError, InvalidTag, CryptoError):

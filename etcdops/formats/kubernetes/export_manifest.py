@@ -1,4 +1,4 @@
-"""Turns a stored object into a document that `kubectl apply` accepts."""
+"""Convert a stored object to a manifest that `kubectl apply` accepts."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from etcdops.formats.kubernetes.keys import ObjectRef
 
 Document = dict[str, Any]
 
-# The API server sets the rest of the metadata, except for the owners. They are left out
-# because Kubernetes deletes an object at once if its owners are gone.
+# The API server sets the remaining metadata, except for owner references. Those are
+# omitted because Kubernetes immediately deletes an object whose owners do not exist.
 KEPT_METADATA = ("name", "namespace", "labels", "annotations", "finalizers")
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 ADDED_BY_DELETION = (
@@ -29,29 +29,29 @@ ADDED_BY_DELETION = (
     "orphan",
     "customresourcecleanup.apiextensions.k8s.io",
 )
-# Fields of a CustomResourceDefinition that v1beta1 has once if all versions agree, and
-# their names in each version of v1
+# CustomResourceDefinition fields that v1beta1 stores only once if they are the same for
+# all versions, mapped to their per-version names in v1.
 PER_VERSION = {
     "validation": "schema",
     "subresources": "subresources",
     "additionalPrinterColumns": "additionalPrinterColumns",
     "selectableFields": "selectableFields",
 }
-# kubectl reads YAML 1.1, in which "no" without quotes is false, and 010 is 8.
+# kubectl reads YAML 1.1, in which an unquoted "no" is false and 010 is 8.
 NEEDS_NO_QUOTES = re.compile(
     r"(?!(y|n|yes|no|on|off|true|false|null)$)[a-z/][\w./+=-]*", re.IGNORECASE
 )
 
 
 def to_document(value: bytes) -> Document | None:
-    """The object in a plain value; None if it cannot be read without its schema."""
+    """Decode an unencrypted value, or return None if that would require its schema."""
     value = decompress(value)
     is_protobuf = value.startswith(PROTOBUF)
     document = _from_protobuf(value) if is_protobuf else json.loads(value)
     if not document:
         return None
     document["metadata"] = _for_new_object(document["metadata"])
-    # The API server stores these two in a version that it no longer accepts.
+    # The API server stores these two kinds in a version that its API does not accept.
     if document["apiVersion"] == "apiextensions.k8s.io/v1beta1":
         document["apiVersion"] = "apiextensions.k8s.io/v1"
         _convert_definition(document["spec"])
@@ -61,8 +61,10 @@ def to_document(value: bytes) -> Document | None:
 
 
 def api_path(ref: ObjectRef, value: bytes) -> str:
-    """Where the API server creates an object that it has stored as protobuf, such as
-    /apis/apps/v1/namespaces/shop/deployments."""
+    """Return the API path for creating an object that is stored as protobuf.
+
+    An example is /apis/apps/v1/namespaces/shop/deployments.
+    """
     _, envelope = read_fields(decompress(value).removeprefix(PROTOBUF))
     _, type_ = read_fields(envelope[1])
     version = type_[1].decode(errors="replace")
@@ -82,7 +84,7 @@ def _for_new_object(metadata: Document) -> Document:
 
 
 def _convert_definition(spec: Document) -> None:
-    """Change the spec of a CustomResourceDefinition from v1beta1 to v1."""
+    """Convert the spec of a CustomResourceDefinition from v1beta1 to v1 in place."""
     spec.pop("version", None)
     shared = {new: spec.pop(old) for old, new in PER_VERSION.items() if old in spec}
     for version in spec["versions"]:
@@ -99,7 +101,10 @@ def _convert_definition(spec: Document) -> None:
 
 
 def _from_protobuf(value: bytes) -> Document | None:
-    """A Secret or a ConfigMap. The numbers are those of their fields in k8s.io/api."""
+    """Decode a Secret or ConfigMap, or return None for any other kind.
+
+    The field numbers are from k8s.io/api.
+    """
     _, envelope = read_fields(value.removeprefix(PROTOBUF))
     _, type_ = read_fields(envelope[1])
     kind = type_[2].decode()
@@ -158,7 +163,7 @@ class _Representer(SafeRepresenter):
         return True
 
     def represent_text(self, text: str) -> Any:
-        """A word as it is, ordinary lines as a block, and all else in quotes."""
+        """Write a word unquoted, ordinary lines as a block, and the rest in quotes."""
         is_printable = text.replace("\n", "").isprintable()
         has_plain_ends = text.strip() == text.removesuffix("\n")
         style: str | None = '"'

@@ -1,15 +1,15 @@
-"""What the name of a key tells about the object of Kubernetes in it."""
+"""Parse the etcd keys under which Kubernetes stores its objects."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 REGISTRY = b"/registry/"
-DEFAULT_NAMESPACE = b"/registry/namespaces/default"  # every cluster has it
+DEFAULT_NAMESPACE = b"/registry/namespaces/default"  # exists in every cluster
 EVENT_KEYS = b"/registry/events/"
 NODE_KEYS = b"/registry/minions/"
 SERVICE_KEYS = b"/registry/services/specs/"
-# Here the API servers agree on the revision up to which they drop etcd's history.
+# The API servers use this key to coordinate the compaction of etcd's history.
 COMPACTION_KEY = b"compact_rev_key"
 NAMESPACES = "namespaces"
 DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
@@ -17,14 +17,14 @@ API_SERVICES = "apiservices.apiregistration.k8s.io"
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
 DATA_ONLY_RESOURCES = ("configmaps", "secrets")  # no controller acts on these
-# Kubernetes makes these at once in each namespace that lacks them.
+# Kubernetes immediately creates these in any namespace where they are missing.
 NAMESPACE_DEFAULTS = (
     ("serviceaccounts", "default"),
     ("configmaps", "kube-root-ca.crt"),
 )
-# Here the API server notes which addresses and ports it has given to Services.
+# These resources record the addresses and ports that are allocated to Services.
 ALLOCATIONS = ("ipaddresses", "ranges")
-# folders that have another name than their resource
+# Key directories whose names differ from their resource names.
 RESOURCE_BY_DIR = {
     "minions": "nodes",
     "controllers": "replicationcontrollers",
@@ -35,8 +35,13 @@ RESOURCE_BY_DIR = {
 
 
 class ObjectRef(NamedTuple):
-    """``resource`` is as kubectl names it, such as 'deployments' or
-    'widgets.example.com'. ``namespace`` is '' for an object of the whole cluster."""
+    """The identity of an object, as derived from its key.
+
+    Attributes:
+        resource: The name that kubectl uses, such as 'deployments' or
+            'widgets.example.com'.
+        namespace: The namespace, or '' for a cluster-scoped object.
+    """
 
     resource: str
     namespace: str
@@ -44,7 +49,7 @@ class ObjectRef(NamedTuple):
 
 
 def parse_object_key(key: bytes) -> ObjectRef | None:
-    """The parts of a key such as /registry/pods/shop/web-0; None for other keys."""
+    """Parse a key such as /registry/pods/shop/web-0, or return None for other keys."""
     if not key.startswith(REGISTRY):
         return None
     directory, *rest = key.removeprefix(REGISTRY).decode(errors="replace").split("/")
@@ -62,8 +67,10 @@ def parse_object_key(key: bytes) -> ObjectRef | None:
 
 
 def container_keys(ref: ObjectRef) -> list[bytes]:
-    """The keys of its namespace and of its CustomResourceDefinition, as far as it may
-    have them. It is deleted with each of them."""
+    """Return the possible keys of an object's Namespace and CustomResourceDefinition.
+
+    Deleting either of those also deletes the object.
+    """
     keys = []
     if ref.namespace:
         keys.append(f"namespaces/{ref.namespace}")
@@ -73,6 +80,8 @@ def container_keys(ref: ObjectRef) -> list[bytes]:
 
 
 def is_plural(resource: str, kind: str) -> bool:
-    """Whether ``resource`` is a usual name for the objects of ``kind``. Both are in
-    small letters, and have no group."""
+    """Return whether ``resource`` is a plausible plural of ``kind``.
+
+    Both must be in lowercase and have no API group.
+    """
     return resource in (kind, f"{kind}s", f"{kind}es", f"{kind.removesuffix('y')}ies")

@@ -1,4 +1,4 @@
-"""The names by which kubectl knows stored objects, such as secret/db."""
+"""Derive kubectl-style names, such as secret/db, for stored objects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.keys import REGISTRY, ObjectRef, parse_object_key
 from etcdops.formats.kubernetes.objects import KubernetesObject, read_object
 
-OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # in the place of /registry/
+OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # used instead of /registry/
 NO_KUBERNETES = (
     "no key begins with /registry/, or with OpenShift's /kubernetes.io/; if the API"
     " server has another --etcd-prefix, name the keys themselves, and not objects"
@@ -30,8 +30,11 @@ def read_any_object(entry: KeyValue) -> KubernetesObject | None:
 
 
 def kubectl_name(ref: ObjectRef, entry: KeyValue) -> str:
-    """Such as secret/db or widget.example.com/blue. If the value does not tell the
-    kind, the name has the resource: widgets.example.com/blue."""
+    """Return a name such as secret/db or widget.example.com/blue.
+
+    If the value does not reveal the kind, use the resource instead, as in
+    widgets.example.com/blue.
+    """
     object_ = read_any_object(entry)
     if not object_ or object_.kind == ref.resource:
         return f"{ref.resource}/{ref.name}"

@@ -1,4 +1,4 @@
-"""The object that the flags --namespace and --object name."""
+"""Select a Kubernetes object with the --namespace and --object flags."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ BUILT_IN_GROUP = re.compile(
 
 
 class ObjectSelector(NamedTuple):
-    """``type`` is a kind or a resource in small letters, as for kubectl."""
+    """A reference to one object. As in kubectl, ``type`` is a kind or a resource.
+
+    ``type`` is always in lowercase.
+    """
 
     type: str
     namespace: str
@@ -55,7 +58,7 @@ class ObjectSelector(NamedTuple):
 
     @property
     def flags(self) -> str:
-        """As ``parse_selector`` reads them."""
+        """The command-line flags that select this object."""
         if self.type == NAMESPACES:
             return shlex.join([f"--namespace={self.name}"])
         namespace = [f"--namespace={self.namespace}"] if self.namespace else []
@@ -67,18 +70,24 @@ class ObjectSelector(NamedTuple):
         return is_named and self.has_type(object_.ref, object_.kind)
 
     def has_type(self, ref: ObjectRef, kind: str) -> bool:
-        """Whether it is the type of the object at this ``ref``. An opaque or
-        deleted object does not tell its ``kind``, so the plural is guessed, too."""
+        """Return whether the object at ``ref`` has the selected type.
+
+        The ``kind`` of an opaque or deleted object is unknown, so also compare the
+        resource with likely plurals of the type.
+        """
         typed_name, _, typed_group = self.type.partition(".")
         resource, _, group = ref.resource.partition(".")
-        # The keys of Kubernetes' own kinds do not have the group of deployment.apps.
+        # The keys of built-in kinds omit the group, such as "apps" in deployment.apps.
         is_built_in = BUILT_IN_GROUP.fullmatch(typed_group)
         if typed_group not in ("", group) and (group or not is_built_in):
             return False
         return is_plural(resource, typed_name) or typed_name == kind.lower()
 
     def choose(self, objects: Iterable[KubernetesObject]) -> KubernetesObject | None:
-        """The one that is meant; ``UsageError`` if several groups have such a kind."""
+        """Return the selected object, or None if it is not among ``objects``.
+
+        Raise ``UsageError`` if the kind is ambiguous between API groups.
+        """
         matching = [object_ for object_ in objects if self.matches(object_)]
         exact = [object_ for object_ in matching if object_.ref.resource == self.type]
         if len(exact or matching) > 1:
@@ -89,8 +98,11 @@ class ObjectSelector(NamedTuple):
         return next(iter(exact or matching), None)
 
     def may_concern(self, key: bytes) -> bool:
-        """Whether the object in this key may belong to the target, or be needed by
-        something that does. Nothing in a namespace is owned from another one."""
+        """Return whether the object under ``key`` may be related to the selected one.
+
+        It may belong to the selected object, or be needed by something that does.
+        Ownership never crosses namespaces.
+        """
         ref = parse_object_key(key)
         if not ref or ref.resource == "events":
             return False
@@ -103,7 +115,11 @@ def selector_for(object_: KubernetesObject) -> ObjectSelector:
 
 
 def parse_selector(namespace: str | None, object_: str | None) -> ObjectSelector:
-    """``UsageError`` also for '': a script may have set no name."""
+    """Parse the values of --namespace and --object.
+
+    An empty value raises ``UsageError``, because it may come from an unset variable in
+    a script.
+    """
     if namespace == "":
         raise UsageError("--namespace is empty", hint="write --namespace=NAME")
     if object_ is None:

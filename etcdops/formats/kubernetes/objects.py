@@ -1,7 +1,12 @@
-"""Reads what all objects of Kubernetes share: kind, name, owners and time of deletion.
+"""Read the metadata of Kubernetes objects: kind, name, owners and deletion time.
 
-The API server stores its own kinds as protobuf, and custom ones as JSON. An object that
-is encrypted at rest, or has any other encoding, is opaque: only its key tells anything.
+The API server stores built-in kinds as protobuf and custom resources as JSON. An object
+that is encrypted at rest or uses any other encoding is "opaque": all that is known
+about it comes from its key.
+
+"Noise" objects, such as Events and Leases, are rewritten constantly and recreated
+automatically. "Routine" objects are noise, plus objects such as Pods that their owner
+replaces in normal operation.
 """
 
 from __future__ import annotations
@@ -30,12 +35,13 @@ from etcdops.formats.kubernetes.keys import (
     parse_object_key,
 )
 
-# Why an object is opaque, by the beginning of its value
+# The reason why an object is opaque, by the prefix of its value.
 OPAQUE = {ENCRYPTED: "encrypted at rest", CBOR: "stored as CBOR"}
 UNKNOWN = "stored in an unknown encoding"
-# for objects that are opaque; other resources stand for their kind
+# The kinds of opaque objects. For other resources, the resource name serves as the
+# kind.
 KINDS = {"secrets": "Secret", "configmaps": "ConfigMap", NAMESPACES: "Namespace"}
-# Kubernetes writes these all the time, and makes them again by itself.
+# Kubernetes writes these constantly and recreates them automatically.
 NOISE = {
     "endpoints",
     "endpointslices",
@@ -47,7 +53,7 @@ NOISE = {
     "ranges",
     "volumeattachments",
 }
-# If one of these has an owner, that replaces it in the course of its work.
+# If one of these has an owner, the owner replaces it in normal operation.
 REPLACED_BY_OWNER = {"controllerrevisions", "jobs", "pods", "replicasets"}
 
 
@@ -58,13 +64,22 @@ class OwnerReference(NamedTuple):
 
 
 class KubernetesObject(NamedTuple):
-    """An object at some revision. A tuple, because a cluster may have millions.
+    """The metadata of an object at one revision.
 
-    ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
-    and deletes the key when all is cleaned up. ``addresses``: what only one Service or
-    Node may have, such as 'port 30519'. ``revision``: of its last change, 0 if unknown.
-    ``opaque``: why its value cannot be read, '' if it can. ``digest``: of such a value,
-    to compare it with another.
+    This is a tuple to save memory, because a cluster can have millions of objects.
+
+    Attributes:
+        deletion: The deletionTimestamp. Kubernetes sets it when a deletion starts, and
+            deletes the key when the cleanup is complete.
+        claim: For a volume, the UID of its claim.
+        needs_claim: Whether Kubernetes deletes the volume's data if the claim is
+            missing.
+        stored_versions: For a CustomResourceDefinition, its storedVersions.
+        opaque: The reason why the value cannot be decoded, or '' if it can.
+        addresses: The allocations that must be unique to one Service or Node, such as
+            'port 30519'.
+        revision: The revision of the last change, or 0 if it is unknown.
+        digest: A hash of an opaque value, for comparisons.
     """
 
     key: bytes
@@ -73,9 +88,9 @@ class KubernetesObject(NamedTuple):
     uid: str = ""
     owners: tuple[OwnerReference, ...] = ()
     deletion: datetime | None = None
-    claim: str = ""  # of a volume: the UID of its claim
-    needs_claim: bool = False  # without it, Kubernetes deletes the volume's data
-    stored_versions: tuple[str, ...] = ()  # of a CustomResourceDefinition
+    claim: str = ""
+    needs_claim: bool = False
+    stored_versions: tuple[str, ...] = ()
     opaque: str = ""
     addresses: tuple[str, ...] = ()
     revision: int = 0
@@ -86,28 +101,30 @@ class KubernetesObject(NamedTuple):
 
     @property
     def full_name(self) -> str:
-        """Such as 'shop/web'."""
+        """The namespace and name, such as 'shop/web'."""
         return "/".join(filter(None, (self.ref.namespace, self.ref.name)))
 
     @property
     def references(self) -> set[str]:
-        """The UIDs of its owners and of its claim."""
+        """The UIDs of the object's owners and claim."""
         return {*(owner.uid for owner in self.owners), self.claim} - {"", self.uid}
 
     @property
     def is_custom(self) -> bool:
-        """Whether it may be of a kind that an operator has defined."""
+        """Whether the object may be a custom resource."""
         return "." in self.ref.resource
 
     @property
     def may_be_foreign(self) -> bool:
-        """Whether nothing in its value shows that Kubernetes has written it. Other
-        programs may have keys below /registry/, too."""
+        """Whether the value shows no sign of having been written by Kubernetes.
+
+        Other programs may also have keys under /registry/.
+        """
         return self.opaque == UNKNOWN
 
     @property
     def is_container(self) -> bool:
-        """Whether objects are deleted with it that do not name it as their owner."""
+        """Whether deleting this object also deletes objects that it does not own."""
         return self.ref.resource in (NAMESPACES, DEFINITIONS)
 
     @property
@@ -116,22 +133,27 @@ class KubernetesObject(NamedTuple):
 
     @property
     def is_routine(self) -> bool:
-        """Whether such an object comes and goes while all is well."""
+        """Whether such objects are created and deleted in normal operation."""
         return self.is_noise or (
             bool(self.owners) and self.ref.resource in REPLACED_BY_OWNER
         )
 
     def is_served_by(self, other: KubernetesObject) -> bool:
-        """Whether ``other`` is the APIService that the API server keeps for the group
-        of this definition: v1.example.com for widgets.example.com."""
+        """Return whether ``other`` is the APIService for this definition's API group.
+
+        For example, the API server maintains v1.example.com for widgets.example.com.
+        """
         resources = (self.ref.resource, other.ref.resource)
         _, _, group = self.ref.name.partition(".")
         is_of_group = other.ref.name.partition(".")[2] == group
         return resources == (DEFINITIONS, API_SERVICES) and is_of_group
 
     def seems_to_own(self, other: KubernetesObject) -> bool:
-        """Whether ``other`` hides its owners, and is named as operators name what they
-        make: the Secret db-password for the Database db."""
+        """Guess from the names whether this object owns the opaque object ``other``.
+
+        Operators tend to name objects after their owner, such as the Secret db-password
+        for the Database db.
+        """
         may_own = not self.opaque or (self.is_custom and not other.is_custom)
         return (
             bool(other.opaque)
@@ -141,13 +163,16 @@ class KubernetesObject(NamedTuple):
         )
 
     def is_named_by(self, owner: OwnerReference) -> bool:
-        """Whether it has the name of this owner, and the resource of its kind."""
+        """Return whether this object's name and resource match an owner reference."""
         resource, _, _ = self.ref.resource.partition(".")
         return self.ref.name == owner.name and is_plural(resource, owner.kind.lower())
 
 
 def read_object(key: bytes, value: bytes, revision: int = 0) -> KubernetesObject | None:
-    """None if no object of Kubernetes can have this key."""
+    """Read an object's metadata, or return None if ``key`` is not an object's key.
+
+    A value that cannot be decoded results in an opaque object.
+    """
     ref = parse_object_key(key)
     if not ref:
         return None
@@ -164,14 +189,17 @@ def read_object(key: bytes, value: bytes, revision: int = 0) -> KubernetesObject
 
 
 def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, KubernetesObject]:
-    """The objects among these keys."""
+    """Return the Kubernetes objects among ``entries``, by key."""
     objects = (read_object(entry.key, entry.value, entry.changed) for entry in entries)
     return {object_.key: object_ for object_ in objects if object_}
 
 
 def _from_protobuf(key: bytes, ref: ObjectRef, value: bytes) -> KubernetesObject:
-    """The numbers are those of the fields of Unknown, TypeMeta, ObjectMeta and
-    OwnerReference in k8s.io/apimachinery."""
+    """Read the metadata of an object that is stored as protobuf.
+
+    The field numbers are from Unknown, TypeMeta, ObjectMeta and OwnerReference in
+    k8s.io/apimachinery.
+    """
     _, envelope = read_fields(value.removeprefix(PROTOBUF))
     _, type_ = read_fields(envelope[1])
     if not type_[2] or envelope[3]:
@@ -205,7 +233,10 @@ def _from_protobuf(key: bytes, ref: ObjectRef, value: bytes) -> KubernetesObject
 
 
 def _with_claim(volume: KubernetesObject, spec: bytes) -> KubernetesObject:
-    """The numbers are those of PersistentVolumeSpec and ObjectReference."""
+    """Add the claim from a volume's spec.
+
+    The field numbers are from PersistentVolumeSpec and ObjectReference.
+    """
     _, fields = read_fields(spec)
     _, reference = read_fields(fields[4])
     claim = reference[4].decode()
@@ -220,7 +251,10 @@ def _pod_networks(spec: bytes) -> Iterator[str]:
 
 
 def _addresses(spec: bytes) -> Iterator[str]:
-    """The numbers are those of ServiceSpec and ServicePort in k8s.io/api."""
+    """Yield the cluster IPs and node ports in a Service's spec.
+
+    The field numbers are from ServiceSpec and ServicePort in k8s.io/api.
+    """
     numbers, _ = read_fields(spec)
     ports = [numbers[12]]  # healthCheckNodePort
     for field, content in all_strings(spec):
@@ -250,7 +284,7 @@ def _from_json(key: bytes, ref: ObjectRef, value: bytes) -> KubernetesObject:
 
 
 def selects_routine_objects(prefix: bytes) -> bool:
-    """Whether somebody asks for routine objects with it, as with /registry/pods/."""
+    """Return whether ``prefix`` selects routine objects, as /registry/pods/ does."""
     directory = (
         prefix.removeprefix(REGISTRY).removeprefix(b"services/").partition(b"/")[0]
     )
@@ -261,7 +295,7 @@ def selects_routine_objects(prefix: bytes) -> bool:
 
 
 def describe(object_: KubernetesObject) -> str:
-    """Such as 'Pod shop/web-0, uid 5c1f..., owned by StatefulSet web'."""
+    """Return text such as 'Pod shop/web-0, uid 5c1f..., owned by StatefulSet web'."""
     parts = [str(object_)]
     if object_.opaque:
         parts.append(object_.opaque)
@@ -274,8 +308,8 @@ def describe(object_: KubernetesObject) -> str:
 
 
 def count_of_kind(number: int, kind: str) -> str:
-    """Such as '1 Secret', '2 Ingresses' or '1,200 NetworkPolicies'."""
-    # Endpoints is a plural already, and so is a resource such as widgets.example.com.
+    """Return text such as '1 Secret', '2 Ingresses' or '1,200 NetworkPolicies'."""
+    # "Endpoints" is already plural, and so is a resource such as widgets.example.com.
     if number > 1 and not re.search("[^su]s$|^[a-z]", kind):
         kind = re.sub("(?<=[^aeo])y$", "ie", kind)
         kind += "es" if kind.endswith(("s", "x", "ch")) else "s"
@@ -283,8 +317,10 @@ def count_of_kind(number: int, kind: str) -> str:
 
 
 def summary(objects: Iterable[KubernetesObject], max_kinds: int = 6) -> str:
-    """Such as '1 Deployment, 2 Services, 2 Pods and 5 more'. It names the ``max_kinds``
-    kinds, and first what has no owner."""
+    """Return text such as '1 Deployment, 2 Services, 2 Pods and 5 more'.
+
+    List at most ``max_kinds`` kinds, starting with the objects that have no owner.
+    """
     in_order = sorted(objects, key=lambda object_: (bool(object_.owners), object_.kind))
     kinds = list(Counter(object_.kind for object_ in in_order).items())
     text = ", ".join(count_of_kind(number, kind) for kind, number in kinds[:max_kinds])

@@ -1,5 +1,7 @@
-"""Which objects of an earlier point in time can come back into a cluster that runs, and
-in which order. Its controllers see each write at once, and act on it."""
+"""Decide which old objects can be restored into a running cluster, and in what order.
+
+The order matters because controllers see each write immediately and act on it.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ Objects = Mapping[bytes, KubernetesObject]  # by key
 
 
 class ObjectGraph:
-    """The objects of one point in time, and how they depend on each other."""
+    """The objects at one point in time, and the dependencies between them."""
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
@@ -30,9 +32,8 @@ class ObjectGraph:
             object_.uid: object_ for object_ in objects.values() if object_.uid
         }
         self._dependents: dict[bytes, list[KubernetesObject]] = defaultdict(list)
-        self._custom: dict[str, list[KubernetesObject]] = defaultdict(
-            list
-        )  # by namespace
+        # Custom resources by namespace.
+        self._custom: dict[str, list[KubernetesObject]] = defaultdict(list)
         self._by_uid |= dict(self._opaque_owners())
         for object_ in objects.values():
             if object_.is_custom:
@@ -41,7 +42,7 @@ class ObjectGraph:
                 self._dependents[parent.key].append(object_)
 
     def _opaque_owners(self) -> Iterator[tuple[str, KubernetesObject]]:
-        """The opaque objects that others name as their owners, each with its UID."""
+        """Yield the UID and object for each opaque object that is named as an owner."""
         by_name = defaultdict(list)
         for object_ in self.objects.values():
             if object_.opaque:
@@ -62,8 +63,11 @@ class ObjectGraph:
         return [owner for owner in known if owner]
 
     def inferred_owners(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """The custom objects whose names fit an opaque one best. An operator gives
-        the name of a Database also to what that owns, so the topmost one counts."""
+        """Guess an opaque object's owners: the custom objects whose names match best.
+
+        An operator often gives the same name to a Database and to the objects that it
+        owns, so prefer a candidate that has no owner itself.
+        """
 
         def match_score(owner: KubernetesObject) -> tuple[int, bool]:
             return len(owner.ref.name), not owner.owners
@@ -77,29 +81,29 @@ class ObjectGraph:
         return self.owners(object_) or self.inferred_owners(object_)
 
     def needed_claims(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """The claim without which Kubernetes deletes this volume, if that is known."""
+        """Return the claim that keeps Kubernetes from deleting a volume, if known."""
         claim = self._by_uid.get(object_.claim)
         return [claim] if claim and object_.needs_claim else []
 
     def needed(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """What must exist when it is written."""
+        """Return the objects that must exist before this one is written."""
         return [*self.likely_owners(object_), *self.needed_claims(object_)]
 
     def may_have_unread_owners(self, object_: KubernetesObject) -> bool:
-        """Whether they may be outside of the prefix that was read."""
+        """Return whether the object may have owners outside the prefix we read."""
         if object_.opaque:
             return bool(object_.ref.namespace) and not self.containers(object_)
         return len(self.owners(object_)) < len(object_.owners)
 
     def lineage(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """The object, its likely owner, the owner of that, and so on."""
+        """Return the object, its likely owner, that object's owner, and so on."""
         chain = [object_]
         while (owners := self.likely_owners(chain[-1])) and owners[0] not in chain:
             chain.append(owners[0])
         return chain
 
     def containers(self, object_: KubernetesObject) -> list[KubernetesObject]:
-        """Its namespace and its CustomResourceDefinition."""
+        """Return the object's Namespace and CustomResourceDefinition, where known."""
         keys = container_keys(object_.ref)
         return [self.objects[key] for key in keys if key in self.objects]
 
@@ -110,7 +114,7 @@ class ObjectGraph:
         return object_.key in self._dependents
 
     def family(self, root: KubernetesObject) -> list[KubernetesObject]:
-        """``root``, and all that Kubernetes deletes with it."""
+        """Return ``root`` and everything that Kubernetes deletes along with it."""
         members = [root]
         keys = {root.key}
         for member in members:
@@ -123,7 +127,7 @@ class ObjectGraph:
     def opaque_in_same_namespaces(
         self, family: Collection[KubernetesObject]
     ) -> list[KubernetesObject]:
-        """The opaque objects in the namespaces of a family. It may own some."""
+        """Return other opaque objects in a family's namespaces, which it may own."""
         namespaces = {object_.ref.namespace for object_ in family} - {""}
         keys = {object_.key for object_ in family}
         return [
@@ -137,7 +141,7 @@ class ObjectGraph:
     def volumes(
         self, objects: Iterable[KubernetesObject]
     ) -> list[tuple[KubernetesObject, KubernetesObject]]:
-        """Each claim among the ``objects`` with its volume."""
+        """Return each claim among ``objects``, paired with its volume."""
         claims = {
             object_.uid: object_
             for object_ in objects
@@ -151,7 +155,7 @@ class ObjectGraph:
 
 
 def is_live(object_: KubernetesObject, current: Objects) -> bool:
-    """Whether this very object exists, and is not being deleted."""
+    """Return whether the object exists with the same UID and is not being deleted."""
     now = current.get(object_.key)
     return now is not None and now.uid == object_.uid and not now.deletion
 
@@ -162,12 +166,14 @@ def deleted_container(
     incoming: Collection[bytes],
     current: Objects,
 ) -> ObjectSelector | None:
-    """Its namespace or its definition, if that is deleted or being deleted, and its key
-    is not ``incoming`` back."""
+    """Return the object's Namespace or definition if it is deleted or terminating.
+
+    Ignore a container whose key is in ``incoming``, since it is being restored too.
+    """
     for key in container_keys(object_.ref):
         ref = parse_object_key(key)
         assert ref
-        # some of Kubernetes' own kinds have a group, but no definition
+        # Some built-in kinds have an API group but no CustomResourceDefinition.
         is_needed = ref.resource == NAMESPACES or key in old.objects
         stays = key in current and not current[key].deletion
         if is_needed and not stays and key not in incoming:
@@ -181,10 +187,10 @@ def left_out(
     current: Objects,
     requested_key: bytes = b"",
 ) -> dict[KubernetesObject, str]:
-    """Those of the ``wanted`` objects that Kubernetes would delete again or makes by
-    itself, and why.
+    """Return the ``wanted`` objects that should be skipped, with reasons.
 
-    ``requested_key``: the key of one that is wanted although its owner has replaced it.
+    These are the objects that Kubernetes would delete again or recreates automatically.
+    ``requested_key`` identifies an object to restore even if its owner has replaced it.
     """
     writing = {object_.key: object_ for object_ in wanted}
 
@@ -202,7 +208,7 @@ def left_out(
             return "its claim is deleted or was made anew, and its policy is not Retain"
         owners = old.owners(object_)
         if live_owners := [owner for owner in owners if is_live(owner, current)]:
-            # With a pod too many, a ReplicaSet deletes the newest one.
+            # A ReplicaSet with too many pods deletes the newest one.
             is_wanted = (
                 object_.key == requested_key and live_owners[0].kind != "ReplicaSet"
             )
@@ -225,18 +231,21 @@ def left_out(
 def stages(
     old: ObjectGraph, wanted: Iterable[KubernetesObject], current: Objects
 ) -> Iterator[list[list[KubernetesObject]]]:
-    """The objects in the order to write them, with a pause after each stage. A stage
-    has groups, each of which belongs into one transaction.
+    """Yield the objects in the order in which to write them, one stage at a time.
 
-    The garbage collector deletes an object whose owner is not there, so owners come
-    first. If it sees an object before it has seen its owner, it checks the owner of
-    that one, and remembers that as deleted. So each further generation needs a stage.
+    The caller must pause after each stage. A stage is a list of groups, and each group
+    should be written in one transaction.
+
+    Owners come first, because the garbage collector deletes an object whose owner is
+    missing. If the collector sees an object before it has seen the owner, it checks the
+    owner's owner and remembers that one as deleted. Each further generation therefore
+    needs its own stage.
     """
     pending = {object_.key: object_ for object_ in wanted}
 
     def pending_owners(object_: KubernetesObject) -> set[bytes]:
-        # While its namespace is missing, no operator can be faster. Then an opaque
-        # object can wait for all that may own it.
+        # While the namespace is missing, no operator can race with the restore, so an
+        # opaque object can wait until all of its possible owners are written.
         can_wait = any(
             container.key not in current for container in old.containers(object_)
         )
@@ -244,7 +253,7 @@ def stages(
         return {owner.key for owner in owners if owner.key in pending}
 
     while pending:
-        # objects may own each other
+        # If objects own each other, none is ready, so fall back to all pending ones.
         ready = [object_ for object_ in pending.values() if not pending_owners(object_)]
         priorities = {
             object_: _priority(object_, current)
@@ -256,8 +265,8 @@ def stages(
             for object_, priority in priorities.items()
             if priority == first_priority
         ]
-        # A controller must find its claim or its password when it sees the owner, or it
-        # makes a new one. So owners come last, each together with what it owns.
+        # A controller that sees an owner must also find its claim or Secret, or it will
+        # create a new one. Write owners last, each together with the objects it owns.
         stage.sort(
             key=lambda object_: (
                 old.has_dependents(object_) or object_.is_custom,
@@ -279,7 +288,7 @@ def stages(
 
 
 def _urgency(object_: KubernetesObject) -> tuple[bool, bool, bytes]:
-    """What comes first, if an owner has more than a transaction can hold."""
+    """Return a sort key for dependents, in case they exceed one transaction."""
     return (
         object_.ref.resource not in (CLAIMS, "secrets"),
         object_.is_routine,
@@ -290,8 +299,11 @@ def _urgency(object_: KubernetesObject) -> tuple[bool, bool, bytes]:
 def _groups(
     roots: Sequence[KubernetesObject], dependents: Mapping[KubernetesObject, set[bytes]]
 ) -> list[list[KubernetesObject]]:
-    """Each of the ``roots``, followed by what it owns. ``dependents`` has the keys of the
-    owners; an object with several follows the last one."""
+    """Return one group per root: the root, followed by the objects that it owns.
+
+    ``dependents`` maps each object to the keys of its owners. An object with several
+    owners joins the group of the last one.
+    """
     position = {object_.key: number for number, object_ in enumerate(roots)}
     groups = [[object_] for object_ in roots]
     for object_, owners in dependents.items():
@@ -300,25 +312,28 @@ def _groups(
 
 
 def _priority(object_: KubernetesObject, current: Objects) -> int:
-    """Which objects go first, of those whose owners are there."""
+    """Rank an object whose owners exist. Lower numbers are written first."""
     if object_.ref.resource == DEFINITIONS or (
         object_.is_container and object_.key in current
     ):
         return 0
     if object_.ref.resource == NAMESPACES:
-        # Until it exists, the API server lets no controller make anything in it.
+        # Controllers cannot create anything in a namespace until it exists.
         return 4
     if object_.opaque and object_.is_custom:  # it may own other opaque objects
         return 2
-    # Their owners cannot be read, or they are deleted without their Service.
+    # An opaque object's owners are unknown, and noise such as Endpoints is deleted if
+    # its Service is missing.
     return 3 if object_.opaque or object_.is_noise else 1
 
 
 def replaced(
     gone: Iterable[KubernetesObject], old: ObjectGraph, current: Objects
 ) -> list[KubernetesObject]:
-    """Those objects that are gone and not missed, because their controller makes its
-    own. Owners come first in ``gone``."""
+    """Return the objects in ``gone`` that their controllers replace automatically.
+
+    ``gone`` must list owners before their dependents.
+    """
     replaceable: dict[bytes, KubernetesObject] = {}
     for object_ in gone:
         has_controller = any(
@@ -331,7 +346,7 @@ def replaced(
 
 
 def why_gone(object_: KubernetesObject, old: ObjectGraph, current: Objects) -> str:
-    """Why an object that was just written is not there any more."""
+    """Explain why an object that was just restored has disappeared again."""
     for container in map(current.get, container_keys(object_.ref)):
         if container and container.deletion:
             return f"{container} is being deleted"

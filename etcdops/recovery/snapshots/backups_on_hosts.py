@@ -1,5 +1,4 @@
-"""Lists the backups that the members have made by themselves, and copies one of them to
-the control machine."""
+"""List the scheduled backups on the hosts, and copy one to the control machine."""
 
 from __future__ import annotations
 
@@ -29,7 +28,7 @@ done
 
 
 def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
-    """The manifests of the complete backups on each host that answers."""
+    """Return the manifests of the complete backups on each reachable host."""
 
     def read(host: Host) -> list[Manifest]:
         text = host.run(
@@ -37,7 +36,7 @@ def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
         ).stdout
         manifests = []
         for name, document in Report(text).texts("manifest").items():
-            with suppress(OpsError):  # without a readable manifest it is no backup
+            with suppress(OpsError):  # a backup needs a readable manifest
                 manifests.append(Manifest.load(document.encode(), name))
         return manifests
 
@@ -47,9 +46,9 @@ def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
 def copy(
     run: Run, name: str, manifest: Manifest, work: Path
 ) -> tuple[Path, SnapshotInfo]:
-    """Copy a backup from the host ``name`` into the folder ``work``, and verify it.
+    """Copy a backup from host ``name`` into the directory ``work``, and verify it.
 
-    ``HostsFailed`` if it is damaged or gone.
+    Raise ``HostsFailed`` if the backup is damaged or missing.
     """
     source = f"{run.config.backup.schedule.dir}/{manifest.file}"
     path = work / manifest.file

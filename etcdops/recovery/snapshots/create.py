@@ -1,4 +1,4 @@
-"""Takes a verified snapshot of the cluster, from the member that suits best."""
+"""Take a verified snapshot of the cluster from the most suitable member."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ def warn_about_v2_keys(run: Run) -> None:
 
 
 def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
-    """Save a verified snapshot of the whole cluster to ``path``.
+    """Save a verified snapshot of the cluster to ``path``.
 
-    If a member fails, the next one is asked.
+    If one member fails, try the next.
     """
     require_one_cluster(views)
     names = (
@@ -54,7 +54,8 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     for name in names:
         try:
             manifest = snapshot_member(run, views, name, path, quorum=True)
-            # this member may have been down for a while, or no member yet
+            # Add the other members' records of revision times, because this member may
+            # have been down for a while or joined recently.
             others = [other for other in views if other != name]
             times = _recorded_times(run, manifest.cluster_id, others)
             return manifest.model_copy(
@@ -69,21 +70,24 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
 
 
 def require_one_cluster(views: Views) -> None:
-    """A backup of one of several clusters would lack the writes of the others."""
+    """Raise ``Unhealthy`` in a split brain, where a backup would miss some writes."""
     if split := find_split_brain(views):
         raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)
 
 
 def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
-    """At which revision the cluster was when, as each of these members has recorded."""
+    """Return each member's record of which revision the cluster had at which time."""
     argv = host_scripts.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
     results = run.fleet.try_all(lambda host: host.run(*argv), names)
     return [result.stdout for result in results.values()]
 
 
 def snapshot_best_effort(run: Run, views: Views, path: Path) -> Manifest:
-    """``snapshot_cluster``; but without a quorum, or if the members' data differs, what
-    the furthest member has. All ``views`` have a status."""
+    """Take a snapshot even if there is no quorum or the CORRUPT alarm is raised.
+
+    In those cases, use the member with the most advanced Raft log. Every view must have
+    a status.
+    """
     if can_take_complete_snapshot(views):
         return snapshot_cluster(run, views, path)
     statuses = quorum_and_leader.statuses_of(views)
@@ -92,7 +96,7 @@ def snapshot_best_effort(run: Run, views: Views, path: Path) -> Manifest:
 
 
 def can_take_complete_snapshot(views: Views) -> bool:
-    """Whether a snapshot can have all that the cluster has committed."""
+    """Return whether a snapshot can include everything the cluster has committed."""
     can_commit = any(view.can_commit for view in views.values())
     return can_commit and not quorum_and_leader.is_corrupt(views)
 
@@ -100,8 +104,10 @@ def can_take_complete_snapshot(views: Views) -> bool:
 def snapshot_member(
     run: Run, views: Mapping[str, View], name: str, path: Path, *, quorum: bool
 ) -> Manifest:
-    """Save a verified snapshot of the member ``name`` to ``path``; ``quorum`` as for
-    ``take``."""
+    """Save a verified snapshot of member ``name`` to ``path``.
+
+    See ``take`` for the meaning of ``quorum``.
+    """
     status = views[name].status
     size = status.db_size if status else 0
     require_free_space(path.parent, size)
@@ -123,8 +129,11 @@ def snapshot_member(
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:
-    """While CORRUPT is raised: the members to ask, of the majority with the same data.
-    ``Unhealthy`` without one."""
+    """Return the members that are safe to snapshot during a CORRUPT alarm.
+
+    These belong to a majority that has identical data. Raise ``Unhealthy`` if there is
+    no such majority.
+    """
     revision, by_member = compare_data.collect(run)
     result = compare_data.compare(by_member, revision)
     if len(result.good) < quorum(len(by_member.names)):
@@ -148,9 +157,9 @@ def _undamaged_members(run: Run, views: Views) -> list[str]:
 
 
 def _members_with_quorum(views: Mapping[str, View]) -> list[str]:
-    """The voters that can commit.
+    """Return the voters that can commit, most up-to-date first.
 
-    The leader comes last, because it has more to do than the others.
+    The leader comes last, because it is the busiest member.
     """
     voters = quorum_and_leader.voters(views)
     return sorted(

@@ -1,4 +1,4 @@
-"""Reads the trusted CAs and the revocation list from the members' hosts."""
+"""Read the trusted CAs and the revocation list from the members' hosts."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def read_trust(run: Run, names: Sequence[str]) -> HostTrust | None:
 
 
 def combine(reports: Sequence[Report]) -> HostTrust | None:
-    """Combine the files of several hosts, of which some may have missed a change.
+    """Combine the files of several hosts, some of which may have missed a change.
 
-    A revocation counts if any host has it, and a CA if at least half of them do.
+    A revocation counts if any host has it, and a CA if at least half of the hosts do.
     """
     cas = Counter[str]()
     revoked: set[int] = set()

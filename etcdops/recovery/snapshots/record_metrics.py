@@ -1,5 +1,4 @@
-"""Tells the members when a backup was made or tested here, or upkeep ran, for the
-metrics that they export."""
+"""Record backups, test restores and upkeep runs on the hosts, for their metrics."""
 
 from __future__ import annotations
 
@@ -17,8 +16,10 @@ def record(
     *values: datetime | int | None,
     names: list[str] | None = None,
 ) -> None:
-    """Record ``values`` on the hosts ``names`` (None: all), as far as they answer and
-    export metrics."""
+    """Record an event's ``values`` on the hosts ``names``, or on all hosts if None.
+
+    Hosts that are unreachable or do not export metrics are skipped.
+    """
     numbers = [
         str(int(value.timestamp()) if isinstance(value, datetime) else value)
         for value in values
@@ -30,5 +31,5 @@ def record(
 
 
 def exporting_members(views: Views) -> list[str]:
-    """The members whose hosts export metrics: the others need not be told."""
+    """Return the members whose hosts export metrics."""
     return [name for name, view in views.items() if view.exports_metrics]

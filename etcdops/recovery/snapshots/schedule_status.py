@@ -1,5 +1,4 @@
-"""What the hosts report of their scheduled backups, and whether the newest one is
-overdue."""
+"""Summarize the hosts' scheduled backups, and detect when a backup is overdue."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 
-# by which a backup may be late: as long as making it may take
+# The most that a backup may be late, to allow for the time it takes to create.
 GRACE = timedelta(hours=1)
 
 
@@ -31,22 +30,22 @@ class HostSchedule:
     is_timer_active: bool
     last_run_failed: bool
     newest: Manifest | None
-    age: timedelta  # of the newest backup
-    # the name of a backup that is dated later than the host's clock; it is never the
-    # newest
+    age: timedelta  # the age of the newest backup
+    # The name of a backup that is dated in the future by the host's clock. Such a
+    # backup never counts as the newest.
     from_future: str
-    taken: tuple[datetime, ...]  # when each backup there was made
+    taken: tuple[datetime, ...]  # when each backup on the host was taken
 
 
 def parse(report: Report) -> HostSchedule | None:
-    """``None`` if no schedule is installed on the host."""
+    """Parse a host's report, or return None if no schedule is installed there."""
     responses = report.texts("answer")
     if "schedule" not in responses:
         return None
     values = dict(line.split("=", 1) for line in responses["schedule"].splitlines())
     now = datetime.fromtimestamp(int(values["now"]), UTC)
     newest = None
-    with suppress(KeyError, OpsError):  # without a readable manifest it is no backup
+    with suppress(KeyError, OpsError):  # a backup needs a readable manifest
         newest = Manifest.load(responses["backup"].encode(), "the newest backup")
     return HostSchedule(
         every=timedelta(seconds=int(values.get("every") or 0)),
@@ -68,9 +67,9 @@ SCHEDULE = Probe(parse, host_scripts.SCHEDULE_STATUS)
 
 @dataclass(frozen=True)
 class ScheduleStatus:
-    """The scheduled backups of a cluster.
+    """The status of a cluster's scheduled backups.
 
-    ``reasons``: what is wrong with them, one line each.
+    ``reasons`` lists the problems, one line each.
     """
 
     every: timedelta
@@ -78,14 +77,12 @@ class ScheduleStatus:
     age: timedelta
     overdue: bool
     reasons: tuple[Reason, ...]
-    has_unresponsive_hosts: bool = (
-        False  # hosts that do not answer may have backups, too
-    )
+    has_unresponsive_hosts: bool = False  # such hosts may have more backups
 
     def document(self, back_to: datetime | None) -> dict[str, Any]:
-        """For `inv status --json`.
+        """Return the status for `inv status --json`.
 
-        ``back_to``: how far back a restore can go.
+        ``back_to`` is the earliest time that can be restored.
         """
         row = {
             "every_s": int(self.every.total_seconds()),
@@ -106,8 +103,10 @@ class ScheduleStatus:
 
 
 def summarize(views: Views) -> ScheduleStatus | None:
-    """Find the newest backup on any host, and what is wrong; ``None`` if no host has a
-    schedule."""
+    """Find the newest backup on any host, and any problems with the schedule.
+
+    Return None if no host has a schedule.
+    """
     schedules = views.map(SCHEDULE.of)
     installed = [schedule for schedule in schedules.values() if schedule]
     if not installed:

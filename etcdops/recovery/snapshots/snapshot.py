@@ -11,8 +11,10 @@ from etcdops.recovery.store.manifest import Manifest
 
 
 def etcd_version(info: SnapshotInfo, manifest: Manifest | None) -> str:
-    """The etcd that a snapshot is of: from the manifest, else from the database; '' if
-    neither has it."""
+    """Return the etcd version that produced a snapshot, or '' if it is unknown.
+
+    Prefer the manifest to the versions that are stored in the database.
+    """
     return (
         (manifest.etcd_version if manifest else "")
         or info.storage_version
@@ -28,13 +30,17 @@ class Snapshot:
     path: Path
     info: SnapshotInfo
     manifest: Manifest | None
-    # if an etcd has made it in this run: for which revision and auth revision
+    # The target revision and auth revision, if etcd generated the snapshot in this run.
     generated_for: tuple[int, int] | None = None
-    last_entry: int = 0  # up to which a restore has replayed the WAL for it
+    last_entry: int = 0  # the last WAL entry that a restore replayed into the snapshot
 
     @property
     def fingerprint(self) -> str:
-        """The same in each run. But no etcd writes the same bytes twice."""
+        """A short identifier of the snapshot that is stable across runs.
+
+        etcd never produces the same bytes twice, so a generated snapshot is identified
+        by its origin and target instead of its checksum.
+        """
         if not self.generated_for:
             return self.info.sha256[:8]
         origin = self.manifest.cluster_id if self.manifest else self.name

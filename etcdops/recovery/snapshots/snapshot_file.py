@@ -1,4 +1,4 @@
-"""Opens a snapshot in a file that the user has named. It needs no config.yaml."""
+"""Open a snapshot file that the user has specified. This works without config.yaml."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from etcdops.recovery.store.manifest import (
 
 
 class Tolerance(Enum):
-    """What may be wrong with a file. The user is warned of it."""
+    """The defects to accept in a file. Accepted defects produce a warning."""
 
     NOTHING = 0
     NO_SHA256 = 1
@@ -39,8 +39,10 @@ class Tolerance(Enum):
 def open_file(
     ui: Reporter, file: LocalFile, tolerates: Tolerance
 ) -> Iterator[Snapshot]:
-    """``read_file`` for a task that only reads, and has no folder of its own. The end
-    of the block checks that the file has not changed."""
+    """Open a snapshot for a read-only task that has no work directory.
+
+    This wraps ``read_file``. On exit, check that the file has not changed.
+    """
     require_file(file)
     with ExitStack() as stack:
         stack.enter_context(require_unchanged(file.path))
@@ -55,7 +57,7 @@ def open_file(
 def read_file(
     ui: Reporter, file: LocalFile, work: Path, tolerates: Tolerance = Tolerance.NOTHING
 ) -> Snapshot:
-    """Verify the snapshot in a file. A compressed one is unpacked into ``work``."""
+    """Verify a snapshot file, first decompressing it into ``work`` if necessary."""
     path = file.path
     database = work / "unpacked.db" if unpack.is_compressed(path) else path
     manifest = None
@@ -116,13 +118,13 @@ def _inspect_damaged(ui: Reporter, file: LocalFile, database: Path) -> SnapshotI
 
 
 def find_manifest(ui: Reporter, path: Path) -> Manifest | None:
-    """The manifest beside the file ``path``, if there is one.
+    """Return the manifest next to the file ``path``, if there is one.
 
-    Other tools write JSON beside a snapshot, too, such as `etcdutl snapshot status -w
-    json`. Only under a name that etcdops gives to backups, such a file must be a
-    manifest.
+    Other tools also leave JSON files next to snapshots, such as the output of
+    `etcdutl snapshot status -w json`. An invalid manifest is therefore an error only if
+    the file is named like an etcdops backup.
     """
-    # of NAME.db.zip
+    # The manifest of NAME.db.zip is the same as the manifest of NAME.db.
     manifest_file = manifest_path(
         path.with_suffix("") if unpack.is_compressed(path) else path
     )
@@ -138,8 +140,11 @@ def find_manifest(ui: Reporter, path: Path) -> Manifest | None:
 
 
 def encrypted_backup_in(ui: Reporter, file: LocalFile) -> Manifest | None:
-    """Its manifest, if etcdops has encrypted this file. A manifest may also say that of
-    a file which somebody has decrypted by hand."""
+    """Return the file's manifest if the file is a backup that etcdops encrypted.
+
+    Check the content too, because the manifest still says "encrypted" after the file
+    has been decrypted manually.
+    """
     require_file(file)
     is_age = next(read_chunks(file.path, len(AGE)), b"") == AGE
     manifest = find_manifest(ui, file.path) if is_age else None
@@ -164,7 +169,10 @@ def require_file(file: LocalFile) -> None:
 
 
 def is_directory_error(word: str, directory: Path) -> OpsError:
-    """The error for a folder in the place of a file. It names a snapshot in there."""
+    """Return the error for a directory that was passed instead of a file.
+
+    The hint suggests a snapshot in the directory, if there is one.
+    """
     if not os.access(directory, os.R_OK | os.X_OK):
         return OpsError(f"{word}: cannot be read: Permission denied")
     snapshots = [
@@ -173,7 +181,8 @@ def is_directory_error(word: str, directory: Path) -> OpsError:
         if os.access(path, os.R_OK) and path.is_file()
         if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
     ]
-    # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
+    # Prefer uncompressed files, because OpenShift writes
+    # static_kuberesources_TIME.tar.gz next to snapshot_TIME.db.
     plain = [path for path in snapshots if not unpack.is_compressed(path)]
     example = f", such as {max(plain or snapshots)}" if snapshots else ""
     return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
@@ -181,7 +190,7 @@ def is_directory_error(word: str, directory: Path) -> OpsError:
 
 @contextmanager
 def temporary_dir(parent: Path | None = None) -> Iterator[Path]:
-    """A private folder in ``parent`` or in $TMPDIR, until the block ends."""
+    """Provide a private temporary directory in ``parent`` or $TMPDIR."""
     with file_errors(parent or Path("$TMPDIR")):
         directory = tempfile.TemporaryDirectory(prefix="etcdops-", dir=parent)
     with directory as name:
@@ -190,8 +199,11 @@ def temporary_dir(parent: Path | None = None) -> Iterator[Path]:
 
 @contextmanager
 def require_unchanged(path: Path) -> Iterator[None]:
-    """``OpsError`` if the file is written during the block. A running member reuses the
-    pages of its database, so what was read may be wrong, or only seem to be damaged."""
+    """Raise ``OpsError`` if the file is modified while the block runs.
+
+    A running member reuses the pages of its database, so the data that was read could
+    be wrong or appear to be damaged.
+    """
     before = path.stat().st_mtime_ns
     try:
         yield

@@ -1,4 +1,4 @@
-"""The three ways to name a stored snapshot on the command line."""
+"""The three ways to specify a snapshot: a file, a backup name, or "latest"."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ from etcdops.errors import OpsError, UsageError
 
 @dataclass(frozen=True)
 class LocalFile:
-    """A file on the control machine, which may not exist. ``word`` is what was typed.
+    """A file on the control machine, which may not exist.
 
-    ``raw``: it is a database from a member's disk, without a SHA-256 at its end.
+    Attributes:
+        word: The argument as the user typed it.
+        raw: Whether the file is a database from a member's disk, without a trailing
+            SHA-256.
     """
 
     word: str
@@ -22,14 +25,14 @@ class LocalFile:
 
 @dataclass(frozen=True)
 class Backup:
-    """A backup in the store or on a host, by its name or that of its file."""
+    """A backup in the store or on a host, identified by its name or file name."""
 
     word: str
 
 
 @dataclass(frozen=True)
 class Latest:
-    """The newest data that the store has of the chosen timeline, or of this one."""
+    """The newest data in the store, from ``timeline`` or else the chosen timeline."""
 
     timeline: str = ""
 
@@ -40,9 +43,9 @@ SnapshotRef = LocalFile | Backup | Latest
 
 
 def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
-    """A word is a file if one has that name, or if it has a slash.
+    """Parse an argument. It refers to a file if that file exists or it has a slash.
 
-    ``UsageError`` for '', as from an unset variable.
+    Raise ``UsageError`` for an empty argument, which may come from an unset variable.
     """
     if not word.strip("/."):
         raise UsageError(f"'{word}' names no backup", hint="`inv snapshot.list`")
@@ -55,5 +58,5 @@ def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
     except PermissionError as error:
         raise OpsError(f"{word}: cannot be read: {error.strerror}") from None
     except (OSError, RuntimeError):
-        # the name is too long, or has the home of an unknown user
+        # The name is too long, or refers to the home directory of an unknown user.
         raise UsageError(f"'{word}' is not a valid file name") from None

@@ -1,5 +1,8 @@
-"""Takes a snapshot of one member: its host saves the snapshot and sends it here, and
-both ends verify it."""
+"""Take a snapshot of one member.
+
+The member's host saves the snapshot and sends it to the control machine, and both sides
+verify it.
+"""
 
 from __future__ import annotations
 
@@ -45,10 +48,11 @@ def take(
 ) -> Manifest:
     """Save a snapshot of the running member on ``host`` to the new file ``target``.
 
-    With ``quorum``, it contains everything that the cluster had committed when this
-    function was called; without, what this member has. ``HostError`` if the host
-    failed, so that another member may succeed; any other ``OpsError`` if the control
-    machine failed.
+    With ``quorum``, the snapshot includes everything that the cluster had committed
+    when this function was called. Otherwise, it includes only what this member has.
+
+    Raise ``HostError`` if the host failed, in which case another member may succeed.
+    Any other ``OpsError`` is a failure on the control machine.
     """
     script = partial(
         host.run_with_credentials,
@@ -63,8 +67,8 @@ def take(
             host=host.name,
         )
     data = MemberData()
-    with suppress(OpsError):  # without an answer the backup is still good
-        # a test restore compares that
+    with suppress(OpsError):  # the backup is valid even if this query fails
+        # A test restore later compares its result with this data.
         data = compare_data.query_member_data(host, info.revision, info.size)
     manifest = build_manifest(host, cluster, report, info, data)
     return manifest.model_copy(update={"entry": last_entry_in(target)})
@@ -79,14 +83,17 @@ def save_stopped_member(
     log_end: int,
     progress: Progress,
 ) -> tuple[Manifest, bool]:
-    """Save a snapshot of the stopped member on ``host``, with everything that is in its
-    write-ahead ``log``.
+    """Save a snapshot of a stopped member, including every entry in its WAL.
 
-    Also returns whether its database has entries that the WAL lacks. Then the snapshot
-    has only committed entries.
+    A temporary etcd runs on a copy of the member's data to produce the snapshot.
 
-    The etcd in ``program_folder`` starts a copy of its data for that. ``log_end`` is
-    the number of bytes of complete records in the last file of the WAL.
+    Return the manifest, and whether the database has entries that are missing from the
+    WAL. In that case, the snapshot includes only committed entries.
+
+    Args:
+        program_folder: The directory on the host that contains the etcd binary.
+        log: The summary of the member's WAL.
+        log_end: The offset at which the complete records in the last WAL file end.
     """
     if log.is_damaged:
         raise HostError(
@@ -110,7 +117,7 @@ def save_stopped_member(
         if report["revision"] == str(info.revision)
         else MemberData()
     )
-    # a WAL that is gone tells no ids
+    # If the WAL is missing, take the IDs from the host's identity file.
     identity = parse_object(decode(report.get("identity", "")))
     for name, id_ in (("cluster_id", log.cluster_id), ("member_id", log.member_id)):
         report[name] = str(id_ or int(identity.get(name, "0"), 16))
@@ -124,16 +131,16 @@ def fetch(
     progress: Progress,
     silent_seconds: float = 0,
 ) -> tuple[dict[str, str], SnapshotInfo]:
-    """Run a script that sends a snapshot, and write that to the new file ``target``, as
-    ``fetch_file`` does.
+    """Run a script that sends a snapshot, save it to ``target``, and verify it.
 
-    Returns what the script reports, and what the verified snapshot contains.
+    Return the script's report and the snapshot's metadata. See ``fetch_file`` for the
+    transfer.
     """
     report = fetch_file(host, script, target, progress, silent_seconds)
     try:
         return report, verify_snapshot(target)
     except DamagedFile as damage:
-        # etcd copies damaged pages without noticing
+        # etcd copies damaged pages into a snapshot without noticing.
         problem = damage.describe("its snapshot")
         raise HostError(
             f"{problem}; its own database may have the same damage",
@@ -166,7 +173,7 @@ def build_manifest(
         member=host.name,
         member_id=f"{int(report['member_id']):x}",
         etcd_version=report["version"],
-        # by the host's clock: a laptop may be hours behind
+        # Use the host's clock, because a laptop's clock may be hours behind.
         taken=datetime.fromtimestamp(int(report["taken"]), UTC),
         revision=info.revision,
         digits=f"{secrets.randbelow(10_000):04}",

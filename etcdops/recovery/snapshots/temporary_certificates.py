@@ -1,9 +1,9 @@
-"""Certificates for a temporary etcd (temporary-etcd.sh): for a test restore, or
-to save what a stopped member holds.
+"""Create certificates for a temporary etcd (see temporary-etcd.sh).
 
-The data may have authentication enabled, and its passwords may be unknown. An etcd that
-checks client certificates needs none: a client whose certificate has the CN root is
-root.
+A temporary etcd performs a test restore, or saves the data of a stopped member. That
+data may have authentication enabled with unknown passwords. No password is needed if
+etcd checks client certificates, because it treats a client with the CN root as the root
+user.
 """
 
 from __future__ import annotations
@@ -14,16 +14,18 @@ from datetime import UTC, datetime, timedelta
 from etcdops.formats.etcd.credentials import ROOT
 from etcdops.pki.ca import CA, LeafRequest
 
-# Its keys are thrown away with it. So they may be valid at any time: the clock of this
-# machine may be wrong.
+# The keys are discarded with the temporary etcd, so a long validity is harmless. It
+# avoids failures when the control machine's clock is wrong.
 NOT_BEFORE = datetime(2000, 1, 1, tzinfo=UTC)
 LIFETIME = timedelta(days=36500)
 START_TIMEOUT = 300  # seconds for the temporary etcd to load its database
 
 
 def certificates() -> bytes:
-    """A new CA, and a certificate and key for root: two lines of base64 for the
-    standard input of the script."""
+    """Create a CA, and a certificate and key for root.
+
+    Return them as two lines of base64 for the script's standard input.
+    """
     ca = CA.create("throw-away etcd CA", "ecdsa-p256", LIFETIME, NOT_BEFORE)
     pair = ca.issue(LeafRequest("server", ROOT), "ecdsa-p256", LIFETIME, NOT_BEFORE)
     return b"".join(
