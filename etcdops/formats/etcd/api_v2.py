@@ -16,8 +16,8 @@ def v2_backup_warning(settings: Mapping[str, FlagValue]) -> Reason | None:
     ):
         return None
     return Reason(
-        "keys of the old API v2 (enable-v2) are in no backup, and a restore or a"
-        " recovery drops them",
-        "move its clients to v3 (Patroni: the section etcd3); once there is none:"
+        "backups do not include keys of the v2 API (enable-v2), so a restore or"
+        " recovery loses them",
+        "move its clients to v3 (Patroni: the etcd3 section); once all have moved:"
         " `inv config cluster.settings.enable-v2 false`",
     )

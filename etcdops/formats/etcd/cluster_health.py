@@ -112,7 +112,7 @@ def leader_problems(views: Mapping[str, View]) -> Iterator[Reason]:
     if leaders == {0}:
         yield Reason("no leader")
     elif len(leaders) > 1:
-        yield Reason("the members do not agree who leads")
+        yield Reason("the members disagree about who is the leader")
 
 
 def lagging_members(views: Mapping[str, View]) -> Iterator[Reason]:
@@ -126,7 +126,7 @@ def lagging_members(views: Mapping[str, View]) -> Iterator[Reason]:
 def member_list_differences(views: Mapping[str, View]) -> Iterator[Reason]:
     lists = {frozenset(view.members) for view in views.values() if view.members}
     if len(lists) > 1:
-        yield Reason("the members do not agree who is a member")
+        yield Reason("the members disagree about the member list")
 
 
 def _differences_from_config(

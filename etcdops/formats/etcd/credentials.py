@@ -28,27 +28,27 @@ CERTIFICATE_HINT = (
     " auth.user in config.yaml"
 )
 UNKNOWN_USER = (
-    "authentication is on, and etcd has no user with the name in the host's certificate"
+    "authentication is enabled, but no etcd user matches the host's certificate"
 )
 
 # Our message and hint for each of etcd's authentication errors.
 DENIALS = {
     messages.WRONG_PASSWORD: (
-        "etcd does not accept the password of {user}",
+        "etcd rejected the password for {user}",
         (
-            f"run the same command again with the right one; if {PASSWORD_ENV_VAR} is set,"
-            " correct it"
+            "run the same command again with the correct password; if"
+            f" {PASSWORD_ENV_VAR} is set, correct it"
         ),
     ),
     messages.NO_USER: (
-        "authentication is on, and no user is set",
+        "authentication is enabled, but no user is configured",
         "set auth.user in config.yaml",
     ),
     messages.USER_NOT_FOUND: (UNKNOWN_USER, CERTIFICATE_HINT),
     messages.CERTIFICATE_USER_NOT_FOUND: (UNKNOWN_USER, CERTIFICATE_HINT),
     messages.PERMISSION_DENIED: (
-        "authentication is on, and {user} has no permission for this",
-        "etcdops needs a user with the role root",
+        "authentication is enabled, and {user} does not have permission to do this",
+        "etcdops needs a user with the root role",
     ),
 }
 
@@ -101,12 +101,12 @@ def get_credentials(user: str, ask: Callable[[str], str] | None) -> Credentials:
     password = given or (ask(f"[etcd] password for {user}: ") if ask else "")
     if not password:
         raise UsageError(
-            f"etcd wants a password for {user}",
+            f"etcd requires a password for {user}",
             hint=f"run this in a terminal, or set {PASSWORD_ENV_VAR}",
         )
     if "\n" in password:
         raise UsageError(
-            f"the password for {user} has a line break",
+            f"the password for {user} contains a line break",
             hint=f"correct {PASSWORD_ENV_VAR}",
         )
     return Credentials(user, password)

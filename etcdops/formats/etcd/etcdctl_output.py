@@ -398,7 +398,7 @@ def reason(stderr: str, rc: int | None = None) -> str:
     ]
     if lines:
         return lines[-1].removeprefix("Error: ")
-    return "" if rc is None else f"etcdctl ended with {rc}"
+    return "" if rc is None else f"etcdctl exited with code {rc}"
 
 
 def parse_hashkv(encoded: str) -> dict[str, int]:

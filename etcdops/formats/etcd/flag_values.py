@@ -60,13 +60,11 @@ def invalid_value_hint(name: str, value: object) -> str:
     if not text:  # etcd uses its default
         return ""
     if name == "auth-token" and not TOKEN.fullmatch(text):
-        return (
-            "write simple, or jwt with its options: jwt,sign-method=RS256,pub-key=..."
-        )
+        return "use simple, or jwt with its options: jwt,sign-method=RS256,pub-key=..."
     if NUMERIC_FLAGS.fullmatch(name) and not NUMBER.fullmatch(text):
         return (
-            f"write a whole number, not {text!r}; 8GiB also stands for bytes, and 500ms"
-            " for a time"
+            f"use an integer, not {text!r}; sizes such as 8GiB and durations such as"
+            " 500ms also work"
         )
     # The retention can also be a plain number of hours or revisions.
     is_number = name == RETENTION and re.fullmatch(r"\+?[0-9]+", text)
@@ -76,8 +74,8 @@ def invalid_value_hint(name: str, value: object) -> str:
         and not DURATION.fullmatch(text)
     ):
         return (
-            f"etcd cannot read the time {text!r}: write it with h, m, s or ms, such as"
-            " 168h"
+            f"etcd cannot parse the duration {text!r}: use the unit h, m, s or ms, as"
+            " in 168h"
         )
     return ""
 

@@ -69,8 +69,8 @@ def parse_key(text: str, in_hex: bool) -> bytes:
         return bytes.fromhex(text) if in_hex else os.fsencode(text)
     except ValueError:
         raise UsageError(
-            f"{text!r} is no hexadecimal number of whole bytes",
-            hint="as in 2f61 for /a",
+            f"{text!r} is not a sequence of hexadecimal bytes",
+            hint="use two digits per byte, such as 2f61 for /a",
         ) from None
 
 
@@ -94,7 +94,7 @@ def as_argument(key: bytes) -> str:
 
 def prefix_clause(prefix: bytes, in_hex: bool) -> str:
     """Return the clause that follows "key" in a message, or '' for an empty prefix."""
-    return f" that begins with {to_single_line(prefix, in_hex)}" if prefix else ""
+    return f" that starts with {to_single_line(prefix, in_hex)}" if prefix else ""
 
 
 def to_single_line(name: bytes, in_hex: bool) -> str:

@@ -30,11 +30,13 @@ class KnownBug:
 
 
 PROMOTION_IS_LOST = (
-    "does not store the promotion of a learner permanently: an upgrade to 3.6 can fail"
+    "fails to persist the promotion of a learner, which can break an upgrade to 3.6"
 )
-STOPS_AFTER_PROMOTION = "may not start after a learner was promoted"
+STOPS_AFTER_PROMOTION = "may fail to start after a learner is promoted"
 HTTP_PORT = "listen-client-http-urls"
-ACCEPTS_REVOKED = f"with {HTTP_PORT} accepts revoked certificates (GHSA-3wh4-j44w-pg92)"
+ACCEPTS_REVOKED = (
+    f"accepts revoked certificates when {HTTP_PORT} is set (GHSA-3wh4-j44w-pg92)"
+)
 # For each bug and affected minor release, the first release with the bug and the first
 # release with the fix.
 BUGS = {
@@ -51,41 +53,40 @@ BUGS = {
         "3.5.0": "3.5.23",
         "3.6.0": "3.6.5",
     },
-    "lets only root ask for health when authentication is on": {
+    "allows only root to run health checks when authentication is enabled": {
         "3.4.42": "3.4.43",
         "3.5.28": "3.5.29",
         "3.6.9": "3.6.10",
     },
     ACCEPTS_REVOKED: {"3.5.0": "3.5.32", "3.6.0": "3.6.13"},
-    "has security holes (GHSA-6vch: TLS handshakes without end; GHSA-xg4h: watches)": {
+    "has vulnerabilities (GHSA-6vch: unbounded TLS handshakes; GHSA-xg4h: watches)": {
         "3.5.0": "3.5.33",
         "3.6.0": "3.6.14",
         "3.7.0": "3.7.1",
     },
-    "may not start after a power cut if it has just received a snapshot (etcd issue"
-    " 22340)": {
+    "may fail to start after a power failure if it has just received a snapshot (etcd"
+    " issue 22340)": {
         "3.5.0": "3.5.35",
         "3.6.0": "3.6.15",
         "3.7.0": "3.7.2",
     },
-    "can give a wrong hash of its data while it receives a snapshot": {
+    "can report a wrong hash of its data while it receives a snapshot": {
         "3.5.0": "3.5.35",
         "3.6.0": "3.6.16",
         "3.7.0": "3.7.3",
     },
     "can send messages to other members in the wrong order": {"3.7.0": "3.7.3"},
-    "lets any user turn authentication off while the quota is full (etcd pull request"
+    "lets any user disable authentication while the quota is full (etcd pull request"
     " 22386)": {"3.5.0": "3.5.36"},
 }
 # These bugs get a note instead of a warning, because etcd has not published an advisory
 # for them.
 _UNTIL_DECEMBER_2026 = {"3.5.0": "3.5.37", "3.6.0": "3.6.18", "3.7.0": "3.7.5"}
 MINOR_BUGS = {
-    "can get its old database back in a power cut right after a defragmentation by"
-    " another tool than etcdops": _UNTIL_DECEMBER_2026,
-    "takes a request for one key with an empty range_end for all keys from there on": (
-        _UNTIL_DECEMBER_2026
-    ),
+    "can revert to its old database if the power fails right after a defragmentation"
+    " by a tool other than etcdops": _UNTIL_DECEMBER_2026,
+    "treats a request for one key with an empty range_end as a request for all keys"
+    " from that one on": _UNTIL_DECEMBER_2026,
 }
 END_OF_LIFE = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
 

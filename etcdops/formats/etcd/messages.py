@@ -90,46 +90,47 @@ REPAIR_DISK_HINT = (
 HINTS = {
     DISK_ERROR: REPAIR_DISK_HINT,
     EXEC_DENIED: (
-        "security software on the host forbids it; for fapolicyd, after each upgrade:"
-        " `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
+        "security software on the host is blocking it; for fapolicyd, after each"
+        " upgrade: `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
         " --update`; for SELinux: `restorecon -R"
         " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then {start}"
     ),
     DAMAGE: "its data is damaged: `inv replace-member {name}`",
     WAL_TRUNCATED: (
-        "this member has lost a part of its WAL: `inv replace-member {name}`"
+        "this member has lost part of its WAL: `inv replace-member {name}`"
     ),
     DATA_INCONSISTENT: (
         "to find the member whose data differs: `inv check-data`; see"
         " docs/night.md#check-data"
     ),
     MEMBER_LOST_ITS_DATA: (
-        "the cluster knows this member, but its data is lost:"
+        "this member belongs to the cluster, but has lost its data:"
         " `inv replace-member {name}`"
     ),
     V2_REQUEST_IN_WAL: (
-        "its WAL contains v2 API requests, which may be only health checks from the"
-        " time of enable-v2; to return to 3.5, write a Raft snapshot and try again:"
+        "its WAL contains v2 API requests, which may just be health checks from when"
+        " enable-v2 was set; to return to 3.5, write a Raft snapshot and retry:"
         " `inv upgrade VERSION`"
     ),
-    V2_KEYS: f"it has keys of the v2 API; {DELETE_V2_KEYS}",
+    V2_KEYS: f"it has v2 API keys; {DELETE_V2_KEYS}",
     DISK_IS_FULL: (
-        "free some space for /var/lib/etcd on that host, or some inodes (df -i), then"
-        " {start}"
+        "free up space or inodes (df -i) for /var/lib/etcd on that host, then {start}"
     ),
-    DATA_IS_NEWER: "its data is from a newer etcd: set cluster.version back to that",
+    DATA_IS_NEWER: (
+        "its data is from a newer etcd: set cluster.version back to that release"
+    ),
     MEMBER_MISMATCH: (
-        "config.yaml does not have the same members as the cluster; to list those:"
-        " `inv members`"
+        "the members in config.yaml differ from the cluster's; to list the cluster's"
+        " members: `inv members`"
     ),
     INVALID_SETTING: (
-        "correct it under cluster.settings in config.yaml, unless somebody has changed"
-        " it on the host; then `inv deploy`"
+        "correct it under cluster.settings in config.yaml, unless it was changed on"
+        " the host; then `inv deploy`"
     ),
-    FILE_IS_MISSING: "to put it back: `inv deploy`",
+    FILE_IS_MISSING: "to reinstall it: `inv deploy`",
     "permission denied|operation not permitted": (
-        "if the file is etcd's own, security software on the host or chattr +i forbids"
-        " it; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
+        "if etcd owns the file, security software on the host or chattr +i is blocking"
+        " access; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
         " rules: `journalctl -k`; then {start}"
     ),
     "^panic: ": (
@@ -165,7 +166,8 @@ def find_hint(error: str, name: str, start: str = START) -> str:
 SYSTEMD_STARTING = "Starting "
 SYSTEMD_STARTED = "Started "
 SYSTEMD_LINE = re.compile(
-    rf"{SYSTEMD_STARTED}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
+    rf"{SYSTEMD_STARTED}|Stopp(ing|ed) |Failed to start "
+    r"|\S+\.service: (?!Failed (at|to) )"
     r"|\S+\.service: .*, ignoring: "
 )
 # Keywords that mark an error in a log line that is not JSON.
@@ -186,7 +188,7 @@ def explain_journal(journal: str) -> str:
         if any(line.startswith(SYSTEMD_STARTED) for line in lines):
             break
         if "Control process exited" in start:
-            return "a command that its unit runs before etcd has failed"
+            return "a pre-start command in its unit failed"
     return ""
 
 

@@ -109,7 +109,7 @@ def quorum_loss_reason(
         return ""
     return (
         f"{len(healthy)} of {voters} members are healthy, and {quorum(voters)} are"
-        f" needed: without {name} the cluster would stop"
+        f" needed: stopping {name} would lose the quorum"
     )
 
 
@@ -127,5 +127,5 @@ def even_size_warning(members: int) -> str:
     """Return a warning if the number of members is even, otherwise ''."""
     if members % 2:
         return ""
-    text = "an even number of members survives no more failures than one member less"
-    return f"{text}, so 2 survive none" if members == 2 else text
+    text = "an even number of members tolerates no more failures than one member fewer"
+    return f"{text}, so 2 members tolerate none" if members == 2 else text

@@ -89,8 +89,10 @@ def quota_in_config(settings: Mapping[str, object]) -> int:
 def members_near_quota(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
     """Describe the database size of each member that has nearly reached its quota."""
     return {
-        name: f"takes {format_size(database.size)} of its quota of"
-        f" {format_size(database.quota)}"
+        name: (
+            f"uses {format_size(database.size)} of its {format_size(database.quota)}"
+            " quota"
+        )
         for name, database in databases.items()
         if database.share > FULL
     }
@@ -106,7 +108,7 @@ def full_keyspace_hint(databases: Mapping[str, DatabaseSize]) -> str:
     if share < NEARLY_FULL:
         return ""
     return (
-        f"the keys themselves take {100 * share:.0f} % of the quota; to find the"
-        " largest: `inv snapshot.sizes latest`; delete some, or raise"
-        " quota-backend-bytes in config.yaml, then `inv deploy`"
+        f"the keys alone use {100 * share:.0f} % of the quota; to find the largest:"
+        " `inv snapshot.sizes latest`; delete some, or raise quota-backend-bytes in"
+        " config.yaml, then `inv deploy`"
     )

@@ -54,8 +54,8 @@ def unsupported_release_reason(version: str) -> Reason | None:
     if not _VERSION.fullmatch(version) or not is_newer_minor(version, newest):
         return None
     return Reason(
-        f"this etcdops cannot restore backups of etcd {version}, because it only knows"
-        f" the releases up to {newest}",
+        f"this version of etcdops cannot restore backups of etcd {version}, because it"
+        f" supports only releases up to {newest}",
         "update etcdops",
     )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 UNFINISHED_RESTORE_HINT = (
     "run the same restore again, or put the old data back: `inv restore-undo`; if it"
-    " was a recovery, or a host is lost for good, repeat: `inv recover`"
+    " was a recovery, or a host is permanently lost, repeat: `inv recover`"
 )
 
 

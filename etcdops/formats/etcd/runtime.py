@@ -79,8 +79,8 @@ class KubeadmPods(Runtime):
     """A static pod that is stopped and started together with the host's API server."""
 
     in_container = True
-    stop = "move the manifests of etcd and the API server away"
-    start = "move the manifests of etcd and the API server back"
+    stop = "move the etcd and API server manifests away"
+    start = "move the etcd and API server manifests back"
     change_hint = (
         "on its hosts, kubeadm upgrade changes the release and renews the"
         " certificates, and kubeadm join and reset change the members; to run etcd"

@@ -119,7 +119,7 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
         )
     if minor(to) == UNSUPPORTED_DOWNGRADE_TARGET != minor(start):
         raise Refused(
-            f"etcdops does not go back from 3.5 to {UNSUPPORTED_DOWNGRADE_TARGET}",
+            f"etcdops cannot downgrade from 3.5 to {UNSUPPORTED_DOWNGRADE_TARGET}",
             hint=(
                 "set cluster.version to that release, then restore a backup from"
                 " before the upgrade, which loses all later writes:"

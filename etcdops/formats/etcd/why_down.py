@@ -26,7 +26,7 @@ DEPLOY = "`inv deploy`"
 # etcd needs this many free bytes to create a new WAL file.
 WAL_FILE_SIZE = 64_000_000
 CANNOT_OPEN = "permission denied"  # etcd's error for a file owned by another user
-LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
+LOST_WAL = "its WAL files are missing, so etcd must not start"
 KILLED = "9"  # SIGKILL
 # The commands that inspect etcd's container, for each tool that can run it.
 CONTAINER_COMMANDS = {
@@ -115,7 +115,7 @@ def find_cause(
     name: str,
     restore: RestoreState = NO_RESTORE,
     *,
-    failure_prefix: str = "etcd does not start: ",
+    failure_prefix: str = "etcd fails to start: ",
     start: str = START,
 ) -> Reason:
     """Return the reason why etcd is not serving on the host of member ``name``.
@@ -132,7 +132,7 @@ def find_cause(
     if service.failure:
         message, hint = _failure_cause(service, name, start)
         return Reason(failure_prefix + message, hint, name)
-    return Reason("etcd does not run", start, name)
+    return Reason("etcd is not running", start, name)
 
 
 def _causes(
@@ -143,23 +143,23 @@ def _causes(
     # not support them.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
         yield (
-            "recover was interrupted, so etcd does not start",
+            "recover was interrupted, so etcd cannot start",
             "continue with: `inv recover`",
         )
     # The kubelet starts a pod as soon as its manifest is back, even if the restore is
     # unfinished.
     if service.pods_stopped or (restore.unfinished and not service.manager):
         yield (
-            "a restore was interrupted, so etcd does not start",
+            "a restore was interrupted, so etcd cannot start",
             UNFINISHED_RESTORE_HINT,
         )
     if service.manager and service.failure and not service.runs:
-        what = f"its etcd, which {service.manager} runs, does not start"
+        what = f"etcd (run by {service.manager}) fails to start"
         yield f"{what}: {service.failure}", f"`inv logs {name} --errors`"
     if service.manager:
-        remedy = CONTAINER_COMMANDS.get(service.manager, "look at its container")
+        remedy = CONTAINER_COMMANDS.get(service.manager, "inspect its container")
         yield (
-            f"its etcd, which {service.manager} runs, does not answer",
+            f"etcd (run by {service.manager}) is not responding",
             f"on the host: {remedy}",
         )
     if problem := disk_problem(service, name, start):
@@ -168,7 +168,7 @@ def _causes(
         yield "nothing is deployed here", DEPLOY
     if service.lost_data:
         yield (
-            "its data directory is empty or not mounted, so etcd does not start",
+            "its data directory is empty or not mounted, so etcd cannot start",
             f"mount its disk, then {start}",
         )
     if service.lost_log:
@@ -177,15 +177,15 @@ def _causes(
         mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
         yield (
             f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
-            f"take that out of /etc/fstab; {host_command_hint(mount, start)}",
+            f"remove that option from /etc/fstab; {host_command_hint(mount, start)}",
         )
     if service.missing:
-        state = "etcd runs, but" if service.runs else "etcd does not run, and"
+        state = "etcd is running, but" if service.runs else "etcd is not running, and"
         yield f"{state} {service.missing[-1]} is missing", DEPLOY
     if service.runs:
         yield _unresponsive_cause(service, name, start)
     if service.replaced_conf:
-        yield f"etcd does not start: another tool has replaced {paths.CONF}", DEPLOY
+        yield f"etcd cannot start: another tool has replaced {paths.CONF}", DEPLOY
     directory = paths.STATE_DIR
     if service.read_only:
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})"
@@ -193,31 +193,31 @@ def _causes(
             f"{host_command_hint(mount, start)}; if its disk has failed,"
             f" {replace_host_hint(name)}"
         )
-        yield f"etcd does not run, and {directory} is read-only", remedy
+        yield f"etcd is not running, and {directory} is read-only", remedy
     if service.free_bytes < WAL_FILE_SIZE:
         left = f"only {format_size(service.free_bytes)} left"
         remedy = f"free some space, then {start}"
         if service.has_old_wal:
             remedy = f"to delete the old WAL files that etcd does not need: {start}"
-        yield f"etcd does not run, and {directory} has {left}", remedy
+        yield f"etcd is not running, and {directory} has {left}", remedy
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
         if process := re.search(r"\(pid (\d+)\)", service.port_owner):
             stop = f"kill {process[1]}"
-        what = f"port {service.port}, which etcd needs, is taken by"
+        what = f"port {service.port}, which etcd needs, is in use by"
         yield f"{what} {service.port_owner}", host_command_hint(stop, start)
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield (
-            f"etcd does not run, and {service.foreign_file} is not its file",
-            f"to give it back to etcd: {start}",
+            f"etcd is not running, and does not own {service.foreign_file}",
+            f"to fix the ownership: {start}",
         )
     if service.denial:
         yield _selinux_denial(service.denial, start)
     if service.assertion:
         yield (
-            "etcd does not run, because an assertion of its unit failed at its last"
+            "etcd is not running, because an assertion in its unit failed at the last"
             f" start ({service.assertion})",
-            f"once that is met: {start}",
+            f"once the assertion holds: {start}",
         )
     if service.result in {"signal", "core-dump", "oom-kill"}:
         if service.exit_status == KILLED:
@@ -226,7 +226,7 @@ def _causes(
                 host_command_hint("journalctl -k -g 'out of memory'", start),
             )
         yield (
-            f"etcd was ended by signal {service.exit_status}",
+            f"etcd was terminated by signal {service.exit_status}",
             host_command_hint("journalctl -u etcd -e", start),
         )
 
@@ -242,11 +242,14 @@ def _selinux_denial(line: str, start: str) -> tuple[str, str]:
     program = fields.get("comm", "etcd").strip("()")
     target = fields.get("path") or fields.get("name") or fields.get("tclass")
     message = (
-        f"etcd does not start: SELinux has denied {program} '{access}' on {target},"
+        f"etcd cannot start: SELinux denied {program} '{access}' access to {target},"
         f" which has the label {fields.get('tcontext')}"
     )
     if program == "systemd" and target in {"wal", "log"}:
-        return message, f"to write a unit in which systemd follows no link: {DEPLOY}"
+        return (
+            message,
+            f"to install a unit that does not make systemd follow a symlink: {DEPLOY}",
+        )
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
     return (
         message,
@@ -260,7 +263,7 @@ def disk_problem(
     """Return a message and a hint if the disk itself is hung or has failed."""
     if service.waits_for_disk:
         return (
-            "etcd waits for its disk, which hangs, is frozen or is far too slow",
+            "etcd is waiting for its disk, which is hung, frozen or far too slow",
             f"a restart does not help: repair the disk, or {replace_host_hint(name)}",
         )
     if service.disk_error:
@@ -281,8 +284,8 @@ def host_command_hint(command: str, then: str) -> str:
 def drop_in_reason(path: str, name: str) -> Reason:
     """Report that the drop-in ``path`` overrides the unit of a running member."""
     return Reason(
-        f"{path} changes the unit of etcd; what you need of it belongs in cluster.unit"
-        " or cluster.settings",
+        f"{path} overrides the etcd unit; move what you need from it into"
+        " cluster.unit or cluster.settings",
         host_command_hint(_remove_drop_in(path), "`inv restart`"),
         name,
     )
@@ -302,15 +305,15 @@ def _unresponsive_cause(
     if service.active != "active":
         last = f"; its last message: {service.failure}" if service.failure else ""
         remedy = messages.find_hint(service.failure, name, start) or start
-        return f"etcd has started, and is not ready yet{last}", remedy
+        return f"etcd has started but is not ready yet{last}", remedy
     if service.files:
         return (
-            f"etcd runs, but does not answer: it has {service.files} files open, and"
-            " takes no more connections",
-            f"to restart it: {start}; if clients need so many, raise LimitNOFILE in"
-            " cluster.unit",
+            f"etcd is running but not responding: it has {service.files} files open"
+            " and accepts no more connections",
+            f"to restart it: {start}; if clients need that many connections, raise"
+            " LimitNOFILE in cluster.unit",
         )
-    return "etcd runs, but does not answer", f"to restart it: {start}"
+    return "etcd is running but not responding", f"to restart it: {start}"
 
 
 def _failure_cause(service: ServiceFacts, name: str, start: str) -> tuple[str, str]:
@@ -321,5 +324,5 @@ def _failure_cause(service: ServiceFacts, name: str, start: str) -> tuple[str, s
     if service.drop_ins and (is_setting or is_forbidden or not hint):
         path = service.drop_ins[-1]
         remedy = host_command_hint(_remove_drop_in(path), start)
-        return f"{message}; {path} changes its unit", remedy
+        return f"{message}; {path} overrides its unit", remedy
     return message, hint or start

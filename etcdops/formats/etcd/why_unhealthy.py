@@ -28,8 +28,8 @@ from etcdops.formats.etcd.why_down import (
 from etcdops.output.markup import first_remedy
 
 IN_OLD_CLUSTER = (
-    "is still in the cluster from before a restore or recovery, and clients may write"
-    " there"
+    "still belongs to the old cluster from before a restore or recovery, and clients"
+    " may be writing to it"
 )
 
 
@@ -77,7 +77,7 @@ def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
             return None
         # The status is required, because 3.4 reports alarms only there.
         return Reason(
-            "healthy, but does not show its status and member list", host=name
+            "healthy, but does not report its status and member list", host=name
         )
     if view.error == IN_OLD_CLUSTER:
         return Reason(IN_OLD_CLUSTER, f"`inv add-member {name}`", name)
@@ -91,7 +91,7 @@ def why_unhealthy(name: str, views: Views, start: str = START) -> Reason | None:
     # A running etcd's own error is more precise, unless it is just a timeout.
     is_unresponsive = view.hangs or view.waits_for_disk
     if not service or (service.runs and view.error and not is_unresponsive):
-        return Reason(view.error or "etcd does not answer", host=name)
+        return Reason(view.error or "etcd is not responding", host=name)
     return _why_service_is_down(name, service, views, start)
 
 
@@ -149,7 +149,7 @@ def hanging_members(views: Mapping[str, View]) -> list[str]:
 def _replace_data_hint(name: str, views: Views, start: str) -> str:
     """Return a hint for a member whose data is missing or unreadable."""
     if views[name].manager == "kubeadm":
-        return "docs/kubernetes.md#a-member-is-down says what to do"
+        return "see docs/kubernetes.md#a-member-is-down"
     if has_quorum(views):
         return f"`inv replace-member {name}`"
     return lost_majority_hint(views) or f"to start the other members: {start}"
@@ -172,8 +172,8 @@ def lost_majority_hint(views: Views) -> str:
     )
     has_data = len(lost) < len(views) or has_partial_data
     if has_data:
-        return "`inv recover`; writes that only the lost copies had are gone"
-    return "`inv restore latest`; writes that the store lacks are gone"
+        return "`inv recover`; any writes that only the lost members had are gone"
+    return "`inv restore latest`; any writes that are not in the store are gone"
 
 
 def has_lost_data_quorum(total: int, views: Iterable[View]) -> bool:

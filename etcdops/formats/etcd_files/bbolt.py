@@ -181,7 +181,9 @@ class Database:
         newest = self._newest_meta()
         size = self._size
         if newest.size > size:
-            what = f"the database in it has {newest.size} bytes, the file only {size}"
+            what = (
+                f"the database needs {newest.size} bytes, but the file has only {size}"
+            )
             raise DamagedFile(
                 f"is truncated: {what}",
                 path=self.path,
@@ -202,7 +204,7 @@ class Database:
         metas = self.commits()
         if not metas:
             hint = (
-                "name a file written by the backup task or by etcdctl snapshot save;"
+                "pass a file written by the backup task or by etcdctl snapshot save;"
                 " if it is compressed, decompress it first"
             )
             raise NotADatabase("is not an etcd database", path=self.path, hint=hint)
@@ -373,7 +375,7 @@ class Database:
 
     def _raise_damaged(self, page: int) -> NoReturn:
         raise DamagedFile(
-            f"is damaged: page {page} cannot be right",
+            f"is damaged: page {page} is invalid",
             path=self.path,
             hint=DamagedData.HINT,
         )
@@ -387,7 +389,7 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
     _, flags, count, _ = PAGE.unpack(read(0, HEADER))
     body = HEADER + ELEMENT * count
     if body > length:
-        raise ValueError("more elements than there is room")
+        raise ValueError("the elements do not fit in the page")
     page = Page(flags == LEAF, [], [], [], [], read, offset)
     element_format = LEAF_ELEMENT if page.is_leaf else BRANCH_ELEMENT
     element = HEADER  # positions are relative to their element

@@ -48,7 +48,7 @@ NEARBY_LEAVES = 100  # more than the copies of one leaf that free pages usually 
 ZEROED = "contains a run of zero bytes, which suggests a lost write"
 OUTDATED = "contains a page header, which suggests a lost write"
 DIFFERENT = "differs from another copy in the file, which suggests a lost write"
-REWRITTEN = "cannot be verified, and a compaction may just have rewritten it"
+REWRITTEN = "cannot be verified, and a compaction may have just rewritten it"
 
 
 class Suspect(NamedTuple):
@@ -414,13 +414,13 @@ class ReadableExtent:
     def unreadable(self) -> str:
         """The gaps as text, such as 'changes between revisions 5 and 9'."""
         ranges = [
-            f"between the revisions {before} and {after}"
+            f"between revisions {before} and {after}"
             if after
             else f"after revision {before}"
             for before, after in self.gaps[:3]
         ]
         if more := len(self.gaps[3:]):
-            ranges.append(f"at {more:,} more places")
+            ranges.append(f"in {more:,} more places")
         return f"changes {', '.join(ranges)}" if ranges else ""
 
 

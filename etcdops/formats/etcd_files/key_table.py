@@ -92,6 +92,6 @@ def key_table() -> Iterator[KeyTable]:
             yield KeyTable(connection)
     except sqlite3.OperationalError as error:
         raise OpsError(
-            f"the names of the keys cannot be sorted: {error}",
-            hint="set TMPDIR to a folder with more free space",
+            f"could not sort the keys: {error}",
+            hint="set TMPDIR to a directory with more free space",
         ) from None

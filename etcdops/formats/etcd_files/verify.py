@@ -25,18 +25,17 @@ AGE = b"age-encryption.org/v1\n"
 OTHER_FILE_TYPES = {
     re.escape(AGE) + rb"|-----BEGIN AGE": (
         "is encrypted with age",
-        "decrypt it: `age -d -i KEY FILE`; or, for a backup of etcdops, put its"
-        " manifest NAME.json into the same folder, and set backup.age.identity in"
-        " config.yaml",
+        "decrypt it: `age -d -i KEY FILE`; or, for an etcdops backup, put its manifest"
+        " NAME.json in the same directory, and set backup.age.identity in config.yaml",
     ),
     rb"SQLite format 3\0": (
-        "is a database of SQLite, not of etcd",
-        "a k3s server without etcd has only that: read it with sqlite3",
+        "is an SQLite database, not an etcd database",
+        "k3s uses SQLite when it runs without etcd: read the file with sqlite3",
     ),
     rb".{8}\x08\x04\x10": (
-        "is a file of etcd's WAL, not a snapshot",
+        "is an etcd WAL file, not a snapshot",
         (
-            "to make a snapshot from the data directory:"
+            "to build a snapshot from the data directory:"
             " `inv snapshot.rebuild --data=FOLDER --to=FILE`"
         ),
     ),
@@ -109,7 +108,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
         sha256, matches = _read_sha256(path, size)
         if not raw and not matches:
             raise DamagedFile(
-                "is damaged: the SHA-256 at its end is not that of its content",
+                "is damaged: the SHA-256 at its end does not match its content",
                 path=path,
                 hint=DamagedData.HINT,
             )
@@ -143,7 +142,7 @@ def refuse_other_files(path: Path) -> None:
         raise NotADatabase(
             "is a text file, not a snapshot",
             path=path,
-            hint="look at it: a script may have saved an error message there",
+            hint="check its contents: a script may have saved an error message there",
         )
 
 
@@ -153,18 +152,18 @@ def _check_trailer(db: Database, size: int) -> None:
         return
     if trailer_size % db.meta.page_size == 0:
         raise DamagedFile(
-            "has no SHA-256 at its end: it was cut off, or is a copy of a"
-            " member's member/snap/db",
+            "has no SHA-256 at its end: it is truncated, or is a copy of a member's"
+            " member/snap/db",
             path=db.path,
             hint=(
-                "if it was cut off, copy it again; if it is from the disk of a member,"
-                " add --raw"
+                "if it is truncated, copy it again; if it is from a member's disk, add"
+                " --raw"
             ),
         )
     what = "truncated" if trailer_size < SHA256_SIZE else "damaged"
     raise DamagedFile(
-        f"is {what}: {trailer_size} bytes follow after its end, and not the"
-        f" {SHA256_SIZE} of its SHA-256",
+        f"is {what}: the database is followed by {trailer_size} bytes instead of a"
+        f" {SHA256_SIZE}-byte SHA-256",
         path=db.path,
         hint=DamagedData.HINT,
     )
@@ -229,7 +228,7 @@ def _member(path: Path, key: bytes, value: bytes) -> RecordedMember:
         )
     except (ValueError, AttributeError, TypeError):
         raise DamagedFile(
-            "is damaged: a member in it cannot be read",
+            "is damaged: a member record cannot be decoded",
             path=path,
             hint=DamagedData.HINT,
         ) from None

@@ -192,7 +192,7 @@ def parse_request(entry: WalEntry) -> Request | None:
         request = format_.FromString(entry.data)
     except error:
         raise DamagedData(
-            f"entry {entry.index} of the WAL is damaged: it is no request",
+            f"entry {entry.index} of the WAL is damaged: it is not a valid request",
             hint=RESTORE_WITHOUT_WAL_HINT,
         ) from None
     kind = request.WhichOneof("kind")

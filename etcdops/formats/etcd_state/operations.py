@@ -136,7 +136,7 @@ def check_envelope(data: bytes, request: Request) -> None:
     last = max([0, *numbers, *strings])
     if len(request_fields) > 1 or last > FIELD_COUNTS.get(request.kind, 1):
         raise UnsupportedRequest(
-            f"an unknown field in a request of the kind {request.kind}"
+            f"an unknown field in a request of type {request.kind}"
         )
 
 

@@ -32,7 +32,7 @@ def empty_state(work: Path) -> Iterator[State]:
             yield State(keys)
     except (sqlite3.OperationalError, OSError) as error:
         raise OpsError(
-            f"{work}: cannot keep the keys: {error}",
+            f"{work}: could not store the keys: {error}",
             hint=(
                 "free some space there; unless backups are encrypted, you can also set"
                 " backup.dir to another disk"
@@ -133,7 +133,7 @@ def _translate_decode_errors(snapshot: Path) -> Iterator[None]:
         yield
     except DecodeError:
         raise DamagedFile(
-            "is damaged: the record of a key cannot be read",
+            "is damaged: a key's record cannot be decoded",
             path=snapshot,
             hint=DamagedData.HINT,
         ) from None

@@ -95,7 +95,7 @@ class State:
     def _apply_during_alarm(self, request: Request) -> list[KeyValue]:
         """Apply a request during an alarm. NOSPACE rejects requests that need space."""
         if any(kind != NOSPACE for _, kind in self.alarms):
-            raise UnsupportedRequest("a request while the alarm CORRUPT is on")
+            raise UnsupportedRequest("a request while the CORRUPT alarm is raised")
         require(request.kind != "lease grant")
         if request.kind in DECODERS:
             operation = decode(request.kind, request.content)
@@ -132,7 +132,7 @@ class State:
         elif kind in AUTH_CHANGE_KINDS:
             self.users.apply(request)
         elif kind not in KINDS.values():
-            raise UnsupportedRequest(f"a request of the unknown kind {kind}")
+            raise UnsupportedRequest(f"a request of unknown type {kind}")
         return []
 
     # Keys
@@ -149,7 +149,7 @@ class State:
             except Rejected:
                 if isinstance(operation, Transaction):  # older releases check less
                     raise UnsupportedRequest(
-                        "a transaction of a user who lacks a right"
+                        "a transaction by a user who is missing a permission"
                     ) from None
                 raise
         # etcd evaluates all conditions and checks before it changes anything.
@@ -189,7 +189,9 @@ class State:
         elif (
             not self.compacted <= (operation.revision or self.revision) <= self.revision
         ):
-            raise UnsupportedRequest("a transaction that reads outside of the history")
+            raise UnsupportedRequest(
+                "a transaction that reads a revision outside the history"
+            )
 
     def _holds(self, condition: Condition) -> bool:
         if not condition.end:

@@ -99,7 +99,7 @@ class Users:
         require(_covers(permissions, key, end))
         # For an empty range, the result depends on the shape of etcd's permission tree.
         if _is_empty_range(key, end):
-            raise UnsupportedRequest("a range that ends before it begins")
+            raise UnsupportedRequest("a range that ends before it starts")
 
     def apply(self, request: Request) -> None:
         """Apply a request that changes users or roles, or toggles authentication."""
@@ -186,7 +186,7 @@ def _grant(permissions: list[StoredPermission], new: StoredPermission) -> None:
     same_key = [permission for permission in permissions if permission.key == new.key]
     if same_key and len(permissions) >= MAX_STABLE_SORT_LENGTH:
         raise UnsupportedRequest(
-            "a role with many permissions, and several for one key"
+            "a role with many permissions, including several for one key"
         )
     if same_key and same_key[0].end == new.end:
         permissions[permissions.index(same_key[0])] = new

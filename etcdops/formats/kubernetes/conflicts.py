@@ -126,14 +126,14 @@ def harmful_overwrites(
     def reasons(replacement: Overwrite) -> Iterator[str]:
         if replacement.may_change_uid:
             for user in _users_of_uid(replacement, live, keys):
-                yield f"it was made anew, and {user}"
+                yield f"it was recreated, and {user}"
         if replacement.is_opaque:
             yield from _opaque_risks(replacement.old, old, live, uids)
         before, now, _ = replacement
         if now.claim != before.claim and now.claim in live.by_uid:
             yield f"{live.by_uid[now.claim]} uses it now"
         for version in replacement.lost_versions:
-            yield f"its objects may be stored in the newer version {version} now"
+            yield f"its objects may now be stored in the newer version {version}"
         if before.references - now.references - uids:
             yield "its old owner or claim is gone, so Kubernetes would delete it"
 
@@ -177,10 +177,10 @@ def _opaque_risks(
     ``uids`` lists the UIDs that will exist after the restore.
     """
     if object_.ref.resource not in DATA_ONLY_RESOURCES:
-        yield "it was made anew, and its UID cannot be read"
+        yield "it was recreated, and its UID cannot be read"
     for owner in old.inferred_owners(object_):
         if owner.uid not in uids:
-            yield f"its old owner seems to be {owner}, which is gone or was made anew"
+            yield f"its old owner seems to be {owner}, which was deleted or recreated"
     if old.may_have_unread_owners(object_):
         for other in live.in_same_scope(object_):
             if other.is_custom and other.seems_to_own(object_):
@@ -193,7 +193,7 @@ def taken(
     """Return the ``wanted`` objects whose address or port is in use, with reasons."""
     holders = {address: object_ for object_ in current for address in object_.addresses}
     return {
-        object_: f"{holders[address]} has its {address} now"
+        object_: f"{holders[address]} now uses its {address}"
         for object_ in wanted
         for address in object_.addresses
         if holders.get(address, object_).key != object_.key

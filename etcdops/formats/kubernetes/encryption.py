@@ -33,7 +33,7 @@ PROVIDERS = ("aescbc", "aesgcm", "secretbox")
 CBC_NONCE = 16  # bytes
 GCM_NONCE = 12
 CONFIG_FILE_DESCRIPTION = (
-    "the file that the API server has in --encryption-provider-config"
+    "the file passed to the API server as --encryption-provider-config"
 )
 
 
@@ -66,7 +66,7 @@ def _decrypt_cbc(secret: bytes, data: bytes) -> bytes:
     plain = unpadder.update(padded) + unpadder.finalize()
     # CBC is unauthenticated, and one in 256 wrong secrets produces valid padding.
     if not plain.startswith(PLAIN):
-        raise ValueError("this is no object")
+        raise ValueError("the plaintext is not a Kubernetes object")
     return plain
 
 
@@ -78,7 +78,7 @@ def parse_keys(text: str, file: str) -> list[EncryptionKey]:
         return list(_keys_in(next(documents, None)))
     except YAMLError as error:
         mark = getattr(error, "problem_mark", None)
-        where = f" in line {mark.line + 1}" if mark else ""
+        where = f" at line {mark.line + 1}" if mark else ""
         problem = f"is neither YAML nor JSON{where}"
     except (
         LookupError,
@@ -91,7 +91,7 @@ def parse_keys(text: str, file: str) -> list[EncryptionKey]:
         problem = "is not an EncryptionConfiguration"
     except ValueError:
         problem = "has a secret that is not base64"
-    raise UsageError(f"{file}: {problem}", hint=f"name {CONFIG_FILE_DESCRIPTION}")
+    raise UsageError(f"{file}: {problem}", hint=f"use {CONFIG_FILE_DESCRIPTION}")
 
 
 def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
@@ -125,8 +125,8 @@ def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
             return entry._replace(value=key.decrypt(entry))
     provider = header["provider"].decode()
     what = (
-        f"{to_single_line(entry.key, False)} is encrypted with the provider {provider} and"
-        f" the key {to_single_line(header['name'], False)}"
+        f"{to_single_line(entry.key, False)} is encrypted with provider {provider} and"
+        f" key {to_single_line(header['name'], False)}"
     )
     if provider not in PROVIDERS:
         raise OpsError(
@@ -137,8 +137,8 @@ def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
         raise OpsError(
             what, hint=f"add --encryption-config=FILE, {CONFIG_FILE_DESCRIPTION}"
         )
-    problem = "has another secret under that name" if named else "has no such key"
+    problem = "has a different secret under that name" if named else "has no such key"
     raise OpsError(
         f"{what}, but --encryption-config {problem}",
-        hint="name the file that the API server had at the time of the snapshot",
+        hint="pass the file that the API server used when the snapshot was taken",
     )

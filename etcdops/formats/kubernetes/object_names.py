@@ -11,8 +11,8 @@ from etcdops.formats.kubernetes.objects import KubernetesObject, read_object
 
 OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # used instead of /registry/
 NO_KUBERNETES = (
-    "no key begins with /registry/, or with OpenShift's /kubernetes.io/; if the API"
-    " server has another --etcd-prefix, name the keys themselves, and not objects"
+    "no key starts with /registry/ or OpenShift's /kubernetes.io/; if the API server"
+    " uses a different --etcd-prefix, specify keys instead of objects"
 )
 
 

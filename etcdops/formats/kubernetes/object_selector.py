@@ -121,14 +121,14 @@ def parse_selector(namespace: str | None, object_: str | None) -> ObjectSelector
     a script.
     """
     if namespace == "":
-        raise UsageError("--namespace is empty", hint="write --namespace=NAME")
+        raise UsageError("--namespace is empty", hint="pass --namespace=NAME")
     if object_ is None:
         return ObjectSelector(NAMESPACES, "", namespace or "")
     type_, _, name = object_.partition("/")
     if not type_ or not name or "/" in name:
         raise UsageError(
-            f"--object is KIND/NAME, such as deployment/web, not {object_!r}",
-            hint="its namespace goes into --namespace",
+            f"--object must be KIND/NAME, such as deployment/web, not {object_!r}",
+            hint="pass the namespace with --namespace",
         )
     return ObjectSelector(
         SHORT_NAMES.get(type_.lower(), type_.lower()), namespace or "", name

@@ -201,11 +201,17 @@ def left_out(
         if object_.deletion:
             return "it was being deleted at that time"
         if container := deleted_container(object_, old, writing, current):
-            return f"{container} is deleted"
+            return f"{container} was deleted"
         if object_.ref.resource in ALLOCATIONS and object_.key in current:
-            return "the API server notes there what the present Services have"
+            return (
+                "the API server uses it to track the allocations of the current"
+                " Services"
+            )
         if object_.needs_claim and not any(map(will_exist, old.needed_claims(object_))):
-            return "its claim is deleted or was made anew, and its policy is not Retain"
+            return (
+                "its claim was deleted or recreated, and its reclaim policy is not"
+                " Retain"
+            )
         owners = old.owners(object_)
         if live_owners := [owner for owner in owners if is_live(owner, current)]:
             # A ReplicaSet with too many pods deletes the newest one.
@@ -213,9 +219,9 @@ def left_out(
                 object_.key == requested_key and live_owners[0].kind != "ReplicaSet"
             )
             is_replaced = object_.is_routine and not is_wanted
-            return f"{live_owners[0]} makes its own" if is_replaced else ""
+            return f"{live_owners[0]} creates its own" if is_replaced else ""
         if owners and not any(owner.key in writing for owner in owners):
-            return f"its owner, {owners[0]}, is deleted or was made anew"
+            return f"its owner, {owners[0]}, was deleted or recreated"
         return ""
 
     reasons: dict[KubernetesObject, str] = {}
@@ -357,6 +363,6 @@ def why_gone(object_: KubernetesObject, old: ObjectGraph, current: Objects) -> s
         return f"its owner, {kind} {name}, was not restored with it"
     if object_.opaque:
         return (
-            f"it is {object_.opaque}, and may have had an owner or a time of deletion"
+            f"it is {object_.opaque}, and may have had an owner or a deletion timestamp"
         )
-    return "a controller or a person has deleted it; Kubernetes' audit log says who"
+    return "a controller or a user deleted it; the Kubernetes audit log shows who"

@@ -46,10 +46,12 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     if not names:
         health = cluster_health.check_health(run.config.names, views)
         hint = health.hint(
-            "`inv status`; if most members are lost for good, with any writes that"
-            " only they had: `inv recover`"
+            "`inv status`; if most members are permanently lost, along with any writes"
+            " that only they had: `inv recover`"
         )
-        raise Unhealthy(f"no backup: no member can commit: {health}", hint=hint)
+        raise Unhealthy(
+            f"cannot take a backup: no member can commit: {health}", hint=hint
+        )
     failed: list[OpsError] = []
     for name in names:
         try:
@@ -72,7 +74,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
 def require_one_cluster(views: Views) -> None:
     """Raise ``Unhealthy`` in a split brain, where a backup would miss some writes."""
     if split := find_split_brain(views):
-        raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)
+        raise Unhealthy(f"cannot take a backup: {split}", hint=split.reason.hint)
 
 
 def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
@@ -138,14 +140,14 @@ def _undamaged_members(run: Run, views: Views) -> list[str]:
     result = compare_data.compare(by_member, revision)
     if len(result.good) < quorum(len(by_member.names)):
         raise Unhealthy(
-            "no backup: the alarm CORRUPT is raised, and no majority has the same"
-            f" data: {result.reason}",
+            "cannot take a backup: the CORRUPT alarm is raised, and no majority of"
+            f" members has the same data: {result.reason}",
             hint=compare_data.DIFFERS_HINT,
         )
-    bad = f", not that of {', '.join(result.bad)}" if result.bad else ""
+    bad = f", not from {', '.join(result.bad)}" if result.bad else ""
     run.ui.warn(
-        "the alarm CORRUPT is raised, and is also in the backup, which has the data of"
-        f" {', '.join(result.good)}{bad}"
+        "the CORRUPT alarm is raised and will be in the backup, which has the data"
+        f" from {', '.join(result.good)}{bad}"
     )
     return _members_with_quorum(
         {

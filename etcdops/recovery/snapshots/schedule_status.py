@@ -122,7 +122,7 @@ def summarize(views: Views) -> ScheduleStatus | None:
     overdue = unchanged_for > limit and (newest is None or age > limit)
     reasons = list(_reasons(schedules))
     if overdue:
-        where = " on the hosts that answer" if views.errors else ""
+        where = " on the reachable hosts" if views.errors else ""
         overdue_message = (
             f"the newest backup{where} is {format_duration(age)} old"
             if newest
@@ -142,14 +142,16 @@ def summarize(views: Views) -> ScheduleStatus | None:
 def _reasons(schedules: Mapping[str, HostSchedule | None]) -> Iterator[Reason]:
     for name, schedule in schedules.items():
         if schedule is None:
-            message = "makes no scheduled backups, but other hosts do"
+            message = "takes no scheduled backups, but other hosts do"
             yield Reason(message, "`inv snapshot.schedule`", name)
             continue
         if future := schedule.from_future:
-            hint = f"check the clock of {name}, and if it is right, delete that backup"
+            hint = (
+                f"check the clock of {name}, and if it is correct, delete that backup"
+            )
             yield Reason(f"its backup {future} is dated in the future", hint, name)
         if not schedule.is_timer_active:
-            message = "the timer of its scheduled backups does not run"
+            message = "its backup timer is not active"
             yield Reason(message, "`inv snapshot.schedule`", name)
         elif schedule.last_run_failed:
             hint = "for the cause, on the host: `journalctl -u etcdops-backup`"

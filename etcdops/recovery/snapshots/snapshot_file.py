@@ -74,7 +74,7 @@ def read_file(
         problem = damage.message
         if isinstance(damage, NotADatabase):
             problem = f"{path}: both of its meta pages are damaged"
-        ui.warn(f"{problem}; so any value that is printed may be wrong")
+        ui.warn(f"{problem}; any printed value may be wrong")
     if tolerates is Tolerance.DAMAGE:
         with report_damage_as(path, database):
             info = _inspect_damaged(ui, file, database)
@@ -91,8 +91,7 @@ def _verify(
         return verify_snapshot(database, raw=file.raw)
     info = verify_snapshot(database, raw=True)
     ui.warn(
-        f"{file.word} has no SHA-256 at its end, so a damaged value would not be"
-        " noticed"
+        f"{file.word} has no SHA-256 at its end, so a damaged value would go undetected"
     )
     return info
 
@@ -101,18 +100,20 @@ def _inspect_damaged(ui: Reporter, file: LocalFile, database: Path) -> SnapshotI
     readable = find_readable(database)
     if readable.is_empty and readable.gaps:
         raise NotADatabase(
-            f"{file.word}: is damaged: no key in it can be read", hint=DamagedData.HINT
+            f"{file.word}: is damaged: none of its keys can be read",
+            hint=DamagedData.HINT,
         )
     if readable.is_scanned:
         ui.warn(
-            f"{file.word}: a page that leads to its keys is damaged, so all pages were"
-            " searched, also free ones: a key that was deleted before the last"
-            " compaction may be shown again, and lost changes may go unnoticed"
+            f"{file.word}: a page needed to locate its keys is damaged, so all pages"
+            " were scanned, including free ones: keys deleted before the last"
+            " compaction may reappear, and lost changes may go unnoticed"
         )
     if readable.gaps:
         ui.warn(
-            f"{file.word}: cannot be read in full: it lacks {readable.unreadable}; a"
-            " key that was changed there is missing, or is shown as it was before"
+            f"{file.word}: is only partly readable: it is missing"
+            f" {readable.unreadable}; keys changed in those revisions are missing or"
+            " show an older value"
         )
     return readable.info
 
@@ -164,7 +165,8 @@ def require_file(file: LocalFile) -> None:
         raise is_directory_error(file.word, file.path)
     if not file.path.is_file():
         raise UsageError(
-            f"{file.word} is a pipe or a device", hint="save the snapshot in a file"
+            f"{file.word} is a pipe or a device",
+            hint="save the snapshot to a regular file",
         )
 
 
@@ -185,7 +187,7 @@ def is_directory_error(word: str, directory: Path) -> OpsError:
     # static_kuberesources_TIME.tar.gz next to snapshot_TIME.db.
     plain = [path for path in snapshots if not unpack.is_compressed(path)]
     example = f", such as {max(plain or snapshots)}" if snapshots else ""
-    return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
+    return UsageError(f"{word} is a directory", hint=f"pass a file in it{example}")
 
 
 @contextmanager
@@ -210,6 +212,6 @@ def require_unchanged(path: Path) -> Iterator[None]:
     finally:
         if path.exists() and path.stat().st_mtime_ns != before:
             raise OpsError(
-                f"{path}: was changed while it was read",
-                hint="if etcd runs on this file, read a copy of it, or a snapshot",
+                f"{path}: changed while it was being read",
+                hint="if etcd is using this file, read a copy or a snapshot instead",
             )

@@ -48,7 +48,7 @@ def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
     Raise ``UsageError`` for an empty argument, which may come from an unset variable.
     """
     if not word.strip("/."):
-        raise UsageError(f"'{word}' names no backup", hint="`inv snapshot.list`")
+        raise UsageError(f"'{word}' is not a backup name", hint="`inv snapshot.list`")
     if word == Latest.word:
         return Latest()
     try:

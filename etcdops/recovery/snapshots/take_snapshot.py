@@ -97,7 +97,7 @@ def save_stopped_member(
     """
     if log.is_damaged:
         raise HostError(
-            "its write-ahead log is damaged: a record has a wrong checksum",
+            "its WAL is damaged: a record has a wrong checksum",
             host=host.name,
         )
     size = int(host.run(DATABASE_SIZE).stdout)
