@@ -62,13 +62,16 @@ class Translation:
     def lines(self) -> list[str]:
         return [
             (
-                f"cluster.settings.{old} becomes"
-                f" {', '.join(f'{name}: {format_flag_value(value)}' for name, value in pairs)}"
+                f"cluster.settings.{old} becomes {_format_pairs(pairs)}"
                 if pairs
                 else f"cluster.settings.{old} is removed"
             )
             for old, pairs in self.replaced.items()
         ]
+
+
+def _format_pairs(pairs: Pairs) -> str:
+    return ", ".join(f"{name}: {format_flag_value(value)}" for name, value in pairs)
 
 
 def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translation:
