@@ -63,8 +63,8 @@ def invalid_value_hint(name: str, value: object) -> str:
         return "use simple, or jwt with its options: jwt,sign-method=RS256,pub-key=..."
     if NUMERIC_FLAGS.fullmatch(name) and not NUMBER.fullmatch(text):
         return (
-            f"use an integer, not {text!r}; sizes such as 8GiB and durations such as"
-            " 500ms also work"
+            f"use an integer, not {text!r}; settings in bytes also accept 8GiB, and"
+            " those in milliseconds 500ms"
         )
     # The retention can also be a plain number of hours or revisions.
     is_number = name == RETENTION and re.fullmatch(r"\+?[0-9]+", text)

@@ -63,7 +63,9 @@ class ServiceFacts:
     port: str = ""  # a port that etcd needs but another process is using
     port_owner: str = ""  # that process or its unit
     runs: bool = False  # an etcd process exists
-    files: str = ""  # open files, such as "905 of 1024", if etcd has hit its limit
+    # Open files, such as "905 of 1024". Set only if etcd is so close to the limit that
+    # it accepts no more connections.
+    files: str = ""
     manager: str = ""  # the tool that runs the container, if any
     pods_stopped: bool = False  # a restore has moved the static pod manifests away
     assertion: str = ""  # the unit assertion that failed at the last start

@@ -363,8 +363,8 @@ def _is_valid_record(revision_key: bytes, record: bytes) -> bool:
 def seems_zeroed(record: bytes) -> bool:
     """Return whether a record contains a sector's worth of zeros, or ends in zeros.
 
-    This is the only sign that an overflow page of a large value was lost, because those
-    pages have no header.
+    The overflow pages of a large value have no header, so zeros may be the only sign
+    that one of them was lost.
     """
     return SECTOR in record or record.endswith(TRAILING_ZEROS)
 

@@ -46,7 +46,7 @@ class Overwrite(NamedTuple):
 
     @property
     def lost_versions(self) -> list[str]:
-        """The stored versions that the old CustomResourceDefinition does not have.
+        """The current stored versions that the old definition does not list as stored.
 
         The API server cannot read an object whose version is missing from its
         definition.
