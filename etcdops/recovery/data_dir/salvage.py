@@ -40,9 +40,9 @@ from etcdops.recovery.data_dir.readable_history import (
 )
 from etcdops.recovery.data_dir.repeat_restore import highest_referenced_revision
 from etcdops.recovery.data_dir.source import DataDirSource
+from etcdops.recovery.replay.batching import BATCH_BYTES
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import root_request
-from etcdops.recovery.replay.replay import BATCH_BYTES
 from etcdops.recovery.replay.rewind import LEASE_SECONDS
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space

@@ -3,32 +3,30 @@
 from __future__ import annotations
 
 import time
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Generic, Protocol, TypeVar
 
-from etcdops.errors import OpsError
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, saves_index_too_early
-from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
-from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
+from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state.users import UnsupportedRequest
-from etcdops.output import MIB
 from etcdops.recovery.plan.recovery_target import END
+from etcdops.recovery.replay.batching import (
+    AuthTracker,
+    Batcher,
+    EntryBuffer,
+    ReleaseTracker,
+)
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, etcd_replayer
-from etcdops.recovery.replay.etcd_requests import SKIPPED_KINDS, new_cluster_version
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.python_replayer import python_replayer
-from etcdops.recovery.replay.replay_input import WRITE_KINDS, LoggedRequest, ReplayInput
+from etcdops.recovery.replay.replay_input import LoggedRequest, ReplayInput
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import ReplayMismatch, Witness, Witnesses
 from etcdops.remote.runs.run import Run
 
-BATCH_BYTES = 2 * MIB
-OVERHEAD = 300  # bytes of memory for an entry besides its data
 PROGRESS_SECONDS = 5.0
 
 Write = tuple[Request | None, list[KeyValue]]  # one revision, and its request if known
@@ -73,11 +71,83 @@ R = TypeVar("R", bound=Replayer, covariant=True)
 T = TypeVar("T")
 
 
-class WalReplay(Generic[R]):
-    """``replayer`` has the cluster as it was before ``next_entry``.
+class Verifier:
+    """The checks of a replayer's state against the witnesses and later snapshots.
 
-    Each method raises ``ReplayMismatch`` if a witness disagrees. But if it
-    ``trusts_wal``, it goes on, and keeps the first one as ``mismatch``.
+    A failed check raises ``ReplayMismatch``. With ``trusts_wal``, the first failure is
+    saved in ``mismatch`` instead.
+    """
+
+    def __init__(
+        self, replayer: Replayer, replay_input: ReplayInput, trusts_wal: bool
+    ) -> None:
+        manifest = replay_input.base and replay_input.base.manifest
+        start = Witness(manifest.taken if manifest else None, replayer.revision)
+        self.witnesses = Witnesses(start)
+        self.trusts_wal = trusts_wal
+        self.mismatch: ReplayMismatch | None = None
+        self._replayer = replayer
+        self._replay_input = replay_input
+        self._collected = 0
+
+    def check_witnesses(self, entry: int, seen_auth_revision: int) -> None:
+        """Check the witnesses that are due now that ``entry`` has been applied."""
+        replayer = self._replayer
+        witnesses = self.witnesses
+        new = self._replay_input.witnesses[self._collected :]
+        self._collected += len(new)
+        witnesses.add(new)
+        with self._handle_mismatch():
+            witnesses.check_auth_revision(
+                entry, replayer.auth_revision, seen_auth_revision
+            )
+        with self._handle_mismatch():
+            witnesses.check_revision(entry, replayer.revision)
+        with self._handle_mismatch():
+            witnesses.check_hash(replayer.revision, replayer.compacted, replayer.hash)
+
+    def check_keys(self, later: Snapshot) -> None:
+        """Compare all keys with a snapshot whose history has the current revision."""
+        revision = self._replayer.revision
+        origin = self._replay_input.origin
+        with self._handle_mismatch():
+            if not self._replayer.keys_match(later.path):
+                raise ReplayMismatch(
+                    f"the WAL leads from {origin} to other keys than {later.name}"
+                    f" has at revision {revision}",
+                    self.witnesses.verified,
+                )
+            is_at_end = revision == later.info.revision
+            taken = later.manifest.taken if later.manifest and is_at_end else None
+            witness = Witness(taken, revision)
+            self.witnesses.mark_verified(witness, f"the keys of {later.name}")
+
+    def check_reached(self, end: Witness) -> None:
+        revision = self._replayer.revision
+        with self._handle_mismatch():
+            if revision < end.revision:
+                raise ReplayMismatch(
+                    f"the WAL leads only to revision {revision}, where the cluster"
+                    f" had {end}",
+                    self.witnesses.agreed,
+                )
+
+    @contextmanager
+    def _handle_mismatch(self) -> Iterator[None]:
+        try:
+            yield
+        except ReplayMismatch as mismatch:
+            if not self.trusts_wal:
+                raise
+            self.mismatch = self.mismatch or mismatch
+
+
+class WalReplay(Generic[R]):
+    """A replay in progress, with every entry before ``next_entry`` applied.
+
+    Methods raise ``ReplayMismatch`` when the replayed state disagrees with a witness.
+    With ``trusts_wal``, the replay continues instead and saves the first such error in
+    ``mismatch``.
     """
 
     def __init__(
@@ -91,72 +161,62 @@ class WalReplay(Generic[R]):
         self.replayer = replayer
         self.base = replay_input.base
         self.origin = replay_input.origin
-        self.next_entry = first
-        manifest = replay_input.base and replay_input.base.manifest
-        start = Witness(manifest.taken if manifest else None, replayer.revision)
-        self.witnesses = Witnesses(start)
-        self.mismatch: ReplayMismatch | None = None
         self._run = run
-        self._replay_input = replay_input
-        self._trusts_wal = trusts_wal
-        self._release = replay_input.release
-        self._entries = replay_input.entries(first)
-        self._buffer: deque[WalEntry] = deque()
-        self._buffer_size = 0
-        self._is_paused = False
-        self._error: OpsError | None = None  # of the entry after those ahead
-        self._witness_count = 0
-        self._auth_revision = 0  # the highest one in a request
-        # That if etcd has accepted every change of users. A request with a higher one
-        # has a JWT from before a restore, which etcd accepts.
-        self._possible_auth_revision = replayer.auth_revision
-        if saves_index_too_early(replay_input.release):  # the backup may lack a change
-            self._possible_auth_revision += 1
+        self._verifier = Verifier(replayer, replay_input, trusts_wal)
+        self._buffer = EntryBuffer(replay_input.entries(first))
+        self._releases = ReleaseTracker(run, replay_input)
+        self._auth = AuthTracker(replayer.auth_revision, replay_input.release)
+        self._batcher = Batcher(self._buffer, self._releases, self._auth, first)
         self._progress_shown_at = time.monotonic()
 
     @property
     def revision(self) -> int:
         return self.replayer.revision
 
+    @property
+    def next_entry(self) -> int:
+        return self._batcher.next_entry
+
+    @property
+    def witnesses(self) -> Witnesses:
+        return self._verifier.witnesses
+
+    @property
+    def mismatch(self) -> ReplayMismatch | None:
+        return self._verifier.mismatch
+
     def advance_to(self, revision: int, entry: int = 0) -> None:
-        """Go on until right after ``revision``, and then to ``entry``; or until the
-        entries end."""
+        """Advance until both ``revision`` and ``entry`` are reached or the WAL ends."""
         for batch in self._batches(revision, entry):
             self.replayer.apply(batch)
 
     def writes(self, revision: int) -> Iterator[Write]:
-        """As ``advance_to`` from the beginning, and yield each revision on the way."""
+        """Advance a fresh replay to ``revision``, yielding each write."""
         for batch in self._batches(revision):
             yield from self.replayer.writes(batch)
         yield from self.replayer.flush_writes()
 
     def compare(self, later: Snapshot) -> bool:
-        """Go on until the history of a ``later`` snapshot begins, and compare all keys
-        with it. Returns whether that was possible."""
+        """Verify all keys against a later snapshot.
+
+        First advance to the snapshot's compaction revision, where its history starts.
+        Return False if the replay then lies outside that history, so that no
+        comparison is possible.
+        """
         history_start = later.info.compact_revision or 0
         self.advance_to(history_start)
         if not history_start <= self.revision <= later.info.revision:
             return False
-        with self._checking():
-            if not self.replayer.keys_match(later.path):
-                raise ReplayMismatch(
-                    f"the WAL leads from {self.origin} to other keys than {later.name}"
-                    f" has at revision {self.revision}",
-                    self.witnesses.verified,
-                )
-            is_at_snapshot_revision = self.revision == later.info.revision
-            taken = (
-                later.manifest.taken
-                if later.manifest and is_at_snapshot_revision
-                else None
-            )
-            witness = Witness(taken, self.revision)
-            self.witnesses.mark_verified(witness, f"the keys of {later.name}")
+        self._verifier.check_keys(later)
         return True
 
     def confirm(self, later: Snapshot | None) -> None:
-        """Go on until the present keys are proven: by the next HashKV, or by a
-        ``later`` snapshot. What goes wrong only after them does not count."""
+        """Try to verify the keys at the current revision by replaying past it.
+
+        Advance to the next recorded HashKV or into the history of the ``later``
+        snapshot. If neither is available, check revisions only. Read errors are
+        ignored, as are mismatches known to arise after the revision being verified.
+        """
         revision = self.revision
         history_start = (later.info.compact_revision or 0) if later else END
         witnesses = self.witnesses
@@ -172,140 +232,54 @@ class WalReplay(Generic[R]):
                         self.compare(later)
                     return
                 self.replayer.apply(batch)
-                self._check()
+                self._read_ahead_and_check()
         except ReplayMismatch as mismatch:
             if mismatch.last_good.revision < revision:
                 raise
 
     def require_revision(self, end: Witness) -> None:
-        """After all entries up to ``end``, the replay must have its revision."""
-        with self._checking():
-            if self.revision < end.revision:
-                raise ReplayMismatch(
-                    f"the WAL leads only to revision {self.revision}, where the cluster"
-                    f" had {end}",
-                    self.witnesses.agreed,
-                )
+        """Check that the finished replay has reached the revision of ``end``."""
+        self._verifier.check_reached(end)
 
     def _batches(
         self, revision: int, entry: int = 0, *, stop_at_error: bool = False
     ) -> Iterator[list[LoggedRequest]]:
-        """The caller applies each one before it takes the next."""
+        """Yield batches, each of which must be applied before requesting the next."""
+        buffer = self._buffer
         while True:
-            self._check()
+            self._read_ahead_and_check()
             if self.revision >= revision and self.next_entry > entry:
                 return
-            if not self._buffer and self._is_paused:
-                self._is_paused = False
+            if not buffer.entries and buffer.is_paused:
+                buffer.is_paused = False
                 continue
-            if not self._buffer:
-                if self._error and not stop_at_error:
-                    raise self._error
+            if not buffer.entries:
+                if buffer.read_error and not stop_at_error:
+                    raise buffer.read_error
                 return
-            self._release = self._replay_input.releases.get(
-                self.next_entry, self._release
-            )
-            self.replayer.set_release(self._release)
-            yield self._take_batch(*self._limits(revision, entry))
+            self._releases.advance_to(self.next_entry)
+            self.replayer.set_release(self._releases.current)
+            yield self._batcher.take(*self._batch_limits(revision, entry))
             self._show_progress()
 
-    def _limits(self, revision: int, entry: int) -> tuple[int, int]:
-        """The last entry of the next batch, and how many of its requests may write."""
+    def _batch_limits(self, revision: int, entry: int) -> tuple[int, int]:
+        """Return the next batch's last entry index and maximum number of writes."""
         last = self.witnesses.next_entry or END
         hashed = self.witnesses.next_hashed_revision(self.revision) or END
         if self.revision >= revision:
             last = min(last, entry)
             revision = END
-        # without this, each transaction that fails would be a batch near the goal
-        exact = None if self._trusts_wal else self.witnesses.exact_at(last)
+        # A failed transaction counts as a write but does not advance the revision, so
+        # batches would shrink to single requests near the target. Lift the write limit
+        # if a witness shows that this batch cannot overshoot.
+        exact = None if self._verifier.trusts_wal else self.witnesses.exact_at(last)
         if exact and exact.revision < revision and exact.revision <= hashed:
             return last, END
         return last, min(hashed, revision) - self.revision
 
-    def _take_batch(self, last: int, writes: int) -> list[LoggedRequest]:
-        batch = []
-        buffer = self._buffer
-        releases = self._replay_input.releases
-        release = self._release
-        while buffer and writes and self.next_entry <= last:
-            if self.next_entry in releases and releases[self.next_entry] != release:
-                break
-            entry = buffer.popleft()
-            self._buffer_size -= len(entry.data) + OVERHEAD
-            self.next_entry += 1
-            request = parse_request(entry)
-            if not request:
-                continue
-            logged = LoggedRequest(entry.data, request)
-            auth_revision = request.auth_revision
-            if self._auth_revision < auth_revision <= self._possible_auth_revision:
-                self._auth_revision = auth_revision
-            if request.kind in WRITE_KINDS:
-                batch.append(logged)
-                writes -= 1
-            elif request.kind in SKIPPED_KINDS:
-                self._follow_cluster_version(new_cluster_version(logged))
-                if self._release != release:
-                    break
-            else:
-                batch.append(logged)
-                self._possible_auth_revision += request.kind in AUTH_CHANGE_KINDS
-                if request.kind == "compact":
-                    break
-        return batch
-
-    def _follow_cluster_version(self, version: str) -> None:
-        """The WAL itself tells of an upgrade, but only to which minor release."""
-        if version not in LATEST_PATCHES or version == minor(self._release):
-            return
-        releases = self._replay_input.releases
-        nearest = sorted(releases, key=lambda entry: abs(entry - self.next_entry))
-        known = [releases[entry] for entry in nearest]
-        if version not in map(minor, known):  # only then it needs config.yaml
-            known += [self._run.config.cluster.version, LATEST_PATCHES[version]]
-        self._release = next(
-            candidate for candidate in known if minor(candidate) == version
-        )
-
-    def _read_ahead(self) -> None:
-        """An error counts only when the replay needs what comes after it."""
-        try:
-            while self._buffer_size < BATCH_BYTES and not self._is_paused:
-                if entry := next(self._entries):
-                    self._buffer.append(entry)
-                    self._buffer_size += len(entry.data) + OVERHEAD
-                else:
-                    self._is_paused = True
-        except StopIteration:
-            pass
-        except OpsError as error:
-            self._error = error
-        new = self._replay_input.witnesses[self._witness_count :]
-        self._witness_count += len(new)
-        self.witnesses.add(new)
-
-    def _check(self) -> None:
-        self._read_ahead()  # a witness may be stored after its entry
-        replayer = self.replayer
-        witnesses = self.witnesses
-        entry = self.next_entry - 1
-        with self._checking():
-            witnesses.check_auth_revision(
-                entry, replayer.auth_revision, self._auth_revision
-            )
-        with self._checking():
-            witnesses.check_revision(entry, replayer.revision)
-        with self._checking():
-            witnesses.check_hash(replayer.revision, replayer.compacted, replayer.hash)
-
-    @contextmanager
-    def _checking(self) -> Iterator[None]:
-        try:
-            yield
-        except ReplayMismatch as mismatch:
-            if not self._trusts_wal:
-                raise
-            self.mismatch = self.mismatch or mismatch
+    def _read_ahead_and_check(self) -> None:
+        self._buffer.fill()  # a witness may be stored after its entry
+        self._verifier.check_witnesses(self.next_entry - 1, self._auth.highest_seen)
 
     def _show_progress(self) -> None:
         if time.monotonic() - self._progress_shown_at > PROGRESS_SECONDS:
