@@ -64,7 +64,7 @@ class RebuildResult:
         """The reasons why the result is unconfirmed; empty if it is confirmed."""
         start = self.start
         if start.unverified_assumption and not self.reproduces_database:
-            return [f"nothing verifies {start.unverified_assumption}", *self.findings]
+            return [start.assumption_warning, *self.findings]
         if start.has_checksums:
             return []
         doubts = [*self.findings, *filter(None, [start.doubt])]

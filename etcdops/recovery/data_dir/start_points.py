@@ -65,6 +65,11 @@ class StartPoint:
         is_raw = self.snapshot is not None and self.snapshot.info.raw
         return not (self.is_member_database or is_raw)
 
+    @property
+    def assumption_warning(self) -> str:
+        """A complete message about the ``unverified_assumption``."""
+        return f"nothing verifies {self.unverified_assumption}"
+
     def __str__(self) -> str:
         if not self.snapshot:
             return "the first entry of the WAL"
