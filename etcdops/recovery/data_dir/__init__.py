@@ -1,2 +1,11 @@
-"""A member's data folder on the control machine, as the source of a replay. Nothing
-here needs config.yaml, a store or a host."""
+"""Recover data from a copy of a member's data directory, which may be damaged.
+
+This package backs ``snapshot.rebuild``, and ``snapshot.changes`` when it is given a
+directory. It needs no config.yaml, store or host.
+
+source.py opens the directory and finds its *starting points*: states of the cluster at
+a known WAL entry, such as a commit of the member's database or a snapshot passed as
+``--base``. rebuild.py replays the WAL from the best one and cross-checks the result. If
+an exact replay is impossible, salvage.py builds a best-effort snapshot from whatever is
+still readable.
+"""

@@ -1,8 +1,8 @@
-"""Checks the result of a replay for outdated pages in the database it started from.
+"""Check a replay's result against the WAL to detect stale database pages.
 
-After a lost write, a page usually holds what was stored there before, which is valid in
-itself. A second starting point does not reveal such a page if both share it. The WAL
-often does: it has checksums, and it contains the recent writes.
+After a lost disk write, a page usually still holds its previous contents, which look
+valid. Comparing two starting points cannot reveal such a page if they share it. The WAL
+often can, because it has checksums and contains the recent writes.
 """
 
 from __future__ import annotations
@@ -30,7 +30,11 @@ MAX_EXAMPLES = 3
 
 @dataclass(frozen=True)
 class Mismatch:
-    """A mismatch. Unless it ``is_certain``, etcd may just have rejected a request."""
+    """A way in which a snapshot contradicts the WAL.
+
+    Unless ``is_certain`` is set, the explanation may simply be that etcd rejected a
+    request.
+    """
 
     text: str
     is_certain: bool = False
@@ -68,7 +72,7 @@ def format_sample_keys(keys: list[bytes]) -> str:
 
 
 def _missing_leases(snapshot: Path, leases: set[int]) -> set[int]:
-    """Return the leases that a key is attached to, but that do not exist."""
+    """Return the IDs of leases that are attached to a key but do not exist."""
     missing = {}
     for change in read_changes(snapshot):
         if change.lease and change.lease not in leases:
@@ -79,13 +83,16 @@ def _missing_leases(snapshot: Path, leases: set[int]) -> set[int]:
 
 
 def _reapply_user_changes(users: Users, wal: ScannedWal, last_entry: int) -> Users:
-    """Apply the WAL's changes again, which normally has no effect on current users."""
+    """Return ``users`` with the WAL's user and role changes applied again.
+
+    If ``users`` is up to date, the result is normally equal to it.
+    """
     reapplied = deepcopy(users)
-    reapplied.is_enabled = (
-        False  # the permissions at the time of each request are unknown
-    )
+    # Skip permission checks, because the permissions at the time are unknown.
+    reapplied.is_enabled = False
     for request in filter(None, map(parse_request, wal.entries_up_to(last_entry))):
         if request.kind in AUTH_CHANGE_KINDS and not request.kind.startswith("auth "):
+            # Repeating a change is often rejected, as when a user already exists.
             with suppress(Rejected, UnsupportedRequest):
                 reapplied.apply(request)
     return Users(users.is_enabled, users.revision, reapplied.users, reapplied.roles)

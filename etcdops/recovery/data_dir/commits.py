@@ -1,4 +1,9 @@
-"""Turns one commit of a member's database into a snapshot that etcd can start from."""
+"""Check a commit of a member's database and turn it into a snapshot.
+
+A bbolt file has two meta pages, so it holds two *commits*: the latest transaction and
+the one before it. After a power cut, either may be damaged. A *suspect* is a record
+whose value shows signs of a lost disk write.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.replay_input import WRITE_KINDS
 from etcdops.recovery.store.fetch_file import require_free_space
 
-# The buckets besides `key` whose content a restore keeps
+# The buckets, other than `key`, whose contents survive a restore.
 OTHER_BUCKETS = {
     b"meta": "metadata",
     b"lease": "leases",
@@ -33,13 +38,13 @@ OTHER_BUCKETS = {
     b"authRoles": "roles",
     b"alarm": "alarms",
 }
-# A WAL does not record commits. etcd commits every 100 ms, so this many entries cover
-# the last five commits at up to 100 writes per second.
+# The WAL does not record database commits. etcd commits every 100 ms, so this many
+# entries cover the last five commits at up to 100 writes per second.
 RECENT_ENTRIES = 50
 
 
 def copy_commit(database: Path, commit: Meta, copy: Path) -> SnapshotInfo:
-    """Write a commit to ``copy``. Raise ``DamagedData`` if a page does not fit."""
+    """Write a commit to ``copy``, raising ``DamagedData`` if a page is invalid."""
     require_free_space(copy.parent, database.stat().st_size)
     try:
         with file_errors(copy), DamagedDatabase(database, commit) as db:
@@ -71,7 +76,7 @@ def require_readable(database: Path, commit: Meta) -> None:
 def unverified_values(
     database: Path, commit: Meta, wal: ScannedWal, *, after_compaction: bool = False
 ) -> list[tuple[bytes, Suspect]]:
-    """Return the suspect records with their keys, except for those the WAL confirms."""
+    """Return each suspect with its key, unless the WAL contains the same value."""
     with DamagedDatabase(database, commit) as db:
         candidates = db.suspects(after_compaction=after_compaction)
         suspects = {suspect.revision_key: suspect for suspect in candidates}
@@ -96,8 +101,9 @@ def is_after_compaction(entry: int, wal: ScannedWal) -> bool:
 def is_before_restart(entry: int, wal: ScannedWal) -> bool:
     """Return whether etcd may have applied the writes after ``entry`` at a restart.
 
-    If an outdated root page made etcd resume at too low an entry, it has applied writes
-    twice. Both commits then stem from that restart, and agree.
+    A later Raft term after such a write indicates a possible restart. If a stale root
+    page made etcd resume from too early an entry, it applied some writes twice. Both
+    commits then date from that restart, so they agree even though they are wrong.
     """
     term_of_write = 0
     for later in wal.entries_from(entry + 1):
@@ -110,7 +116,7 @@ def is_before_restart(entry: int, wal: ScannedWal) -> bool:
 
 
 def describe(suspects: list[tuple[bytes, Suspect]]) -> tuple[str, bool]:
-    """Describe the worst suspect, and return whether it is certainly damaged."""
+    """Return a description of the worst suspect, and whether it counts as damaged."""
     key, worst = max(
         suspects,
         key=lambda pair: (pair[1].is_damaged, pair[1].evidence != REWRITTEN),

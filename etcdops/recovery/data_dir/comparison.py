@@ -1,4 +1,4 @@
-"""Compares the result of a replay with what is readable in a member's database."""
+"""Compare a replay's result with a member's database or with a second result."""
 
 from __future__ import annotations
 
@@ -12,15 +12,22 @@ from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_z
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay.etcd_replayer import SavedData
 
-# Damage changes a few records. Another history changes all after some revision.
+# Damage affects only a few records, whereas a different history changes every record
+# after some revision.
 MAX_DAMAGED_RECORDS = 10
 
 
 @dataclass
 class RecordComparison:
-    """How many of the database's records the result has, too, and how many not.
+    """The outcome of comparing a member's database with a result, record by record.
 
-    ``reached``: the newest revision of which the database has a readable record.
+    Attributes:
+        equal: The number of records that are identical in both.
+        last_equal: The revision of the last identical record.
+        different: The number of database records that the result should also contain,
+            but that are missing from it or differ.
+        first_different: The revision of the first such record.
+        reached: The revision of the newest readable record in the database.
     """
 
     equal: int = 0
@@ -31,7 +38,7 @@ class RecordComparison:
 
     @property
     def contradicts(self) -> bool:
-        """Whether the differences are too many for damage of the database."""
+        """Whether there are too many differences to blame on database damage."""
         return self.different > min(self.equal, MAX_DAMAGED_RECORDS)
 
 
@@ -40,6 +47,7 @@ def compare(result: SavedData, database: Path | None) -> RecordComparison:
     if not database:
         return comparison
     compacted = result.info.compact_revision or 0
+    # If the file is not a database at all, there is nothing to compare.
     with (
         suppress(NotADatabase),
         Database(result.path) as new,
@@ -66,9 +74,9 @@ def compare(result: SavedData, database: Path | None) -> RecordComparison:
 
 
 def have_same_state(first: SavedData, second: SavedData) -> bool:
-    """Compare keys, leases, alarms, users and roles.
+    """Return whether two results have the same keys, leases, alarms, users and roles.
 
-    Passwords are skipped for etcd 3.4, which picks a new salt in each replay.
+    Passwords are not compared for etcd 3.4, which picks a new salt in each replay.
     """
     has_same_salt = all(minor(saved.release) != "3.4" for saved in (first, second))
 

@@ -1,4 +1,4 @@
-"""Finds the database and the WAL in a data folder, or in an archive of one."""
+"""Locate the database and WAL files in a data directory or an archive of one."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from etcdops.recovery.snapshots.snapshot_file import require_unchanged
 from etcdops.recovery.store import unpack
 
 EXAMPLES = "such as /var/lib/etcd or /var/lib/rancher/k3s/server/db/etcd"
-BROKEN = ".broken"  # the suffix of the copy that etcd keeps when it repairs a WAL file
+BROKEN = ".broken"  # suffix of the original that etcd keeps when it repairs a WAL file
 
 
 @dataclass(frozen=True)
 class MemberFiles:
-    """``database`` is None if it is missing. ``wal_files`` are in their order."""
+    """A member's database (None if missing) and its WAL files, oldest first."""
 
     database: Path | None
     wal_files: list[Path]
@@ -43,7 +43,7 @@ class MemberFiles:
 
 
 def find_member_dirs(directory: Path) -> list[Path]:
-    """The folders with a database or a WAL. etcd calls them `member`."""
+    """Return the directories with a database or a WAL, which etcd names `member`."""
     candidates = [directory, directory / "member", *sorted(directory.glob("*/member"))]
     return [
         candidate for candidate in candidates if MemberFiles.of_member(candidate).files
@@ -51,13 +51,13 @@ def find_member_dirs(directory: Path) -> list[Path]:
 
 
 def has_wal(archive: Path) -> bool:
-    """Whether a file is an archive of a data folder, and not of a snapshot alone."""
+    """Return whether ``archive`` contains WAL files rather than just a snapshot."""
     names = unpack.names_in(archive) if unpack.is_compressed(archive) else []
     return any(FILE_NAME.fullmatch(PurePosixPath(name).name) for name in names)
 
 
 def member_directory(path: Path) -> Path:
-    """Return ``path``, or the member directory if ``path`` is only a part of one."""
+    """Return the member directory that ``path`` is part of, or else ``path``."""
     resolved = path.resolve()
     if resolved.parts[-2:] == ("snap", "db") or (
         resolved.parent.name == "wal" and FILE_NAME.fullmatch(resolved.name)
@@ -70,8 +70,11 @@ def member_directory(path: Path) -> Path:
 
 @contextmanager
 def open_data_dir(path: Path, work: Path) -> Iterator[MemberFiles]:
-    """An archive is unpacked into ``work``. The end of the block checks that no file
-    has changed."""
+    """Yield the member's files at ``path``, extracting an archive into ``work``.
+
+    Raise ``Refused`` if a running etcd has locked the files. On exit, verify that none
+    of them has changed.
+    """
     directory = _find_files(path, work)
     if any(map(_is_locked, directory.files)):
         raise Refused(
@@ -149,13 +152,16 @@ def _multiple_dirs_error(path: Path, *members: os.PathLike[str]) -> OpsError:
 
 
 def _is_locked(file: Path) -> bool:
-    """etcd locks its database with flock, and on Linux its WAL with fcntl."""
+    """Return whether another process holds a lock on ``file``.
+
+    etcd locks its database with flock and, on Linux, its WAL with fcntl.
+    """
     with file.open("rb") as stream:
         for lock in (fcntl.flock, fcntl.lockf):
             try:
                 lock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except (BlockingIOError, PermissionError):
                 return True
-            except OSError:  # this file system has no locks, so no etcd runs on it
+            except OSError:  # etcd cannot run on a file system without locks
                 return False
     return False

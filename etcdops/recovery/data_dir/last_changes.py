@@ -1,12 +1,13 @@
-"""Finds the last change that a WAL makes to each key and lease, without a replay.
+"""Find the WAL's last change to each key and lease, without a replay.
 
-A replay needs a complete starting point: one missing key changes the outcome of a
-condition, and with it every later revision. This module follows each key on its own
-instead, so it also works when records are missing. In exchange it must sometimes assume
-whether a request succeeded, and reports which results depend on such an assumption.
+A replay needs a complete starting point: one missing key can change the outcome of a
+transaction, and with it every later revision. This module instead tracks each key
+separately, so it works even when records are missing. The price is that it must
+sometimes guess whether a request succeeded. It reports which results depend on such a
+guess.
 
-Its output is used to check a database against the WAL, and to fill in what a damaged
-database has lost.
+The output is used to check a database against the WAL, and to fill in what a damaged
+database has lost. A *record* is one version of a key in the database's `key` bucket.
 """
 
 from __future__ import annotations
@@ -46,28 +47,29 @@ from etcdops.formats.etcd_state.users import (
     Users,
 )
 
-# A value is taken for a damaged copy of a put if it has the same size and starts with
-# the same bytes. That says little about a short value.
+# A stored value is treated as a damaged copy of a put's value if the two have the same
+# size and prefix. That is weak evidence for short values, so they are excluded.
 PREFIX_SIZE = 128
 MIN_SIMILAR_SIZE = 512
-EQUAL = 0  # the relation of a condition
+EQUAL = 0  # the "==" operator in a transaction's condition
 
 
 class HashedValue(NamedTuple):
-    """A key's content. Values are held as hashes, so that little memory is needed."""
+    """A key's value and lease. The value is stored as a hash to save memory."""
 
     digest: int
     lease: int
 
 
 class KeyChange(NamedTuple):
-    """The state in which the WAL leaves a key, if it differs from the database's.
+    """The state in which the WAL leaves a key, where that differs from the database.
 
     Attributes:
-        value: None if the key is deleted.
-        entry: The entry that contains the value; 0 if it is the database's value.
-        is_certain: Whether the database is known to be wrong, without any assumption.
-        is_new: Whether the database has no record of the key.
+        value: The final value, or None if the key is deleted.
+        entry: The index of the entry that contains the value, or 0 if the value comes
+            from the database.
+        is_certain: Whether the database is known to be wrong, without any guessing.
+        is_new: Whether the key is absent from the database, or deleted there.
     """
 
     value: HashedValue | None
@@ -78,7 +80,7 @@ class KeyChange(NamedTuple):
 
 @dataclass(frozen=True)
 class DatabaseContext:
-    """What a database holds besides keys. ``leases`` is None if they are unreadable."""
+    """A database's state apart from its keys. ``leases`` is None if unknown."""
 
     leases: set[int] | None = None
     users: Users = field(default_factory=Users)
@@ -87,11 +89,14 @@ class DatabaseContext:
 
 @dataclass(frozen=True)
 class LastChanges:
-    """The differences between a database and the end of a WAL.
+    """The differences between a database and the state at the end of a WAL.
 
     Attributes:
-        leases: The TTL of each lease that the WAL grants; None if it revokes it last.
-        first_match: The first entry that wrote a key's newest record; 0 if none did.
+        keys: The keys that differ.
+        leases: The TTL of each lease that the WAL grants, or None for a lease that it
+            leaves revoked.
+        first_match: The first entry that wrote the newest record of some key, or 0 if
+            there is none.
     """
 
     keys: dict[bytes, KeyChange]
@@ -101,11 +106,11 @@ class LastChanges:
 
 @dataclass(slots=True)
 class _Key:
-    """What is known about a key. ``changed`` and ``version`` are lower bounds."""
+    """The known state of a key. ``changed`` and ``version`` are lower bounds."""
 
     value: HashedValue | None = None
     is_known: bool = False
-    is_exact: bool = False  # the revisions are those of the database's record
+    is_exact: bool = False  # the revisions come from the database's record
     created: int = 0  # 0 if unknown
     changed: int = 0
     version: int = 0
@@ -120,10 +125,10 @@ def find_last_changes(
     *,
     ends_early: bool = False,
 ) -> LastChanges:
-    """Compare the ``records`` of a bucket `key` with the requests in ``entries()``.
+    """Compare the ``records`` of the `key` bucket with the requests in ``entries()``.
 
-    The entries may have gaps. ``ends_early`` means that the records may include writes
-    from after the last entry.
+    The entries may have gaps. Pass ``ends_early`` if the records may include writes
+    made after the last entry.
     """
     summary = _WalSummary.of(entries())
     tracker = _Tracker(summary, context)
@@ -141,12 +146,13 @@ def find_last_changes(
 
 
 def puts_in(entry: WalEntry) -> list[Put]:
-    """Return the puts in an entry, also those in a branch that was not taken."""
+    """Return the puts in an entry, including those in branches that were not taken."""
     request = parse_request(entry)
     return [part for part in _parts(request) if isinstance(part, Put)]
 
 
 def _parts(request: Request | None) -> list[Condition | Get | Put | Delete]:
+    """Return a request's conditions and operations, or [] if none can be decoded."""
     with suppress(DecodeError, UnsupportedRequest):
         if request and request.kind in DECODERS:
             return list(parts_of(DECODERS[request.kind](request.content)))
@@ -154,6 +160,7 @@ def _parts(request: Request | None) -> list[Condition | Get | Put | Delete]:
 
 
 def _similarity(value: bytes) -> int:
+    """Return a hash of the value's size and prefix, or 0 if the value is too short."""
     if len(value) < MIN_SIMILAR_SIZE:
         return 0
     return hash((len(value), value[:PREFIX_SIZE]))
@@ -161,7 +168,7 @@ def _similarity(value: bytes) -> int:
 
 @dataclass
 class _WalSummary:
-    """What must be known about the entire WAL before its requests are followed."""
+    """Facts about the entire WAL that ``_Tracker`` needs before it starts."""
 
     keys: set[bytes] = field(default_factory=set)
     deletes_ranges: bool = False
@@ -187,11 +194,11 @@ class _WalSummary:
 
 
 class _Tracker:
-    """Follows the requests of a WAL, starting from the newest record of each key.
+    """The state of each key as the WAL's requests are processed in order.
 
-    That record may have been written at any point of the WAL. So whenever a request
-    contains the record's value, the key is reset to the record, which discards whatever
-    was concluded from earlier requests.
+    Each key starts from its newest record in the database, which may have been written
+    at any point in the WAL. So whenever a request contains that record's value, the key
+    is reset to the record, discarding whatever was inferred from earlier requests.
     """
 
     def __init__(self, summary: _WalSummary, context: DatabaseContext) -> None:
@@ -199,7 +206,7 @@ class _Tracker:
         self._context = context
         self._stored: dict[bytes, _Key] = {}
         self._similarities: dict[bytes, int] = {}
-        self._keys: dict[bytes, _Key] = {}  # only those that differ from ``_stored``
+        self._keys: dict[bytes, _Key] = {}  # only keys that differ from ``_stored``
         self._names: list[bytes] = []  # sorted, if the WAL deletes ranges
         self._by_lease: defaultdict[int, set[bytes]] = defaultdict(set)
         self._leases: dict[int, int | None] = {}
@@ -250,7 +257,7 @@ class _Tracker:
             self._alarms.discard((numbers[2], numbers[3]))
 
     def skip_missing_entries(self) -> None:
-        """Keep the records that the missing entries may have written."""
+        """Reset each key whose record may have been written by a missing entry."""
         matched = (self._stored[name].changed for name in self._matches)
         newest = max(matched, default=0)
         for name, stored in self._stored.items():
@@ -282,7 +289,7 @@ class _Tracker:
     def _get(self, name: bytes) -> _Key:
         if key := self._keys.get(name):
             return key
-        # A tombstone may be newer than the request, so it says nothing yet.
+        # A tombstone may be newer than the request, so treat the key as unknown.
         stored = self._stored.get(name)
         return stored if stored and stored.value else _Key()
 
@@ -311,7 +318,7 @@ class _Tracker:
                 self._match(index, part)
 
     def _choose_branch(self, operation: Operation, steps: list[Put | Delete]) -> bool:
-        """Add the writes of the likely branch. Return whether the choice is certain."""
+        """Add the likely branch's writes to ``steps``; return whether it is certain."""
         if not isinstance(operation, Transaction):
             if not isinstance(operation, Get):
                 steps.append(operation)
@@ -331,14 +338,14 @@ class _Tracker:
         )
 
     def _is_exact(self, condition: Condition) -> bool:
-        """Return whether a condition names the revision of the database's record."""
+        """Return whether a condition tests for the stored record's mod revision."""
         key = self._get(condition.key)
         is_on_revision = TARGETS.get(condition.target) == "changed"
         is_simple = is_on_revision and condition.relation == EQUAL and not condition.end
         return is_simple and key.is_exact and condition.changed == key.changed
 
     def _holds(self, condition: Condition) -> bool:
-        """Evaluate a condition. If that is impossible, assume that it holds."""
+        """Evaluate a condition, assuming that it holds if it cannot be evaluated."""
         key = self._get(condition.key)
         target = TARGETS.get(condition.target)
         relation = RELATIONS.get(condition.relation)
@@ -370,9 +377,10 @@ class _Tracker:
             self._keys[condition.key] = replace(key, changed=changed, version=version)
 
     def _creates(self, parts: list[Condition | Get | Put | Delete], put: Put) -> bool:
-        """Return whether a put creates a key of which the database has no record.
+        """Return whether a put is a create-if-absent for a key that has no record.
 
-        The key exists afterwards even if the condition fails, so the record is missing.
+        The key exists afterward whether or not the condition holds, so the database
+        must have lost its record.
         """
         condition = parts[0]
         return (
@@ -433,7 +441,11 @@ class _Tracker:
     def _is_denied(
         self, request: Request, parts: list[Condition | Get | Put | Delete]
     ) -> bool:
-        """Check permissions, unless users or roles have changed since the request."""
+        """Return whether the request's user does not have the required permissions.
+
+        Return False if users or roles have changed since the request, because the
+        permissions at that time are unknown.
+        """
         users = self._context.users
         if not users.is_enabled or 0 < request.auth_revision < users.revision:
             return False
@@ -470,13 +482,14 @@ class _Tracker:
         self._keys[name] = _Key(is_known=True, changed=changed, is_certain=is_certain)
 
     def _mark_uncertain(self, write: Put | Delete) -> None:
-        """Record that a write, which is assumed to have failed, may have succeeded."""
+        """Record that a write that is assumed to have failed may have succeeded."""
         end = write.end if isinstance(write, Delete) else b""
         for name in self._in_range(write.key, end):
             if key := self._keys.get(name):
                 key.is_certain = False
 
     def _match(self, index: int, put: Put) -> None:
+        """Reset the key to its record if ``put`` wrote it, or note a near match."""
         stored = self._stored.get(put.key)
         if not stored or not stored.value:
             return

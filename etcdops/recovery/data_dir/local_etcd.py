@@ -1,6 +1,7 @@
-"""Finds the etcd for a replay without config.yaml.
+"""Find an etcd binary for a replay, without config.yaml.
 
-It is the one passed as --etcd, a cached release, one on the PATH, or a download.
+In order of preference, use the one passed as --etcd, a cached release, one on the PATH,
+or a fresh download.
 """
 
 from __future__ import annotations
@@ -36,12 +37,14 @@ BINARIES = ("etcd", "etcdctl", "etcdutl")
 
 @dataclass
 class LocalEtcdLocator(EtcdLocator):
-    """Finds etcd on the control machine.
+    """An ``EtcdLocator`` that uses only the control machine.
 
     Attributes:
-        program: The value of --etcd, which is then used for every release.
-        way_out: What to do if no release is available, for a task without --etcd.
-        is_version_known: If False, any release is accepted.
+        program: The value of --etcd. If given, it is used for every release.
+        unavailable_hint: The hint to show if no suitable etcd is found, for tasks that
+            have no --etcd flag.
+        is_version_known: Whether the etcd version that wrote the data is known. If not,
+            any release is accepted.
     """
 
     program: str | None = None
@@ -89,7 +92,7 @@ class LocalEtcdLocator(EtcdLocator):
         )
 
     def _on_path(self, version: str) -> ReplaySite | None:
-        """Find an etcd of the same minor version that has its restore tool."""
+        """Find an etcd of the right minor version whose restore tool is also there."""
         for directory in os.get_exec_path():
             binary = shutil.which("etcd", path=directory)
             actual = _version_of(binary) if binary else ""
@@ -147,7 +150,7 @@ class LocalEtcdLocator(EtcdLocator):
 
     @cached_property
     def _explicit_binary(self) -> tuple[str, str]:
-        """The path of the etcd that --etcd refers to, and its version or ''."""
+        """The path and version of the etcd given as --etcd; '' for each if unknown."""
         argument = os.path.expanduser(self.program or "")  # noqa: PTH111 - keeps a ./
         path = Path(argument)
         if path.is_file() and unpack.is_compressed(path):
@@ -156,7 +159,7 @@ class LocalEtcdLocator(EtcdLocator):
         return program, program and _version_of(program)
 
     def _unpack(self, archive: Path) -> Path:
-        """Extract the binaries into the cache, where the restore can still use them."""
+        """Extract the binaries into the cache, so the user can restore with them."""
         with file_errors(archive, "read"):
             directory = self.run.cache.absolute() / "programs" / sha256_of(archive)[:16]
         create_private_dir(directory)
@@ -174,7 +177,10 @@ class LocalEtcdLocator(EtcdLocator):
         return directory
 
     def _site(self, binary: str, version: str) -> ReplaySite | None:
-        """Link etcd and its restore tool into one directory; None without the tool."""
+        """Symlink etcd and its restore tool into one directory.
+
+        Return None if the restore tool cannot be found.
+        """
         etcd = Path(binary).absolute()
         name = releases.restore_tool(version)
         directories = [
@@ -191,7 +197,7 @@ class LocalEtcdLocator(EtcdLocator):
 
 
 def _version_of(binary: str) -> str:
-    """'' if it is no etcd."""
+    """Return the version that ``binary`` reports, or '' if it is not a working etcd."""
     with suppress(OSError, subprocess.SubprocessError):
         completed = subprocess.run(
             [binary, "--version"],

@@ -1,4 +1,9 @@
-"""Collects leases, users and roles from a damaged database."""
+"""Recover leases, users and roles from a damaged database.
+
+A *root page* is a bbolt page that lists the buckets. Each commit writes a new one, and
+older ones often survive among the free pages, so a bucket that is damaged in the latest
+commit may still be readable in an earlier version.
+"""
 
 from __future__ import annotations
 
@@ -26,16 +31,21 @@ Bucket = dict[bytes, bytes]
 
 @dataclass
 class ReadableBuckets:
-    """The newest readable leases, users and roles. None stands for unreadable ones.
+    """The newest readable leases, users and roles.
 
-    ``auth_entry`` is the last entry whose effect the users and roles include.
+    Attributes:
+        leases: The lease bucket, or None if it is unreadable.
+        auth: The ``AUTH_BUCKETS``, or None if they are unreadable.
+        auth_entry: The last WAL entry whose effect ``auth`` includes.
+        entry: The consistent index of the preferred root page.
+        notes: Warnings about data that may be missing.
     """
 
     leases: Bucket | None = None
     auth: list[Bucket] | None = None
     auth_entry: int = 0
     has_alarm: bool = False
-    entry: int = 0  # the highest consistent index that was found
+    entry: int = 0
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -45,15 +55,16 @@ class ReadableBuckets:
     @property
     def context(self) -> DatabaseContext:
         users = Users.from_buckets(*self.auth) if self.auth else Users()
-        # A lease missing from an outdated page must not cost its keys.
+        # Report the leases as unknown, so that keys are not dropped just because a
+        # stale page omits their lease.
         return DatabaseContext(None, users, self.has_alarm)
 
 
 def read_buckets(wal: ScannedWal, history: ReadableHistory) -> ReadableBuckets:
-    """Take each bucket from the newest root page through which it can be read.
+    """Read each bucket from the newest root page under which it is intact.
 
-    If etcd starts on an outdated root page, it creates empty buckets in it. Older root
-    pages often survive among the free pages.
+    If etcd starts on a stale root page, it creates empty buckets there, so older root
+    pages may hold data that the latest one does not.
     """
     roots = _root_pages(wal, history)
     buckets = ReadableBuckets(entry=roots[0][0] if roots else 0)
@@ -86,7 +97,7 @@ def read_buckets(wal: ScannedWal, history: ReadableHistory) -> ReadableBuckets:
 def _root_pages(
     wal: ScannedWal, history: ReadableHistory
 ) -> list[tuple[int, Path, Meta]]:
-    """List the root pages, the best first, each with its last applied entry."""
+    """Return each root page with its last applied entry and its file, best first."""
     roots = []
     if (database := history.database) and history.commit:
         with DamagedDatabase(database, history.commit) as db:
@@ -95,7 +106,7 @@ def _root_pages(
                 root: _last_entry(database, root)
                 for root in (*commits, *db.root_pages())
             }
-        # A free page with a higher entry than the WAL's is from before a restore.
+        # A free page whose entry is beyond the end of the WAL predates a restore.
         free = sorted(
             entries, key=lambda root: (entries[root] > wal.last, -entries[root])
         )
@@ -106,7 +117,7 @@ def _root_pages(
         ]
     if earlier := history.earlier:
         with Database(earlier.path) as intact:
-            # Its entry numbers may be those of a cluster from before a restore.
+            # The snapshot's entry indexes may predate a restore and not match this WAL.
             is_after_wal = has_last_put(earlier, wal, wal.last)
             entry = _last_entry(earlier.path, intact.meta) if is_after_wal else 0
             roots.append((entry, earlier.path, intact.meta))

@@ -1,4 +1,9 @@
-"""Collects the records of the keys from all pages of a damaged database."""
+"""Recover as much of the key history as possible from a damaged database.
+
+Records come from three sources, in order of preference: the B+ tree of the least
+damaged commit, an earlier snapshot, and a scan of all leaf pages, including free ones.
+The last two supply only revisions that the tree may have lost.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +29,15 @@ from etcdops.recovery.data_dir.commits import unverified_values
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
-MIN_READABLE_KEY_SHARE = 0.9  # as a share of the keys in an earlier snapshot
+MIN_READABLE_KEY_SHARE = 0.9  # relative to the key count of an earlier snapshot
 
-Gap = tuple[int, int | None]  # the readable revisions around it; None if none follows
+# The readable revisions before and after a gap. The second is None if nothing follows.
+Gap = tuple[int, int | None]
 
 
 @dataclass
 class ReadableHistory:
-    """The readable records of a database, with its gaps filled from other places.
+    """The readable records of a database, with gaps filled from other sources.
 
     ``earlier`` is an intact snapshot of an earlier state.
     """
@@ -41,19 +47,21 @@ class ReadableHistory:
     earlier: Snapshot | None
     gaps: list[Gap]
     end: int  # the last revision in the commit's tree
-    is_scanned: bool = False  # a branch is lost, so free pages are searched too
+    is_scanned: bool = False  # a branch page is lost, so all pages are searched
     suspect_keys: set[bytes] = field(default_factory=set)
     replacements: dict[bytes, bytes] = field(default_factory=dict)
 
     def distrust_tree(self) -> None:
+        """Treat the entire history as a gap, so that every page is searched."""
         self.gaps = [(1, None)]
         self.is_scanned = True
 
     def ends_too_early(self, revision: int) -> bool:
-        """Return whether the root page of the keys seems to be an outdated lower page.
+        """Return whether a stale lower-level page seems to have replaced the root.
 
-        Such a tree looks intact. But most records lie beyond its end, or some that are
-        not newer than the ``revision`` of its own commit.
+        The resulting `key` tree looks intact but covers only part of the history. The
+        sign is that other pages hold records beyond its end, and these either outnumber
+        the tree's records or are no newer than its own commit's ``revision``.
         """
         assert self.database
         with DamagedDatabase(self.database, self.commit) as db:
@@ -67,7 +75,7 @@ class ReadableHistory:
         return beyond[0] <= revision or len(beyond) > sum(1 for _ in self.in_tree())
 
     def replace_suspects(self, wal: ScannedWal) -> None:
-        """Prefer an earlier copy to a value that seems to have lost a page."""
+        """Replace each value that seems to have lost a page with another copy."""
         if not self.database or not self.commit:
             return
         suspects = unverified_values(self.database, self.commit, wal)
@@ -98,7 +106,7 @@ class ReadableHistory:
 
     @property
     def _ranges(self) -> list[Gap]:
-        """The gaps, and everything after the tree, whose last page may be outdated."""
+        """The gaps, plus everything after the tree, whose last page may be stale."""
         return sorted({*self.gaps, (self.end, None)}, key=itemgetter(0))
 
     def _in_other_pages(self) -> Iterator[Item]:
@@ -111,8 +119,8 @@ class ReadableHistory:
             return
         ranges = self._ranges
         if self.is_scanned:
-            # The gaps are unknown. Using all of an old snapshot brings back every key
-            # that was deleted since, which is worthwhile only after a large loss.
+            # The gaps are unknown. Using all of an old snapshot resurrects every key
+            # deleted since, which is worthwhile only after a large loss.
             records = self._in_other_pages(), self.in_tree()
             keys = {
                 hash(MvccRecord.FromString(data).key) for _, data in chain(*records)
@@ -131,9 +139,10 @@ class ReadableHistory:
 
 
 def open_history(database: Path | None, earlier: Snapshot | None) -> ReadableHistory:
-    """Choose the commit with the least damage, or the previous one if they tie."""
+    """Open the least damaged commit, preferring the previous commit in a tie."""
     readable: dict[Meta, ReadableExtent] = {}
     if database:
+        # A file that is not a database at all is treated as missing.
         with suppress(NotADatabase), DamagedDatabase(database) as db:
             for commit in reversed(db.commits() or [db.meta]):
                 extended = db.to_end_of_file(commit)

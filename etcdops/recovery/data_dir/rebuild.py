@@ -1,4 +1,10 @@
-"""Replays a data directory with a real etcd, and judges the result."""
+"""Rebuild a snapshot from a data directory with a real etcd, and verify it.
+
+A bbolt database has no checksums for its data pages, so a replay that starts from one
+can be wrong without any error. The result is therefore checked against the WAL, against
+the database's readable records and, if possible, against a second replay from the
+latest commit. It is *confirmed* if no doubts remain.
+"""
 
 from __future__ import annotations
 
@@ -35,15 +41,16 @@ from etcdops.recovery.store.witnesses import ReplayMismatch
 
 @dataclass(frozen=True)
 class RebuildResult:
-    """A snapshot, and the evidence for and against it.
+    """A rebuilt snapshot, and the evidence for and against it.
 
     Attributes:
         committed: The revision up to which all entries are known to be committed.
-        comparison: With the records of the latest commit, unless that is the start.
-        findings: How the snapshot seems to contradict the WAL.
-        same_from: A second start that leads to the same state.
-        disagreement: Set if a second start leads to a different state. It explains why
-            this result was preferred.
+        comparison: How the snapshot compares with the records of the database's latest
+            commit. Empty if that commit was the starting point.
+        findings: The ways in which the snapshot seems to contradict the WAL.
+        confirming_start: A second starting point that produced the same state.
+        disagreement: If a second starting point produced a different state, a message
+            that explains why this result was preferred.
     """
 
     saved: SavedData
@@ -56,7 +63,7 @@ class RebuildResult:
 
     @property
     def reproduces_database(self) -> bool:
-        """Whether the replay has produced records that the database also has."""
+        """Whether the replay created records that the database also contains."""
         return self.comparison.last_equal > self.start.revision
 
     @property
@@ -73,7 +80,8 @@ class RebuildResult:
         elif self.comparison.different:
             doubts.append("the database has records that differ from the result")
         if not doubts and not self.reproduces_database:
-            # Two commits without a write between them share all pages of the keys.
+            # If no write lies between two commits, they share all pages that hold keys,
+            # so their agreement shows nothing.
             doubts.append(
                 "a database has no checksums, and there is no independent starting"
                 " point to check its keys against; a snapshot as --base would be one"
@@ -82,11 +90,11 @@ class RebuildResult:
 
 
 def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
-    """Rebuild the cluster right after ``revision``, or as far as the WAL reaches."""
+    """Rebuild the state right after ``revision``, or at the end of the WAL if None."""
     wanted = revision or END
     plan = plan_data_dir(source.starts, source.wal, wanted)
     if not revision:
-        source.locator.find(source.release)  # if it is missing, report that only once
+        source.locator.find(source.release)  # report a missing etcd only once
     result = _replay_best_start(source, plan.to_replay, wanted)
     if result and revision in (None, result.saved.info.revision):
         return result
@@ -112,7 +120,7 @@ def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
 
 
 def start_for_history(source: DataDirSource) -> StartPoint:
-    """Return the start from which a replay shows the most changes.
+    """Return the starting point from which a replay shows the most changes.
 
     The database's previous commit is only a fallback. It has no more history than the
     latest, and an unfinished commit may have overwritten its pages.
@@ -139,7 +147,7 @@ def start_for_history(source: DataDirSource) -> StartPoint:
 
 
 def _risk_rank(start: StartPoint) -> tuple[bool, bool, bool, bool]:
-    """Sort starts so that the one least likely to be damaged comes first."""
+    """Return a sort key that puts the most trustworthy starting point first."""
     is_own = start.is_member_database
     return (
         bool(start.unverified_assumption),
@@ -156,7 +164,7 @@ def _is_latest(start: StartPoint) -> bool:
 def _replay_best_start(
     source: DataDirSource, starts: list[StartPoint], wanted: int
 ) -> RebuildResult | None:
-    """Replay from the best start, and check the result against the latest commit."""
+    """Replay from the best starting point and cross-check with the latest commit."""
 
     def reach(start: StartPoint) -> int:
         return source.wal.last_reachable_from(start.entry)
@@ -214,7 +222,7 @@ def _results(
     starts: list[StartPoint],
     build: Callable[[DataDirSource, StartPoint], RebuildResult],
 ) -> Iterator[RebuildResult]:
-    """Yield the result of each start, and skip those that turn out to be damaged."""
+    """Yield the result for each starting point, skipping those that prove damaged."""
     for start in starts:
         try:
             yield _compare_with_database(source, build(source, start))
@@ -223,7 +231,8 @@ def _results(
                 error, EtcdCrashed | DamagedData | ReplayMismatch
             )
             is_damaged = is_about_data and not start.has_checksums
-            # A different start may work, for example if it needs no older release.
+            # Another starting point may work, for example if it does not need an older
+            # release.
             can_continue = isinstance(error, EtcdFailed) and start != starts[-1]
             if not (is_damaged or can_continue):
                 raise
@@ -238,7 +247,8 @@ def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildRes
     )
 
     def save(wal: WalReplay[EtcdReplayer]) -> RebuildResult:
-        # No entry makes more than one revision, so these steps stop in time.
+        # Advance to the last committed entry. Each entry creates at most one revision,
+        # so these steps cannot overshoot the target.
         for _ in range(start.entry, last_committed):
             steps = min(wanted - wal.revision, last_committed + 1 - wal.next_entry)
             if steps <= 0:
@@ -281,7 +291,11 @@ def _rewind(revision: int, source: DataDirSource, start: StartPoint) -> RebuildR
 def _audit(
     source: DataDirSource, start: StartPoint, snapshot: Path, last_entry: int
 ) -> tuple[str, ...]:
-    """Return how a snapshot seems to contradict the WAL; raise if it certainly does."""
+    """Return the ways in which a snapshot seems to contradict the WAL.
+
+    Raise ``DamagedData`` if a contradiction is certain, unless the user forced the use
+    of the database. Starting points with checksums are not audited.
+    """
     if start.has_checksums:
         return ()
     findings = list(audit(snapshot, source.wal, last_entry))
@@ -294,6 +308,10 @@ def _audit(
 def _compare_with_database(
     source: DataDirSource, result: RebuildResult
 ) -> RebuildResult:
+    """Add a comparison with the member's database to ``result``.
+
+    Raise ``Refused`` if the database refutes a result that was not derived from it.
+    """
     start = result.start
     if _is_latest(start):
         return result

@@ -1,7 +1,9 @@
-"""Restores a snapshot as the cluster of a WAL was restored from it.
+"""Repeat the snapshot restore with which a WAL starts.
 
-A WAL records neither the snapshot nor --bump-revision. Only the revisions that clients
-have named in their requests show a wrong guess.
+If a cluster was created by a restore, its WAL must be replayed on top of the restored
+database. The WAL records neither the snapshot nor --bump-revision, so the bump has to
+be guessed. The revisions that clients refer to in their requests can disprove a guess,
+but not confirm it.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import timeout_for_size
 
 DATABASE = "member/snap/db"
-MAX_REVISION = 1 << 48  # a client that names a higher one means "any revision"
+MAX_REVISION = 1 << 48  # clients use higher values to mean "any revision"
 
 
 def highest_referenced_revision(wal: ScannedWal) -> int:
@@ -48,9 +50,10 @@ def highest_referenced_revision(wal: ScannedWal) -> int:
 
 
 def seems_bumped(snapshot: Snapshot, wal: ScannedWal, database: Path | None) -> bool:
+    """Return whether the cluster's revisions suggest a restore with a bump of BUMP."""
     highest = highest_referenced_revision(wal)
     if database:
-        with suppress(NotADatabase):
+        with suppress(NotADatabase):  # rely on the WAL alone
             highest = max(highest, find_readable(database).info.stored_revision)
     return highest >= snapshot.info.stored_revision + BUMP
 
@@ -58,9 +61,9 @@ def seems_bumped(snapshot: Snapshot, wal: ScannedWal, database: Path | None) -> 
 def restore_again(
     site: ReplaySite, snapshot: Snapshot, name: str, bump: int
 ) -> Snapshot:
-    """Return the database that a restore creates, as a file called ``name``.
+    """Restore ``snapshot`` and return the new database, in a file called ``name``.
 
-    A ``bump`` is added to the revision, and all revisions are then marked as compacted.
+    A nonzero ``bump`` is added to the revision, and the history is marked as compacted.
     """
     work = Path(site.directory)
     require_free_space(work, snapshot.info.size)
@@ -86,7 +89,7 @@ def restore_again(
 
 
 def _copy_with_revision(database: Path, copy: Path, revision: int) -> None:
-    """Do what --bump-revision and --mark-compacted do, for a release without them."""
+    """Emulate --bump-revision and --mark-compacted for releases without these flags."""
     require_free_space(copy.parent, database.stat().st_size)
     with Database(database) as db:
         buckets: dict[bytes, Iterable[Item]] = {
@@ -100,7 +103,7 @@ def _copy_with_revision(database: Path, copy: Path, revision: int) -> None:
 
 
 def _try_run(argv: list[str], seconds: int) -> str:
-    """Run a program. Returns why it has failed, or ''."""
+    """Run a command and return the reason for its failure, or '' on success."""
     try:
         subprocess.run(
             argv,
@@ -119,11 +122,15 @@ def _try_run(argv: list[str], seconds: int) -> str:
 
 
 def unreached_revision(restored: Snapshot, wal: ScannedWal, work: Path) -> int:
-    """A revision that a client has named before a replay comes to it; 0 if none."""
+    """Return a revision that a request refers to before a replay would reach it.
+
+    Such a revision shows that the WAL does not continue from ``restored``. Return 0 if
+    there is none.
+    """
     if not any(map(_referenced_revision, _requests(wal))):
         return 0
     with python_replayer(restored, work) as replayer:
-        unsupported_count = 0  # each may have made a revision
+        unsupported_count = 0  # each may have created a revision
         for request in _requests(wal):
             if (
                 referenced := _referenced_revision(request)
@@ -141,15 +148,15 @@ def _requests(wal: ScannedWal) -> Iterator[Request]:
 
 
 def _referenced_revision(request: Request) -> int:
-    """The highest revision that the client must have seen."""
+    """Return the highest revision that the request's client must have seen, or 0."""
     if request.kind == "compact":
         return signed(read_fields(request.content)[0][1])
     referenced = [0]
-    with suppress(DecodeError, UnsupportedRequest):
+    with suppress(DecodeError, UnsupportedRequest):  # no evidence if undecodable
         if request.kind == "txn":
             for part in parts_of(DECODERS["txn"](request.content)):
                 if isinstance(part, Condition):
                     revision = max(signed(part.created), signed(part.changed))
-                    # "unchanged since 7" may be written as "less than 8"
+                    # "Unchanged since 7" may be expressed as "less than 8".
                     referenced.append(revision - 1 if part.relation else revision)
     return max(referenced)

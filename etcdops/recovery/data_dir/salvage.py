@@ -1,8 +1,8 @@
-"""Makes a best-effort snapshot when no starting point allows an exact replay.
+"""Build a best-effort snapshot when no starting point allows an exact replay.
 
-It takes the readable records of the database, and a real etcd applies the WAL's last
-change to each key on top of them. Conditions are not replayed, because one missing key
-would change every later revision.
+The readable records of the database form the base, and a real etcd applies the WAL's
+last change to each key on top of them. Transactions are not replayed as they were sent,
+because one missing key could change every later revision.
 """
 
 from __future__ import annotations
@@ -47,19 +47,19 @@ from etcdops.recovery.replay.rewind import LEASE_SECONDS
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
 
-MAX_RANGES = 10  # in a message
+MAX_RANGES = 10  # the most gaps to list in a message
 
 
 @dataclass(frozen=True)
 class SalvageResult:
-    """A best-effort snapshot, and a description of each thing that it may lack."""
+    """A best-effort snapshot, with warnings about what may be missing or wrong."""
 
     saved: SavedData
     losses: list[str]
 
 
 def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
-    """Combine everything readable. ``earlier`` fills gaps in the database."""
+    """Combine all readable data, using ``earlier`` to fill gaps in the database."""
     source.locator.run.ui.step("Collect what is readable")
     history = open_history(source.database, earlier)
     history.replace_suspects(source.wal)
@@ -84,7 +84,7 @@ def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
         _send(etcd, _requests(source, changes, readable_buckets, grants))
         saved = etcd.save(source.locator.work / "salvaged.db", defragment=True)
     losses = [*_lost_keys(source, history, changes), *readable_buckets.notes]
-    # Each change is a request of its own, so each must have produced a revision.
+    # Each change is a separate request, so each should have created a revision.
     if (rejected := base.info.revision + len(changes.keys) - saved.info.revision) > 0:
         losses.append(f"etcd rejected the last change to {count(rejected, 'key')}")
     if unknown:
@@ -112,10 +112,10 @@ def _find_changes(
 
 
 def _has_lost_oldest_keys(changes: LastChanges, history: ReadableHistory) -> bool:
-    """Return whether the root page of the keys seems to be an outdated lower page.
+    """Return whether a stale lower-level page seems to have replaced the root.
 
-    Such a tree looks intact, but starts too late: keys that the WAL wrote before its
-    first record are missing.
+    The resulting `key` tree looks intact but starts too late: keys that the WAL wrote
+    before the tree's first record are missing.
     """
     if history.is_scanned or any(after == 1 for after, _ in history.gaps):
         return False
@@ -131,15 +131,15 @@ def _write_base(
     history: ReadableHistory,
     readable_buckets: ReadableBuckets,
 ) -> Snapshot:
-    """Put the readable data into the database of a new cluster."""
+    """Write the readable data into the database of a new cluster."""
     work = source.locator.work
     empty = work / "empty.db"
     with etcd_replayer(source.locator, None, source.release) as etcd:
         etcd.save(empty)
     with Database(empty) as db:
         buckets = {name: dict(db.bucket(name)) for name in db.buckets()}
-    # Without any history, the data must be marked as compacted. That also makes etcd
-    # continue after the highest revision that a client is known to have seen.
+    # The history is dropped, so the data must be marked as compacted. That also makes
+    # etcd continue after the highest revision that a client is known to have seen.
     revision = max(
         highest_referenced_revision(source.wal),
         *(
@@ -175,7 +175,7 @@ def _last(records: Iterable[Item]) -> Iterable[Item]:
 def _leases_to_grant(
     changes: LastChanges, readable_buckets: ReadableBuckets, stored: dict[int, int]
 ) -> tuple[dict[int, int], int]:
-    """Return the TTL of each lease to add, and for how many the TTL is unknown."""
+    """Return the TTL of each lease to grant, and how many TTLs had to be made up."""
     used = set(stored)
     used.update(change.value.lease for change in changes.keys.values() if change.value)
     unknown = used - {0} - readable_buckets.lease_ids - changes.leases.keys()
@@ -189,15 +189,15 @@ def _requests(
     readable_buckets: ReadableBuckets,
     grants: dict[int, int],
 ) -> Iterator[bytes]:
+    """Yield the requests that bring the readable data up to the end of the WAL."""
     for lease, ttl in grants.items():
         yield root_request("lease grant", (1, ttl), (2, lease))
     for key, (value, entry, _, _) in changes.keys.items():
         if not value:
             yield root_request("delete", (1, key))
         elif not entry:
-            yield root_request(
-                "put", (1, key), (3, value.lease), (5, 1)
-            )  # ignore_value
+            # Field 5 is ignore_value, so only the lease changes.
+            yield root_request("put", (1, key), (3, value.lease), (5, 1))
     user_changes = []
     for logged in source.wal.all_entries():
         for put in puts_in(logged):
@@ -232,6 +232,7 @@ def _send(etcd: EtcdReplayer, requests: Iterable[bytes]) -> None:
 def _lost_keys(
     source: DataDirSource, history: ReadableHistory, changes: LastChanges
 ) -> Iterator[str]:
+    """Yield warnings about keys that may be missing or wrong in the result."""
     wal = source.wal
     others = f"the WAL and {history.earlier.name}" if history.earlier else "the WAL"
     outcome = f"unless it is in {others}, it may be missing, outdated or resurrected"

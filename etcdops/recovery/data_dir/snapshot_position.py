@@ -1,4 +1,8 @@
-"""Checks that a snapshot belongs to a WAL, by finding its last write in the entries."""
+"""Check that a snapshot belongs to a WAL by finding its last write in the entries.
+
+A snapshot records the index of its last entry, but indexes repeat when a cluster is
+recreated or restored, so the index alone does not show which WAL it refers to.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +27,12 @@ from etcdops.recovery.replay.python_replayer import python_replayer
 from etcdops.recovery.replay.replay_input import WRITE_KINDS
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
-MAX_BUFFERED_REQUESTS = 1000  # requests; they are held in memory
-LAST_PUTS = 20  # of a snapshot, among which one must be distinctive
+MAX_BUFFERED_REQUESTS = 1000  # limits memory use
+LAST_PUTS = 20  # how many of a snapshot's last puts are searched for a unique one
 
 
 class PositionVerdict(Enum):
-    """Whether a snapshot was taken at the entry of this WAL whose number it has."""
+    """Whether a snapshot was taken at the entry of this WAL that it claims."""
 
     VERIFIED = auto()
     UNKNOWN = auto()
@@ -38,8 +42,13 @@ class PositionVerdict(Enum):
 def check_position(
     wal: ScannedWal, end: int, snapshot: Snapshot, work: Path
 ) -> PositionVerdict:
-    """The snapshot's last put must be among the entries up to ``end``, and no write
-    after it. If it is compacted, later puts may be gone: then the compaction must."""
+    """Check whether ``snapshot`` is the state after entry ``end`` of this WAL.
+
+    The snapshot's last put must appear among the entries up to ``end``, with no
+    effective write between it and ``end``. If the snapshot has no puts after its last
+    compaction, search for that compaction instead, because it may have removed later
+    puts.
+    """
     compacted = snapshot.info.compact_revision or 0
     changes = (
         change for change in read_changes(snapshot.path) if change.changed > compacted
@@ -49,7 +58,8 @@ def check_position(
         is_last = partial(_may_write, change=puts[-1])
     else:
         is_last = partial(_compacts_to, revision=compacted)
-    # 3.4 records the number of an entry only when keys change
+    # etcd 3.4 does not save its consistent index after every entry, so also search
+    # beyond ``end``, up to the next put.
     later = takewhile(lambda entry: not puts_in(entry), wal.entries_from(end + 1))
     if not any(map(is_last, chain(wal.entries_up_to(end), later))):
         return (
@@ -68,8 +78,11 @@ def check_position(
 
 
 def _has_unique_put(wal: ScannedWal, end: int, puts: Sequence[KeyValue]) -> bool:
-    """Whether the last of these puts that the WAL does not repeat is up to ``end``.
-    What clients write again and again, they have also written to an earlier cluster."""
+    """Return whether the last non-repeated put occurs at or before entry ``end``.
+
+    A put that the WAL repeats is no evidence: clients probably sent the same put to an
+    earlier cluster too.
+    """
     logged: list[list[int]] = [[] for _ in puts]
     for entry in wal.entries_up_to(wal.last_reachable_from(end)):
         for put, indexes in zip(puts, logged, strict=True):
@@ -80,7 +93,7 @@ def _has_unique_put(wal: ScannedWal, end: int, puts: Sequence[KeyValue]) -> bool
 
 
 def has_last_put(snapshot: Snapshot, wal: ScannedWal, end: int) -> bool:
-    """Whether the snapshot has the last put up to the entry ``end`` already."""
+    """Return whether the snapshot contains the WAL's last put up to entry ``end``."""
     last = deque(filter(puts_in, wal.entries_up_to(end)), maxlen=1)
     changes = (change for change in read_changes(snapshot.path) if change.version)
     return any(_may_write(entry, change) for entry in last for change in changes)
@@ -107,8 +120,9 @@ def _has_write_after(
             if request.kind in WRITE_KINDS:
                 requests.append(request)
             elif request.kind not in SKIPPED_KINDS:
-                requests.clear()  # they have met other leases, users or alarms
+                requests.clear()  # they ran with different leases, users or alarms
     if requests:
+        # A request that the model cannot evaluate is no evidence of a write.
         with (
             suppress(UnsupportedRequest, DecodeError),
             python_replayer(database, work) as replayer,

@@ -1,4 +1,8 @@
-"""Opens a data folder for a replay: its files, its WAL, the starts, and an etcd."""
+"""Open a data directory and gather what a replay needs from it.
+
+That includes its files, a scan of its WAL, the starting points, and a way to find an
+etcd binary.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ from etcdops.remote.runs.run import Run
 
 @dataclass(frozen=True)
 class DataDirFlags:
-    """The data folder, --base and --etcd, as they were typed."""
+    """The data directory, --base and --etcd arguments, as the user typed them."""
 
     data: str
     base: str | None = None
@@ -42,11 +46,11 @@ class DataDirSource:
     """An open data directory.
 
     Attributes:
-        database: The directory's own database, however damaged it is.
-        base: The snapshot passed as --base, even if it is no usable start.
-        release: The release of etcd to use for the most recent data.
-        is_forced: Whether the database itself was passed as --base, which means that
-            it is to be used even if it seems damaged.
+        database: The member's database, however damaged, or None if it is missing.
+        base: The snapshot passed as --base, even if it is not a usable starting point.
+        release: The etcd release to use for the most recent data.
+        is_forced: Whether the member's database was itself passed as --base, which
+            forces its use even if it seems damaged.
     """
 
     database: Path | None
@@ -59,18 +63,18 @@ class DataDirSource:
 
     @property
     def starts(self) -> list[StartPoint]:
-        """The usable starts. Raises ``Refused`` if there is none."""
+        """The usable starting points. Raises ``Refused`` if there are none."""
         if not self.candidates.usable:
             raise self.candidates.refusal
         return self.candidates.usable
 
 
 def parse_path_argument(argument: str, flag: str) -> Path:
-    if not argument:  # as from an unset variable
+    if not argument:  # probably an unset shell variable
         raise UsageError(f"{flag} is empty")
     path = Path(argument).expanduser() if argument.startswith("~/") else Path(argument)
     with file_errors(path, "read"):
-        path.exists()  # raises if the name is too long, or the folder is closed to us
+        path.exists()  # raises if the name is too long or permission is denied
     return path
 
 
@@ -106,9 +110,10 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
 
 
 def _last_release(database: Path | None, wal: ScannedWal, base: Snapshot | None) -> str:
-    """Return a release of the cluster's last minor version; '' if that is unknown."""
+    """Return a release of the cluster's last minor version, or '' if it is unknown."""
     versions = [base.info.cluster_version] if base else []
     if database:
+        # If the database is unreadable, rely on the WAL and the base.
         with suppress(NotADatabase), DamagedDatabase(database) as db:
             for commit in chain(db.commits(), db.root_pages()):
                 with DamagedDatabase(database, commit) as root:

@@ -1,4 +1,13 @@
-"""Finds the states from which the WAL of a data folder can be replayed."""
+"""Find the starting points from which a data directory's WAL can be replayed.
+
+A replay needs the state of the cluster at a known WAL entry. There are three possible
+sources: the last two commits of the member's database, a snapshot passed as --base, and
+an empty cluster if the WAL goes all the way back to the cluster's creation.
+
+Replaying on top of the wrong state can produce wrong data without any error, so each
+candidate is checked against the WAL. If the check is inconclusive, the candidate is
+kept but marked as unverified.
+"""
 
 from __future__ import annotations
 
@@ -34,16 +43,21 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 LATEST = "the database's latest commit"
 PREVIOUS = "the database's previous commit"
 BEST_EFFORT_HINT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
-# A new cluster has the version 3.0 until all of its members have started.
+# Excludes 3.0, which a new cluster reports until all of its members have started.
 MINOR_VERSION = re.compile(r"3\.[1-9][0-9]?")
 
 
 @dataclass(frozen=True)
 class StartPoint:
-    """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty.
+    """The state of the cluster at a known position in the WAL.
 
-    ``unverified_assumption``: what must be true for that, but is not known, and what follows if not.
-    ``doubt``: a sign of damage that is too weak to rule out this start.
+    Attributes:
+        snapshot: The data, or None for an empty cluster.
+        entry: The index of the last WAL entry that the data includes.
+        unverified_assumption: An assumption that could not be verified, and the
+            consequence if it is false; empty if there is none. It is a clause that
+            starts with "that", which ``assumption_warning`` completes.
+        doubt: A sign of damage that is too weak to rule out this starting point.
     """
 
     snapshot: Snapshot | None
@@ -61,7 +75,7 @@ class StartPoint:
 
     @property
     def has_checksums(self) -> bool:
-        """Whether damage to this start would have been detected with certainty."""
+        """Whether checksums would have revealed any damage to this starting point."""
         is_raw = self.snapshot is not None and self.snapshot.info.raw
         return not (self.is_member_database or is_raw)
 
@@ -76,7 +90,11 @@ class StartPoint:
         return f"{self.snapshot.name} (revision {self.revision}, entry {self.entry})"
 
     def release(self, wal: ScannedWal) -> str:
-        """The newest known release of the minor version that the cluster had then."""
+        """Return the etcd release to start the replay with.
+
+        A data directory records only the cluster's minor version, so use the newest
+        known patch release of that version.
+        """
         own = minor(self.snapshot.info.cluster_version) if self.snapshot else ""
         later = [name for entry, name in wal.versions.items() if entry > self.entry]
         earlier = reversed(wal.versions.values())
@@ -102,14 +120,14 @@ class StartPoint:
 
 @dataclass(frozen=True)
 class StartPoints:
-    """The usable starts, or the ``refusal`` that explains why there is none."""
+    """The usable starting points, and the ``refusal`` to raise if there are none."""
 
     usable: list[StartPoint]
     refusal: Refused
 
 
 def newest_release(*minors: str) -> str:
-    """Return the newest known release of the first real minor version, or ''."""
+    """Return the newest known release of the first valid minor version, or ''."""
     version = next(filter(MINOR_VERSION.fullmatch, minors), "")
     return version and LATEST_PATCHES.get(version, f"{version}.0")
 
@@ -122,10 +140,13 @@ def find_start_points(
     *,
     is_forced: bool = False,
 ) -> StartPoints:
-    """Find the usable starts, in this order: the database's latest commit, its previous
-    commit, the ``base``, and the first entry of the WAL. Unproven starts come last.
+    """Find the usable starting points, and warn about those that are ruled out.
 
-    If the database ``is_forced``, its latest commit is used whatever it contains.
+    The order is the database's latest commit, its previous commit, ``base``, and the
+    empty cluster, except that unverified starting points go last. With ``is_forced``,
+    the latest commit is used even if some of its data appears to be lost.
+
+    Raise ``Refused`` if ``base`` is from a different cluster.
     """
     ui = locator.run.ui
     starts = _from_member_database(
@@ -173,8 +194,12 @@ def _too_old_error(start: StartPoint, wal: ScannedWal) -> Refused:
 
 
 def _with_skipped_entries(start: StartPoint, wal: ScannedWal) -> StartPoint:
-    """The replay guesses where a database of etcd 3.4 ends, and a data folder has no
-    recorded revisions that would confirm it."""
+    """Mark ``start`` as unverified if the replay would skip the entries after it.
+
+    etcd 3.4 does not save its consistent index after every entry, so the replay has to
+    guess which entries a database already includes. A data directory has no recorded
+    revisions to check that guess against.
+    """
     last = first_entries(start.replay_input(wal))[0] - 1
     if last <= start.entry or start.unverified_assumption:
         return start
@@ -190,7 +215,7 @@ def _with_skipped_entries(start: StartPoint, wal: ScannedWal) -> StartPoint:
 def _from_member_database(
     database: Path | None, wal: ScannedWal, locator: EtcdLocator, *, is_forced: bool
 ) -> list[StartPoint]:
-    """Return the usable commits of the database, and report the others."""
+    """Return the usable commits of the database, and warn about the others."""
     ui = locator.run.ui
     if not database:
         ui.warn("the database is missing")
@@ -211,7 +236,7 @@ def _from_member_database(
             break
     if len(starts) == 2:
         latest, previous = starts
-        # A restore resets the entry number, and the previous commit still has the old.
+        # A restore resets the entry index, but the previous commit keeps the old one.
         is_restored = previous.entry > max(latest.entry, wal.last)
         if is_restored and previous.revision <= latest.revision:
             return [latest]
@@ -221,6 +246,7 @@ def _from_member_database(
 def _from_commit(
     name: str, database: Path, meta: Meta, copy: Path, wal: ScannedWal, is_forced: bool
 ) -> StartPoint:
+    """Return a starting point for one commit, or raise ``DamagedData``."""
     if not is_forced:
         commits.require_readable(database, meta)
     snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
@@ -247,10 +273,15 @@ def _from_commit(
 def _from_base(
     snapshot: Snapshot, directory: MemberFiles, wal: ScannedWal, locator: EtcdLocator
 ) -> StartPoint | Refused:
-    """Where in the WAL the snapshot belongs, or why the WAL does not go on from it.
+    """Locate ``snapshot`` in the WAL and return it as a starting point.
 
-    A snapshot does not have the id of its cluster. Members get the same ids again if a
-    cluster is set up or restored with the same addresses, and entries the same numbers.
+    A snapshot does not record its cluster ID. Matching member IDs and entry indexes are
+    no proof either, because both repeat when a cluster is recreated or restored at the
+    same addresses. The real test is to find the snapshot's last write in the WAL.
+
+    Raise ``Refused`` if the snapshot is from a different cluster. If the WAL merely
+    does not continue from it, return the error instead, so that the caller can fall
+    back to another starting point.
     """
     base = StartPoint(snapshot, last_entry_in(snapshot.path))
     members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
@@ -287,7 +318,10 @@ def _from_base(
 
 
 def _may_have_puts_of(wal: ScannedWal, snapshot: Snapshot, base: StartPoint) -> bool:
-    """If not, it does no harm to replay the whole WAL onto the snapshot."""
+    """Return whether the snapshot may already include puts from the WAL.
+
+    If it does not, the entire WAL can safely be replayed on top of it.
+    """
     end = wal.last_reachable_from(wal.first)
     if base.entry <= end:
         return has_puts_up_to(wal, base.entry)
@@ -297,7 +331,11 @@ def _may_have_puts_of(wal: ScannedWal, snapshot: Snapshot, base: StartPoint) -> 
 def _from_restore(
     snapshot: Snapshot, directory: MemberFiles, wal: ScannedWal, locator: EtcdLocator
 ) -> StartPoint | Refused:
-    """The WAL begins with a restore, which may have been of this snapshot."""
+    """Return a starting point that assumes the cluster was restored from ``snapshot``.
+
+    The restore is repeated with a guessed revision bump, so the starting point is
+    always unverified. Return a refusal if the WAL's requests disprove the assumption.
+    """
     bumps = seems_bumped(snapshot, wal, directory.database)
     site = locator.find(StartPoint(snapshot).release(wal))
     restored = restore_again(site, snapshot, "restored.db", BUMP if bumps else 0)
@@ -336,7 +374,7 @@ def _unreachable_base_error(
         message += f"; {wal.tail_problem}"
     reached = 0
     if database:
-        with suppress(NotADatabase):
+        with suppress(NotADatabase):  # needed only to add detail to the message
             reached = find_readable(database).info.revision
     if reached > base.revision:
         message += f"; the database has later writes, up to revision {reached}"

@@ -1,4 +1,8 @@
-"""The WAL in a data folder: which entries it has, and where it is damaged."""
+"""Scan a data directory's WAL to find its readable entries and any damage.
+
+Unlike etcd, the scan skips damaged regions and resumes at the next intact record. The
+WAL can therefore consist of several ranges of entries with gaps between them.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +24,20 @@ from etcdops.recovery.repository.wal_reader import FILE_SIZE, has_trailing_data
 
 @dataclass
 class ScannedWal:
-    """``ranges``: the indexes of its entries, with a gap between any two of them.
+    """A summary of a WAL, with methods that read its entries from disk on demand.
 
-    ``committed``: the last entry of which it says that. ``versions``: the minor release
-    of the cluster from an entry on. ``members``: the lowest 16 bits of the id of each
-    member that has taken a request. ``tail_problem``: why entries may be missing after its
-    last one. ``is_torn``: it ends with a record that was not written in full.
-    ``damaged_files``: the names of the files with a damaged region.
-    ``compactions``: the entries that request one.
+    Attributes:
+        ranges: The indexes of the readable entries. Adjacent ranges have a gap between
+            them.
+        committed: The last entry that the WAL records as committed.
+        versions: The cluster's minor versions, keyed by the first entry to which each
+            applies.
+        members: The low 16 bits of the IDs of the WAL's own member and of each member
+            that received a request.
+        tail_problem: Why entries may be missing after the last one, or ''.
+        is_torn: Whether the WAL ends with a partially written record.
+        damaged_files: The names of the files that contain a damaged region.
+        compactions: The indexes of the entries that request a compaction.
     """
 
     files: Sequence[Path]
@@ -74,7 +84,7 @@ class ScannedWal:
         return self.ranges[-1][-1] if self.ranges else 0
 
     def last_reachable_from(self, entry: int) -> int:
-        """The last entry to which it leads from the state after ``entry``."""
+        """Return the last entry that a replay can reach after applying ``entry``."""
         return next(
             (
                 entry_range[-1]
@@ -85,7 +95,7 @@ class ScannedWal:
         )
 
     def problem_after(self, entry: int) -> str:
-        """Why a replay that has ended with ``entry`` may lack writes; '' if not."""
+        """Return why a replay that ended at ``entry`` may be missing writes, or ''."""
         if later := next(
             (entry_range for entry_range in self.ranges if entry_range.start > entry),
             None,
@@ -99,7 +109,7 @@ class ScannedWal:
         return self.tail_problem
 
     def entries_from(self, first: int) -> Iterator[WalEntry]:
-        """Up to the next gap. The last ones may not be committed."""
+        """Yield entries from ``first`` to the next gap, even uncommitted ones."""
         wanted = range(first, self.last_reachable_from(first - 1) + 1)
         for entry in self._entries() if wanted else ():
             if entry.index == first:
@@ -109,7 +119,7 @@ class ScannedWal:
                     return
 
     def all_entries(self) -> Iterator[WalEntry]:
-        """Yield every readable entry in order, also those after a gap."""
+        """Yield every readable entry in order, continuing past any gaps."""
         last = 0
         for entry in self._entries():
             if entry.index > last:
@@ -117,7 +127,7 @@ class ScannedWal:
                 yield entry
 
     def entries_up_to(self, last: int) -> Iterator[WalEntry]:
-        """Yield the entries that lead to ``last`` without a gap."""
+        """Yield the contiguous entries that end at ``last``."""
         for entry_range in self.ranges:
             if last in entry_range:
                 entries = self.entries_from(entry_range.start)
@@ -133,7 +143,7 @@ class ScannedWal:
                 if file == self.files[-1]:
                     self._inspect_tail(file, stream, reader)
                 elif _is_torn(stream, reader):
-                    reader.tail.clear()  # the lost records may have replaced them
+                    reader.tail.clear()  # lost records may have superseded these
         yield from reader.tail
 
     def _committed_in(
@@ -152,13 +162,13 @@ class ScannedWal:
             start, crc = intact
             stream.seek(start)
             if reader.tail and reader.tail[-1].term != _next_term(stream, crc):
-                reader.tail.clear()  # a new leader may have replaced them
+                reader.tail.clear()  # a new leader may have superseded these
             stream.seek(start)
             reader.ends_in_damage = True
 
     def _inspect_tail(self, file: Path, stream: BinaryIO, reader: EntryReader) -> None:
         size = file.stat().st_size
-        is_read_to_end = stream.tell() == size  # etcd keeps zeros ready there
+        is_read_to_end = stream.tell() == size  # normally, preallocated zeros remain
         self.tail_problem = ""
         if reader.ends_in_damage or has_trailing_data(stream) or not reader.end:
             self.tail_problem = f"the WAL is damaged in its last file, {file.name}"
@@ -207,6 +217,6 @@ def _was_repaired(file: Path) -> bool:
 
 
 def _is_torn(stream: BinaryIO, reader: EntryReader) -> bool:
-    """Whether anything but zeros follows the last complete record."""
+    """Return whether anything other than zeros follows the last complete record."""
     stream.seek(reader.end)
     return has_trailing_data(stream)

@@ -1,1 +1,5 @@
-"""Carries out a plan: fetches its backups and its WAL, and has them replayed."""
+"""Execute a recovery plan: fetch its backups and WAL, and replay them.
+
+The planner (``recovery.plan``) sees only a listing of the store. Damage comes to light
+only when files are read, so execution records it and requests a new plan.
+"""

@@ -1,5 +1,8 @@
-"""Carries out a plan: fetches its backups, from which plan_replay.py goes on. If a
-file turns out to be damaged, it plans again without that file."""
+"""Obtain recovery plans and fetch their backups, replanning around damaged files.
+
+Callers plan and execute inside ``Executor.attempt`` in a loop. Each failed attempt adds
+to the known damage, so the next plan avoids it. plan_replay.py replays the WAL.
+"""
 
 from __future__ import annotations
 
@@ -51,8 +54,10 @@ from etcdops.remote.cluster.query_members import query_members
 
 
 class PlanFailed(Exception):
-    """A plan has met ``damage`` that the planner did not know. ``errors`` are those of
-    the files that could not be read."""
+    """A plan ran into ``damage`` that the planner did not know about.
+
+    ``errors`` holds the errors for the files that could not be read.
+    """
 
     def __init__(self, damage: Damage, errors: Sequence[OpsError] = ()) -> None:
         self.damage = damage
@@ -61,26 +66,30 @@ class PlanFailed(Exception):
 
 @dataclass
 class Executor:
-    """``stored`` is the catalog of the store alone. ``catalog`` is the one to plan
-    from, and may have the hosts as well. ``named``: a snapshot that the user has named,
-    and whose own history has the target."""
+    """The state of one recovery, including the damage found so far.
+
+    Attributes:
+        stored: The catalog of the store alone.
+        catalog: The catalog to plan from, which may also cover the hosts.
+        named: A snapshot that the user specified, whose history contains the target.
+    """
 
     backups: Backups
     stored: Catalog
     catalog: Catalog
     damage: Damage = NO_DAMAGE
     named: Snapshot | None = None
-    _denied: OpsError | None = None  # why a file that may be whole counts as damage
+    _denied: OpsError | None = None  # a permission error that was treated as damage
 
     @classmethod
     def of_store(cls, backups: Backups, *ids: str) -> Executor:
-        """``ids``: of timelines that belong to this cluster."""
+        """Plan from the store alone. ``ids`` are this cluster's known IDs."""
         catalog = backups.repository.catalog(*ids)
         return cls(backups, catalog, catalog)
 
     @classmethod
     def with_hosts(cls, backups: Backups, *ids: str) -> Executor:
-        """Ask the store, and every host that answers."""
+        """Plan from the store and from every host that responds."""
         if not backups.repository.is_own:
             backups.repository.require_store()
             return cls.of_store(backups, *ids)
@@ -103,7 +112,7 @@ class Executor:
         return cls(backups, stored, replace(catalog, unresponsive=list(views.errors)))
 
     def plan(self, target: Target) -> Plan:
-        """The best one without the known damage; ``PlanRefused`` if none is left."""
+        """Return the best plan that avoids known damage, or raise ``PlanRefused``."""
         if isinstance(target, AtTime):
             self.read_times_around(target)
         if isinstance(target, PointTarget) and target.backup:
@@ -120,13 +129,15 @@ class Executor:
 
     @property
     def no_access(self) -> OpsError | None:
-        """Why the store may have more than this run can read."""
+        """The access error, if any, that may be hiding data in the store."""
         return self._denied or self.backups.repository.no_access
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
-        """If the block meets damage, it ends without an error, so that a loop around it
-        can plan again. Each turn rules out a backup, or the WAL after one."""
+        """Catch ``PlanFailed`` and record its damage, so that a loop can replan.
+
+        Each failed attempt rules out a backup or the WAL after one, so the loop ends.
+        """
         try:
             yield
         except PlanFailed as failed:
@@ -152,7 +163,7 @@ class Executor:
         return AtPoint(self.catalog.timeline(id_), point)
 
     def read_times_around(self, target: AtTime) -> None:
-        """Learn all that the archive knows of the revisions at a time."""
+        """Load the archive's records of which revisions existed around a time."""
         for timeline in self.catalog.timelines.values():
             if timeline.began <= target.time <= timeline.ended:
                 self.archive_of(timeline).read_times_around(target.time)
@@ -163,23 +174,23 @@ class Executor:
         return ArchiveReader(config, store, timeline.archive, timeline.archived_times)
 
     def fetch(self, backup: Manifest) -> Snapshot:
-        """``PlanFailed`` if the backup is damaged."""
+        """Fetch and verify a backup, raising ``PlanFailed`` if it is unusable."""
         try:
             return self.backups.find(Backup(backup.name))
         except (HostError, UsageError, DiskFull):
-            raise  # such as a store that is away: no other backup is better
+            raise  # a different backup would not help, as when the store is down
         except OpsError as error:
             damage = Damage({backup.name: str(cause(error))})
             raise PlanFailed(damage, [error]) from None
 
     def later(self, plan: Plan) -> Snapshot | None:
-        """A snapshot from after the end of a plan, if there is one."""
+        """Return a snapshot taken at or after the end of the plan, if there is one."""
         if plan.later and not self.named:
             return self.fetch(plan.later)
         return self.named or self._snapshot_of_running(plan.timeline)
 
     def snapshot_after(self, timeline: Timeline, revision: int) -> Snapshot | None:
-        """A backup that has reached ``revision``; else one of the running cluster."""
+        """Return a backup at or after ``revision``, or else a live snapshot."""
         while backup := planner.backup_after(Coverage(timeline, self.damage), revision):
             with self.attempt():
                 return self.fetch(backup)
@@ -196,7 +207,7 @@ class Executor:
                     run, HostResults(timeline.running), path
                 )
             except (HostError, HostsFailed, DiskFull) as error:
-                path.unlink(missing_ok=True)  # the WAL may still lead there
+                path.unlink(missing_ok=True)  # the WAL may still reach the target
                 run.ui.warn(f"no snapshot: {error.summary}")
                 return None
             info = verify_snapshot(path)
@@ -205,7 +216,7 @@ class Executor:
 
     @cached_property
     def locator(self) -> EtcdLocator:
-        """Where a real etcd can replay."""
+        """The locator that finds an etcd for replays."""
         return EtcdLocator(self.backups.run, self.backups.work)
 
     def warn_if_old_timeline(self, plan: Plan) -> None:
@@ -218,7 +229,7 @@ class Executor:
 
 
 def access_denied_refusal(why: PlanRefused, error: OpsError) -> PlanRefused:
-    """Its advice is to repair the access, and not to give up writes."""
+    """Return a refusal that advises fixing the access instead of giving up writes."""
     message = f"{error}; that does not mean that any data is lost"
     refusal = PlanRefused(message, kind=why.kind, hint=error.hint)
     refusal.exit_code = error.exit_code
@@ -226,5 +237,5 @@ def access_denied_refusal(why: PlanRefused, error: OpsError) -> PlanRefused:
 
 
 def history_includes(snapshot: Snapshot, revision: int) -> bool:
-    """Whether the history in a snapshot has this revision."""
+    """Return whether ``revision`` is within the snapshot's uncompacted history."""
     return (snapshot.info.compact_revision or 0) <= revision <= snapshot.info.revision

@@ -1,4 +1,4 @@
-"""The word `latest` on the command line: its plan, and what to warn of."""
+"""Resolve `latest` on the command line, and warn if it may not be the newest data."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ from etcdops.remote.runs.run import Run
 
 
 def find_snapshot(backups: Backups, stored: SnapshotRef) -> Snapshot:
-    """Fetch and verify one snapshot. `latest` is the newest backup of the chosen
-    timeline here, without the WAL after it."""
+    """Fetch and verify one snapshot.
+
+    Here `latest` means the newest backup of the chosen timeline, without the WAL that
+    follows it.
+    """
     if isinstance(stored, Latest):
         backups.repository.require_store()
         stored = Backup(latest_backup(Executor.of_store(backups)).name)
@@ -46,7 +49,7 @@ def plan_latest(executor: Executor, target: Latest) -> Plan:
 
 @contextmanager
 def explaining_refusals(executor: Executor) -> Iterator[None]:
-    """A backup that is missing or damaged is an error (exit code 1), not a refusal."""
+    """Turn refusals caused by missing or damaged backups into errors (exit code 1)."""
     run = executor.backups.run
     for what in executor.backups.store.damaged:
         run.ui.warn(f"{what}; ignored")
@@ -67,10 +70,12 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
 
 
 def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
-    """``OpsError`` if the last backup of this machine is gone, unless the ``plan`` has
-    all of its writes."""
+    """Raise ``OpsError`` if the last backup taken from this machine is missing.
+
+    A missing backup is tolerated if ``plan`` covers all of its writes.
+    """
     last = executor.backups.repository.last_backup
-    # It also counts as gone if it is damaged.
+    # A backup that could not be listed because of damage also counts as missing.
     why = last and last.missing_backup_reason(
         backup.document for backup in executor.stored.listing.backups
     )
@@ -87,7 +92,7 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
 
 
 def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> None:
-    """Warn if the ``latest`` data may not be the newest, or not this cluster's."""
+    """Warn if ``latest`` may be out of date or belong to a different cluster."""
     run = backups.run
     age = run.now() - latest.taken
     if age > run.config.backup.schedule.every:
@@ -100,7 +105,7 @@ def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> N
 
 
 def newer_on_hosts_hint(run: Run) -> str:
-    """Where there may be newer backups than those in the store."""
+    """Return a hint that the hosts may have newer backups than the store."""
     return (
         "if backups are scheduled, the hosts may have newer ones:"
         f" `inv ssh all ls {run.config.backup.schedule.dir}`; then name one instead of"

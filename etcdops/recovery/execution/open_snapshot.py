@@ -1,4 +1,7 @@
-"""Opens the snapshot that a reading task names. Only a backup needs config.yaml."""
+"""Open the snapshot that the user passed to a read-only task.
+
+A local, unencrypted file can be opened without config.yaml. Anything else needs it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from etcdops.remote.runs.run import Run
 
 
 def plain_file(run: Run, stored: SnapshotRef) -> LocalFile | None:
-    """``stored``, if it is a file that can be read without config.yaml."""
+    """Return ``stored`` as a local file if it can be read without config.yaml."""
     if isinstance(stored, Backup) and not run.has_config:  # there is no store
         stored = LocalFile(stored.word, Path(stored.word))
     if isinstance(stored, LocalFile) and not encrypted_backup_in(run.ui, stored):
@@ -35,7 +38,10 @@ def open_snapshot(
     tolerates: Tolerance = Tolerance.NO_SHA256,
     id_: str = "",
 ) -> Iterator[Snapshot]:
-    """``id_`` is the id of this cluster, if known."""
+    """Yield the snapshot that ``stored`` refers to.
+
+    ``id_`` is the ID of this cluster, if known.
+    """
     with _adjust_hint_without_config(run):
         if file := plain_file(run, stored):
             with open_file(run.ui, file, tolerates) as snapshot:
@@ -52,7 +58,7 @@ def open_snapshot(
 
 @contextmanager
 def _adjust_hint_without_config(run: Run) -> Iterator[None]:
-    """Without config.yaml, there are no backups to list."""
+    """Replace hints that suggest listing backups, which requires config.yaml."""
     try:
         yield
     except OpsError as error:

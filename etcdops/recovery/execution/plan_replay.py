@@ -1,4 +1,4 @@
-"""Replays the WAL of a plan, and says what has confirmed the result."""
+"""Replay the WAL for a recovery plan, and report how the result was verified."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ T = TypeVar("T")
 
 
 class PlanReplay:
-    """``later`` is a snapshot from after the end of the plan, to compare with."""
+    """A replay of one plan, with entries from the WAL archive and the hosts.
+
+    ``later`` is a snapshot from after the end of the plan, to compare the result with.
+    """
 
     def __init__(
         self, executor: Executor, plan: Plan, later: Snapshot | None = None
@@ -43,7 +46,8 @@ class PlanReplay:
         self._plan = plan
         self._later = later
         self._base = executor.fetch(plan.base) if plan.base else None
-        # with the backup's own last entry, which it may lack
+        # Include the file with the backup's own last entry, which the backup may not
+        # have applied yet (see first_entry.py).
         last = entry_of(plan.base) if plan.base else 0
         before = [
             file
@@ -54,7 +58,7 @@ class PlanReplay:
         self._archive = replace(executor.archive_of(plan.timeline), files=files)
 
     def save(self) -> SavedData:
-        """The cluster at the end of the plan, as a real etcd makes it."""
+        """Replay with a real etcd and save the state at the end of the plan."""
         return self.replay_with_etcd(self._save)
 
     def _save(self, wal: WalReplay[EtcdReplayer]) -> SavedData:
@@ -78,8 +82,10 @@ class PlanReplay:
         return saved
 
     def replay_with_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
-        """For all that a cluster gets, or a test restore judges. ``work`` may be called
-        again."""
+        """Call ``work``, possibly more than once, with a replay on a real etcd.
+
+        Use this for any data that is written to a cluster or checked by a test restore.
+        """
         with self._replay_input(needs_witnesses=True) as replay_input:
             locator = self._executor.locator
             return replay.replay_with_etcd(
@@ -87,7 +93,7 @@ class PlanReplay:
             )
 
     def replay_for_inspection(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
-        """For what is only shown. ``work`` may be called again."""
+        """Call ``work``, possibly more than once, with a replay for display only."""
         with self._replay_input(needs_witnesses=not self._later) as replay_input:
             return replay.replay_for_inspection(
                 self._executor.locator, replay_input, work
@@ -95,11 +101,11 @@ class PlanReplay:
 
     @property
     def trouble(self) -> str:
-        """At the end of the WAL: why later writes may be missing, or ''."""
+        """Why later writes may be missing, or ''. Valid once the WAL has ended."""
         return self._reader.trouble
 
     def advance_to_end(self, wal: WalReplay[Replayer]) -> None:
-        """``PlanFailed`` if the WAL does not lead to the end of the plan."""
+        """Advance to the plan's end; raise ``PlanFailed`` if the WAL ends first."""
         end = self._plan.end
         wal.advance_to(end.revision, end.entry)
         if end.is_end and wal.next_entry > end.entry:
@@ -109,9 +115,9 @@ class PlanReplay:
             raise PlanFailed(Damage(gaps=[gap]), self._reader.errors)
 
     def confirm(self, wal: WalReplay[Replayer]) -> None:
-        """Go on until something proves the present state, and say what that is."""
+        """Try to verify the current state by replaying on, and report the verdict."""
         revision = wal.revision
-        if named := self._executor.named:  # it counts, whatever else agrees
+        if named := self._executor.named:  # compare even if other witnesses agree
             wal.compare(named)
         if not self._plan.end.is_end:
             wal.confirm(self._later)
@@ -164,9 +170,9 @@ class PlanReplay:
         return self._reader.entries_with_pauses()
 
     def _witnesses(self) -> list[Witness | AuthWitness]:
-        """The archive adds its own while it is read."""
+        """Return the witness list, to which the archive adds as it is read."""
         timeline = self._plan.timeline
-        # After a VM snapshot rollback, hosts and archive have different writes.
+        # After a VM snapshot rollback, the hosts and the archive have different writes.
         if timeline.wals and (timeline.rolled_back or is_stopped(timeline.archive)):
             return []
         witnesses = self._archive.witnesses
@@ -204,7 +210,7 @@ def witness_of(backup: Manifest) -> Witness:
 
 
 def _releases_of(timeline: Timeline) -> dict[int, str]:
-    """Which release ran from which entry on, as backups and members tell it."""
+    """Return the releases that backups and members report, keyed by first entry."""
     releases = {entry_of(backup) + 1: backup.etcd_version for backup in timeline.bases}
     for view in timeline.running.values():
         if view.status:

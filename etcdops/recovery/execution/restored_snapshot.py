@@ -1,4 +1,8 @@
-"""Makes the snapshot that restore and recover put in place, from a plan."""
+"""Build the snapshot that ``restore`` and ``recover`` install on the hosts.
+
+There is one entry point for each kind of recovery target. Those that replay the WAL
+replan until an attempt succeeds or the planner refuses.
+"""
 
 from __future__ import annotations
 
@@ -44,12 +48,12 @@ from etcdops.recovery.store.witnesses import ReplayMismatch
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 
-MAX_REVISION_TIMES = 5000  # records in a manifest, whose size is limited
-NEARLY_FULL = 0.8  # of the quota
+MAX_REVISION_TIMES = 5000  # keeps the manifest within its size limit
+NEARLY_FULL = 0.8  # as a fraction of the quota
 
 
 def snapshot_at(backups: Backups, target: PointTarget) -> Snapshot:
-    """All of the cluster as it was at a time or right after a revision."""
+    """Return the cluster's entire state at a time or right after a revision."""
     executor = Executor.with_hosts(backups, target.timeline)
     while True:
         with executor.attempt():
@@ -60,13 +64,13 @@ def snapshot_at(backups: Backups, target: PointTarget) -> Snapshot:
 
 
 def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
-    """One snapshot without any WAL, after a warning of what that leaves out."""
+    """Return ``snapshot`` as is, after warning about the stored writes it omits."""
     _show_omitted_writes(Executor.of_store(backups), snapshot, backups.run.ui.warn)
     return snapshot
 
 
 def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
-    """The cluster after the last write that the store has."""
+    """Return the cluster's state after the last write in the store."""
     run = backups.run
     backups.repository.require_store()
     executor = Executor.of_store(backups, target.timeline)
@@ -75,7 +79,7 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
             with executor.attempt():
                 snapshot = _at_end(executor, plan_latest(executor, target))
                 break
-    assert snapshot.manifest  # it is from the store
+    assert snapshot.manifest  # it came from the store
     for why in skipped_backup_warnings(executor.stored, snapshot.manifest):
         run.ui.warn(why)
     warn_if_stale_or_foreign(backups, snapshot.name, snapshot.manifest)
@@ -96,7 +100,7 @@ def _show_omitted_writes(
 
 
 def _at_end(executor: Executor, plan: Plan) -> Snapshot:
-    if not plan.end.is_end and plan.replays:  # a fork, after which nothing is stored
+    if not plan.end.is_end and plan.replays:  # a fork with nothing stored after it
         return _at_point(executor, plan)
     assert plan.base and plan.end.time
     ui = executor.backups.run.ui
@@ -117,7 +121,7 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
 
 
 def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
-    """Without the history of its keys, if that would nearly fill the quota."""
+    """Return ``saved``, compacted first if it would nearly fill the quota."""
     quota = quota_in_config(executor.backups.run.config.cluster.all_settings)
     if not quota or saved.info.size < NEARLY_FULL * quota:
         return saved
@@ -128,18 +132,23 @@ def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
 
 
 def _at_point(executor: Executor, plan: Plan) -> Snapshot:
-    """Only the WAL tells the users and leases of that point. Without it they are those
-    of a later snapshot, and a warning says so."""
+    """Return the snapshot for a plan that ends at a specific point.
+
+    Only the WAL can reproduce the users and leases at that point. If it is unusable,
+    rewind the keys of a later snapshot instead, and warn that users and leases come
+    from that snapshot.
+    """
     backups = executor.backups
     run = backups.run
     end = plan.end
-    later = executor.later(plan)  # first, so that the WAL has all of it
+    later = executor.later(plan)  # take it first, so that the WAL covers all of it
     try:
         saved = _within_quota(executor, PlanReplay(executor, plan, later).save())
     except EtcdFailed:
         raise
     except OpsError as why:
-        # One of the two is wrong. Only the user can say that it is the WAL.
+        # On a mismatch, either the WAL or the snapshot is wrong. Trust the snapshot
+        # only if the user specified it.
         differs = isinstance(why, ReplayMismatch)
         has_keys = later and history_includes(later, end.revision)
         if not later or not has_keys or (differs and not executor.named):
@@ -160,10 +169,12 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     known = plan.timeline.times([plan.later] if plan.later else [])
     taken = end.time or revision_times.time_of(end.revision, known)
     origin = executor.named.name if executor.named else run.config.cluster.name
-    # a recorded entry may be a write later than the revision of the plan
+    # The recorded entry may be one write past the plan's revision, so use the saved
+    # one.
     name = f"{origin} at revision {saved.info.revision}"
     snapshot = _build_snapshot(name, saved, source, taken)
-    # It has a SHA-256 now, but damage in a database without one may have come along.
+    # The result has a SHA-256, but may have inherited damage from a database that had
+    # none.
     raw = later is not None and later.info.raw
     return replace(snapshot, info=replace(snapshot.info, raw=raw))
 
@@ -171,12 +182,12 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
 def _rewind_keys(
     executor: Executor, revision: int, later: Snapshot, why: OpsError
 ) -> SavedData:
-    """The keys of a revision with the users and leases of ``later``."""
+    """Return the keys at ``revision`` with the users and leases of ``later``."""
     backups = executor.backups
     run = backups.run
     manifest = later.manifest
     is_new = not executor.named and manifest not in backups.everywhere
-    # the cluster may drop this history at any time
+    # Store a live snapshot, because the cluster may compact this history at any time.
     if manifest and is_new and not run.dry_run:
         backups.repository.add_rescue(later.path, manifest)
     saved, short_lived = rewind(executor.locator, later, revision)
@@ -195,9 +206,9 @@ def _rewind_keys(
 
 
 def describe_auth_changes(earlier: Users, later: Users) -> list[str]:
-    """What has happened to users and roles in between, such as 'user anna was added'.
+    """List the changes to users and roles, such as 'user anna was added'.
 
-    Passwords are not compared: etcd 3.4 hashes each with another salt on each member.
+    Passwords are not compared, because etcd 3.4 uses a different salt on each member.
     """
     changes = []
     for kind, old, new in (
@@ -214,9 +225,9 @@ def describe_auth_changes(earlier: Users, later: Users) -> list[str]:
 
 
 def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snapshot:
-    """The cluster after the last write that any host or the store has of a timeline.
+    """Return a timeline's state after the last write on any host or in the store.
 
-    On the way, it is compared with the data of a ``survivor``.
+    If a ``survivor`` snapshot is given, the replay is compared with it along the way.
     """
     run = executor.backups.run
     timeline = executor.catalog.timeline(id_)
@@ -269,7 +280,10 @@ def _name_at_end(origin: str, saved: SavedData) -> str:
 
 
 def _placeholder_manifest(run: Run, timeline: Timeline) -> Manifest:
-    """For what only the WAL has given; ``_build_snapshot`` adds the rest."""
+    """Return a manifest for data that came only from the WAL.
+
+    ``_build_snapshot`` fills in the revision, sizes and checksums.
+    """
     cluster = run.config.cluster
     scheme = "https" if cluster.tls else "http"
     return Manifest(
@@ -280,7 +294,7 @@ def _placeholder_manifest(run: Run, timeline: Timeline) -> Manifest:
         etcd_version=cluster.version,
         taken=run.now(),
         revision=0,
-        # by their addresses, later runs know it for a backup of this cluster
+        # Later runs use these addresses to recognize a backup of this cluster.
         members=tuple(
             RecordedMember("0", member.name, (member.peer_endpoint.url(scheme),))
             for member in run.config.members
@@ -294,14 +308,14 @@ def _placeholder_manifest(run: Run, timeline: Timeline) -> Manifest:
 
 
 def edited_snapshot(snapshot: Snapshot, saved: SavedData) -> Snapshot:
-    """What was ``saved`` after a change of ``snapshot``."""
+    """Return the snapshot for ``saved``, which is an edited copy of ``snapshot``."""
     return _build_snapshot(snapshot.name, saved, snapshot.manifest, None)
 
 
 def _build_snapshot(
     name: str, saved: SavedData, source: Manifest | None, taken: datetime | None
 ) -> Snapshot:
-    """The new snapshot, with a manifest if its ``source`` has one."""
+    """Wrap ``saved`` in a snapshot, with a manifest based on ``source`` if given."""
     info = saved.info
     manifest = source and source.model_copy(
         update={

@@ -1,5 +1,6 @@
-"""Finds writes that the cluster had acknowledged, and no longer has.
+"""Detect writes that the cluster acknowledged but has since lost.
 
-rollback.py: has the whole cluster gone back? diverged_member.py: does one member have
-more than the others? last_copy.py asks both before a task sets data aside.
+rollback.py detects that the entire cluster has reverted to older data.
+diverged_member.py detects that one member has writes that the others do not.
+last_copy.py runs both checks before a task sets a member's data aside.
 """

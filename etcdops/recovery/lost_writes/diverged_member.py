@@ -1,7 +1,8 @@
-"""Finds out whether the data of a member has writes that the cluster lacks.
+"""Detect whether a member's data contains writes that the cluster is missing.
 
-Revisions show that only until the cluster has come as far with other writes. The WALs
-show it for good: two members that have the same entry have all entries before it, too.
+Comparing revisions works only until new writes bring the cluster up to the same
+revision. Comparing WALs keeps working after that, because Raft guarantees that two
+members with the same entry also share all earlier entries.
 """
 
 from __future__ import annotations
@@ -26,21 +27,24 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-# The kinds of requests that a client misses if they are lost begin so.
+# Prefixes of the request kinds whose loss a client would notice. Kinds that end with
+# one of READS are excluded.
 WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
 READS = (" get", " list")
-MAX_FILES_SEARCHED = 3  # of a member's WAL, in which its newest writes are searched
+MAX_FILES_SEARCHED = 3  # how many WAL files to search for a member's newest writes
 DISCARD_DATA_HINT = (
     "or, if nobody needs these writes, on that host: `systemctl stop etcd`;"
     f" `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
 
-Writes = dict[int, int]  # a hash of each request, by its index in the WAL
+Writes = dict[int, int]  # the hash of each request, keyed by WAL index
 
 
 def warn(run: Run, names: Collection[str]) -> None:
-    """Before a restore, whose last snapshot has only what the cluster has: say which of
-    the members ``names`` have more."""
+    """Warn about each member in ``names`` that has writes the cluster is missing.
+
+    Call this before a restore, whose rescue backup contains only the cluster's data.
+    """
     if not names:
         return
     views = query_members(run, queries="health status", also=[WALS])
@@ -49,20 +53,25 @@ def warn(run: Run, names: Collection[str]) -> None:
 
 
 def find_in_former_members(run: Run, views: Views) -> Iterator[Reason]:
-    """The writes of members that the cluster has thrown out, as force-new-cluster
-    does."""
+    """Yield a reason for each removed member that has writes the cluster is missing.
+
+    etcd's --force-new-cluster, for example, removes all other members.
+    """
     for name in views:
         if not is_non_member(name, _serving(views, name)):
             continue
         try:
             yield from filter(None, [find(run, views, name)])
-        except OpsError as error:  # not everybody may write beside config.yaml
+        except OpsError as error:  # the project directory may be read-only
             run.ui.warn(f"the WAL of {name} is not compared with the others: {error}")
 
 
 def find(run: Run, views: Views, name: str) -> Reason | None:
-    """Compare the WAL of ``name`` with those of the members that serve. The ``views``
-    have the answers to ``WALS``."""
+    """Compare the WAL of member ``name`` with the WALs of the serving members.
+
+    Return a reason if it has writes that they are missing. ``views`` must include the
+    ``WALS`` probe.
+    """
     wal = _own_wal(views, name)
     if not wal or views[name].waits_for_disk or _shares_leader(views, name):
         return None
@@ -74,7 +83,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
             writes = run.fleet.on(
                 name, partial(_newest_writes, run, wal=wal, work=work)
             )
-        except HostsFailed as error:  # it may be replaced for just this reason
+        except HostsFailed as error:  # this may be why the member is being replaced
             raise_local_error(error.reasons)
             run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
             return None
@@ -92,7 +101,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
 
 
 def is_from_older_cluster(views: Views, name: str) -> bool:
-    """Whether its data is from before a restore or a recovery."""
+    """Return whether the member's data predates a restore or a recovery."""
     wal = _own_wal(views, name)
     if not wal or not _serving(views, name):
         return False
@@ -105,7 +114,7 @@ def _own_wal(views: Views, name: str) -> MemberWal | None:
 
 
 def _serving(views: Views, name: str) -> Views:
-    """The other members that have a quorum."""
+    """Return the views of the other members that have a quorum."""
     no_quorum = [other for other, view in views.items() if not view.has_quorum]
     return views.without([name, *no_quorum, *views.errors])
 
@@ -117,7 +126,7 @@ def _shares_leader(views: Views, name: str) -> bool:
 
 
 def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
-    """The other members that serve in the cluster of this ``wal``, with their WALs."""
+    """Return a timeline of the other serving members with the cluster ID of ``wal``."""
     running = {
         other: views[other]
         for other, status in statuses_of(_serving(views, name)).items()
@@ -128,8 +137,10 @@ def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
 
 
 def _newest_writes(run: Run, host: Host, wal: MemberWal, work: Path) -> Writes:
-    """The committed writes in the newest file of the WAL that has any. Entries that are
-    not committed do not count: a new leader may replace them."""
+    """Return the committed writes in the newest WAL file that contains any.
+
+    Uncommitted entries are ignored, because a new leader may legitimately replace them.
+    """
     for file in reversed(wal.files[-MAX_FILES_SEARCHED:]):
         require_free_space(work, FILE_SIZE)
         path = work / "own.wal"
@@ -152,7 +163,7 @@ def _writes_in(entries: Iterable[WalEntry]) -> Writes:
 
 
 def _count_missing(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
-    """How many of ``writes`` the WALs of the cluster are known to lack."""
+    """Return how many of ``writes`` are known to be missing from the cluster's WALs."""
     last = max(writes)
     reader = WalReader(run, timeline, work, last)
     entry = next(reader.entries(), None)

@@ -1,4 +1,4 @@
-"""Refuses to set the data of a member aside if it is the last copy of some writes."""
+"""Refuse to set aside a member's data if it may be the last copy of some writes."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from etcdops.remote.runs.run import Run
 
 
 def refuse_if_last_copy(run: Run, name: str) -> str:
-    """``Refused`` if only the member ``name`` has some writes of this cluster.
+    """Raise ``Refused`` if member ``name`` may have the only copy of some writes.
 
-    If its data is from before a restore or recovery, and has writes that no backup has,
-    this warns and returns the words for that; else ''.
+    If the member's data predates a restore or recovery and has writes that are in no
+    backup, print a warning instead and return its text. Otherwise, return ''.
     """
     with open_repository(run) as repository:
         _refuse(_after_rollback(repository, name))
@@ -41,18 +41,19 @@ def _refuse(reason: Reason | None) -> None:
 
 
 def _after_rollback(repository: Repository, name: str) -> Reason | None:
-    """The cluster lacks writes that the data of this member may have."""
+    """Return a reason if the cluster has lost writes that this member may have."""
     run = repository.run
     views = query_members(run, queries="health status", also=rollback.PROBES)
     view = views.get(name)
     if not view or (view.has_quorum and not rollback.members_ahead(views)):
-        return None  # its host cannot be changed now, or it has the same as the others
+        return None  # the host is unreachable, or the member is in sync
     answers = rollback.read_data_marks(run, [name])
     data = answers.get(name)
-    # an etcd that hangs does not tell what it has
+    # A hung etcd may have data even though its revision cannot be read.
     if not (data or view.hangs or answers.errors):
         return None
-    # the revision of a member that answers may only be ahead of an earlier answer
+    # A responding member's revision may look too high merely because it was read later
+    # than the others, so do not use it as evidence.
     missing = rollback.find(repository, views, read={} if view.status else {name: data})
     if not missing or (data and data.cluster_id != missing.furthest.cluster_id):
         return None
@@ -65,12 +66,12 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
 
 
 def _writes_without_backup(repository: Repository, name: str) -> str:
-    """What the data of an older cluster has beyond its newest backup; '' if nothing."""
+    """Return a warning if the member's data is newer than its backups, or ''."""
     data = rollback.read_data_marks(repository.run, [name]).get(name)
     if not data:
         return ""
     saved = 0
-    with suppress(OpsError):
+    with suppress(OpsError):  # treat an unreadable store as having no backups
         backups = map(rollback.mark_from_backup, repository.manifests())
         ours = (mark.revision for mark in backups if mark.cluster_id == data.cluster_id)
         saved = max(ours, default=0)

@@ -1,9 +1,11 @@
-"""Finds out whether writes are missing because old data has come back, for example when
-somebody has put the machines back to a snapshot of last night.
+"""Detect that the cluster has lost writes by reverting to older data.
 
-The revision of a cluster only rises. So if it is lower than a backup, a host's record
-or the data of a member that does not serve, the cluster has lost what was written in
-between. A restore begins another cluster, with another id, whatever its revisions are.
+This happens, for example, when the hosts are rolled back to last night's VM snapshots.
+
+A cluster's revision never decreases. So if it is below a *high-water mark*, meaning the
+revision in a backup, in a host's record or in the data of a member that is not serving,
+the writes in between are lost. A restore does not count, whatever its revision, because
+it starts a new cluster with a different ID.
 """
 
 from __future__ import annotations
@@ -30,19 +32,20 @@ from etcdops.remote.hosts.script_report import Report, optional_time
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
 
-# Seconds to read the database of a member that does not run: for a look at the cluster,
-# and before that data is given up. In the second case a large database gets more.
+# Timeouts for reading the database of a member that is not running, in seconds. The
+# first is for a routine check. The second applies before the data is set aside, and is
+# extended for large databases.
 QUICK_SECONDS = 5
 READ_SECONDS = 100
 
 
 @dataclass(frozen=True)
 class ClusterRollback:
-    """The cluster is at ``revision``, and was at that of ``furthest`` before."""
+    """A cluster that is at ``revision`` but had previously reached ``furthest``."""
 
     revision: int
     furthest: HighWaterMark
-    command: str  # brings back most of the missing writes; '' if there is no backup
+    command: str  # a hint that restores the most writes, or '' if there is none
 
     @property
     def reason(self) -> Reason:
@@ -74,14 +77,17 @@ def mark_from_backup(backup: Manifest) -> HighWaterMark:
 
 
 def _scheduled(views: Mapping[str, View]) -> list[Manifest]:
-    """The newest scheduled backup on each host."""
+    """Return the newest scheduled backup on each host."""
     schedules = filter(None, map(SCHEDULE.of, views.values()))
     return [schedule.newest for schedule in schedules if schedule.newest]
 
 
 def _parse_record(report: Report) -> HighWaterMark | None:
-    """A host reports '17215778106634974307 211', and perhaps the time since when the
-    cluster is behind that."""
+    """Parse a host's record of the highest revision that it has seen.
+
+    The format is 'CLUSTER_ID REVISION', optionally followed by the time at which the
+    cluster was first seen below that revision.
+    """
     cluster, revision, since, *_ = [*report.get("reached", "").split(), "", "", ""]
     if not (cluster.isdigit() and revision.isdigit()):
         return None
@@ -89,11 +95,11 @@ def _parse_record(report: Report) -> HighWaterMark | None:
 
 
 RECORD = Probe(_parse_record, host_scripts.HIGHEST_REVISION)
-PROBES = (SCHEDULE, RECORD)  # what ``find`` reads in the views
+PROBES = (SCHEDULE, RECORD)  # the probes that ``find`` needs in its views
 
 
 def marks_from_records(views: Mapping[str, View]) -> list[HighWaterMark]:
-    """How far each host has seen the cluster come."""
+    """Return the highest revision that each host has recorded for the cluster."""
     return [
         replace(record, source=f"record of {name}")
         for name, view in views.items()
@@ -114,12 +120,12 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
 
 
 def members_ahead(views: Mapping[str, View]) -> dict[str, HighWaterMark]:
-    """By name, the members that have changes which others lack, although these have
-    applied as much of the log.
+    """Return the members whose revision is too high for their position in the log.
 
-    Each entry of the log raises the revision by one at most. A member with newer data
-    than the others joins them again as soon as their log is as long as its own, and
-    keeps its data.
+    Each entry raises the revision by at most one. A member whose lead over another in
+    revisions exceeds its lead in applied entries must therefore have writes that the
+    other is missing. This happens because a member with newer data rejoins as soon as
+    the others' log is as long as its own, and keeps its data.
     """
     statuses = statuses_of(views)
 
@@ -142,10 +148,10 @@ def compare(
     reached: Sequence[HighWaterMark],
     own: Iterable[Manifest] = (),
 ) -> ClusterRollback | None:
-    """None if the cluster is as far as it has ever been, or if nobody can tell: without
-    a quorum, the members that are away may have the rest.
+    """Return the rollback that the high-water marks in ``reached`` reveal, if any.
 
-    ``own``: the backups of this cluster, whatever id it had.
+    Return None if there is no quorum, because the unavailable members may still have
+    the writes. ``own`` lists this cluster's backups under any of its IDs.
     """
     ahead = members_ahead(views)
     now: dict[int, int] = {}
@@ -180,7 +186,7 @@ def compare(
     newest = max(
         useful, key=lambda mark: (mark.revision, bool(mark.taken)), default=None
     )
-    if not newest or newest.taken:  # what a member has now is newer than any backup
+    if not newest or newest.taken:  # a member's data is newer than any backup
         newest = _newer_backup_with_other_id(newest or furthest, own) or newest
     return ClusterRollback(revision, furthest, newest.command if newest else "")
 
@@ -188,11 +194,11 @@ def compare(
 def _newer_backup_with_other_id(
     best: HighWaterMark, own: Iterable[Manifest]
 ) -> HighWaterMark | None:
-    """The newest backup with another id, if it is newer than ``best``.
+    """Return the newest backup with a different cluster ID, if newer than ``best``.
 
-    A restore gives the cluster a new id. But the old id comes back with old data, and
-    with a pod of kubeadm that starts without any. Where ``best`` has no date, its
-    revision decides: a restore raises the revisions.
+    A restore gives the cluster a new ID, but the old ID returns with old data, or when
+    a kubeadm pod starts without any data. If ``best`` has no date, compare revisions
+    instead, since a restore bumps them.
     """
     later = [
         backup
@@ -211,13 +217,17 @@ def find(
     backups: Sequence[Manifest] = (),
     read: Mapping[str, HighWaterMark | None] = {},
 ) -> ClusterRollback | None:
-    """Compare the cluster with its ``backups``, the last one that this machine has
-    made, the hosts' records, the data of members that do not serve, and what an earlier
-    run has found.
+    """Check the cluster against all known high-water marks, and record any rollback.
 
-    ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
-    read only if writes seem to be missing. ``read``: what ``read_data_marks`` has
-    said already.
+    The marks come from ``backups``, this machine's last backup, the hosts' scheduled
+    backups and records, the data of members that are not serving or are ahead, and the
+    finding of an earlier run.
+
+    Args:
+        views: The members' views, which must include ``PROBES``.
+        backups: Known backups. If empty, the store is listed, but only when writes
+            appear to be missing.
+        read: Results already obtained from ``read_data_marks``.
     """
     run = repository.run
     last = LastBackup.read(run.config)
@@ -232,11 +242,12 @@ def find(
     ]
     if not compare(views, [*map(mark_from_backup, known), *reached]):
         return None
-    # The cluster may have come that far only after its members were asked. After a
-    # successful health check, a member has everything from before that.
+    # The views may simply be older than a mark, so query the members again. This first
+    # query acts as a barrier: a member that passes its health check has applied all
+    # earlier writes.
     query_members(run, list(views))
     if not backups:
-        with suppress(OpsError):
+        with suppress(OpsError):  # report the rollback even if the store is down
             known += repository.manifests()
     reached = [*map(mark_from_backup, known), *reached]
     own = [
@@ -252,7 +263,7 @@ def find(
 
 
 def _remember(run: Run, missing: ClusterRollback) -> None:
-    # Its way may no longer work later: the backup may be deleted.
+    # Do not store the command, because its backup may be deleted later.
     furthest = replace(missing.furthest, command="")
     if not furthest.behind_since:
         furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
@@ -271,7 +282,7 @@ def _unresponsive_member_marks(
 def read_data_marks(
     run: Run, names: Sequence[str], seconds: int = 0
 ) -> HostResults[HighWaterMark | None]:
-    """``read_data_mark`` these members. Warns of each one for which that stays unknown."""
+    """Call ``read_data_mark`` for these members, and warn about each failure."""
     answers = run.fleet.try_all(lambda host: read_data_mark(host, seconds), names)
     for error in answers.errors.values():
         run.ui.warn(f"{error}, so it is unknown whether only it has some writes")
@@ -279,11 +290,10 @@ def read_data_marks(
 
 
 def read_data_mark(host: Host, seconds: int = 0) -> HighWaterMark | None:
-    """How far the data of the member on ``host`` goes, whether it serves or not; None
-    if it has none that etcd can read.
+    """Return the revision of the member's data, whether or not it is serving.
 
-    ``HostError`` if that takes more than these ``seconds``; without them, the size of
-    its database decides.
+    Return None if the host has no data that etcd can read. Raise ``HostError`` after a
+    timeout of ``seconds``, which by default depends on the size of the database.
     """
     if not seconds:
         seconds = READ_SECONDS + timeout_for_size(int(host.run(DATABASE_SIZE).stdout))
@@ -294,7 +304,7 @@ def read_data_mark(host: Host, seconds: int = 0) -> HighWaterMark | None:
     if not values.get("revision") and done.seconds >= seconds:
         raise HostError(f"its database was not read within {seconds} s", host=host.name)
     try:
-        # metrics may have it as 1.2e+06
+        # Metrics may use exponent notation, such as 1.2e+06.
         revision = int(float(values["revision"]))
         return _mark_from_data(host.name, int(values["cluster"], 16), revision)
     except (KeyError, ValueError):

@@ -1,4 +1,8 @@
-"""The catalog: all that the store and the hosts have of this cluster, by timeline."""
+"""The catalog: this cluster's backups and WAL, grouped by timeline.
+
+``catalog_of`` builds the catalog from a listing of the store, and ``with_hosts`` adds
+the backups, WALs and running members on the hosts.
+"""
 
 from __future__ import annotations
 
@@ -29,21 +33,31 @@ from etcdops.recovery.store.revision_times import RevisionTime
 
 @dataclass(frozen=True)
 class Listing:
-    """What the store ``where`` has, of any cluster."""
+    """The contents of a store, which may hold several clusters.
+
+    Attributes:
+        where: The location of the store, for messages.
+        records: The timeline records of clusters with this cluster's name.
+        unreadable: A message for each unreadable file of such clusters, for example
+            'NAME.json: is not a manifest'.
+        missing_backup_reason: Set if the control machine's last backup is missing from
+            the store.
+        is_missing: Whether the store's directory does not exist, perhaps because its
+            disk is not mounted.
+        unsent: Timeline records on the control machine that have yet to be uploaded.
+        denial: A permission error, which means that an unreadable backup may be intact.
+    """
 
     where: str = ""
     backups: Sequence[Manifest] = ()
     archive: Sequence[ArchiveFile] = ()
-    records: Sequence[TimelineRecord] = ()  # of the clusters with our name
-    unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
-    archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
+    records: Sequence[TimelineRecord] = ()
+    unreadable: Sequence[str] = ()
+    archived: Mapping[str, str] = field(default_factory=dict)  # see ``Store.archived``
     keys: KeyCheck = field(default_factory=KeyCheck)
-    missing_backup_reason: str = (
-        ""  # the last backup of the control machine, if the store lacks it
-    )
-    is_missing: bool = False  # its folder does not exist, and may not be mounted
-    unsent: Sequence[TimelineRecord] = ()  # they wait on the control machine
-    # why one of the ``unreadable`` backups may be whole: we may not read it
+    missing_backup_reason: str = ""
+    is_missing: bool = False
+    unsent: Sequence[TimelineRecord] = ()
     denial: OpsError | None = None
 
     def with_records(self, unsent: Iterable[TimelineRecord]) -> Listing:
@@ -54,17 +68,17 @@ class Listing:
 
     @property
     def unreadable_backups(self) -> list[RevisionTime]:
-        """What the names of the ``unreadable`` backups tell."""
+        """The times and revisions in the file names of the ``unreadable`` backups."""
         known = []
         for name in filter(None, map(FILE_NAME.search, self.unreadable)):
-            with suppress(ValueError):  # somebody else's file, with a date that is none
+            with suppress(ValueError):  # an unrelated file with an invalid date
                 taken = datetime.fromisoformat(name["taken"])
                 known.append(RevisionTime(taken, int(name["revision"])))
         return known
 
 
 class Period(NamedTuple):
-    """The time in which a timeline was the chosen one."""
+    """An interval during which a timeline was the chosen one."""
 
     timeline: Timeline
     begin: datetime
@@ -73,21 +87,24 @@ class Period(NamedTuple):
 
 @dataclass(frozen=True)
 class Catalog:
+    """The timelines of one cluster, and the history of which one was chosen."""
+
     cluster: str
     listing: Listing
     history: TimelineHistory
-    timelines: Mapping[str, Timeline]  # by id
-    # For `latest`: ``history.chosen`` without the records that other folders lack
+    timelines: Mapping[str, Timeline]  # by ID
+    # Like ``history.chosen``, but ignoring unsent records, so that `latest` means the
+    # same on every control machine.
     chosen_in_store: Sequence[str] = ()
-    from_future: Collection[str] = ()  # names of backups that are dated in the future
-    unresponsive: Sequence[str] = ()  # the hosts that were asked, and did not answer
+    from_future: Collection[str] = ()  # names of backups dated in the future
+    unresponsive: Sequence[str] = ()  # hosts that were queried but did not respond
 
     def timeline(self, id_: str) -> Timeline:
         return self.timelines.get(id_) or Timeline(id_)
 
     @cached_property
     def own_backups(self) -> list[Manifest]:
-        """The backups and rescues of this cluster in the store, the newest first."""
+        """The cluster's stored backups, including rescue backups, newest first."""
         own = [
             backup
             for backup in self.listing.backups
@@ -97,7 +114,7 @@ class Catalog:
 
     @cached_property
     def own_files(self) -> dict[str, Manifest | ArchiveFile]:
-        """The ``own_backups`` and the segments of all timelines, by name."""
+        """``own_backups`` and the archive files of all timelines, keyed by name."""
         files: list[Manifest | ArchiveFile] = [*self.own_backups]
         for timeline in self.timelines.values():
             files += timeline.archive
@@ -105,8 +122,11 @@ class Catalog:
 
     @cached_property
     def periods(self) -> list[Period]:
-        """The oldest first. A timeline that is chosen again also gets the time in
-        between, if its WAL has that."""
+        """The periods in which each timeline was the chosen one, oldest first.
+
+        If a timeline was chosen again and its WAL covers the time in between, its two
+        periods are merged and replace those in between.
+        """
         periods: list[Period] = []
         for timeline, begin, end in self._chosen_periods:
             own = [n for n, period in enumerate(periods) if period.timeline is timeline]
@@ -118,7 +138,7 @@ class Catalog:
 
     @cached_property
     def _chosen_periods(self) -> list[Period]:
-        """The oldest first. A timeline has no files from after it was replaced."""
+        """The unmerged periods, omitting files stored after a timeline was replaced."""
         starts = self._switch_times()
         spans = [
             (id_, begin, end)
@@ -131,7 +151,7 @@ class Catalog:
 
     @property
     def followed(self) -> list[Timeline]:
-        """The timelines that have ever been the chosen one, the newest first."""
+        """Every timeline that has ever been the chosen one, newest first."""
         newest_first = (period.timeline for period in reversed(self._chosen_periods))
         return list({timeline.id: timeline for timeline in newest_first}.values())
 
@@ -146,15 +166,17 @@ class Catalog:
         )
 
     def addresses_of(self, id_: str) -> set[str]:
-        """Those of its members: in its last backup, or else in its record."""
+        """Return a timeline's member addresses from its last backup or its records."""
         if bases := self.timeline(id_).bases:
             return bases[-1].addresses
         own = (record for record in self.history.records if record.cluster_id == id_)
         return {address for record in own for address in record.addresses}
 
     def chosen_elsewhere(self, here: Collection[str]) -> dict[str, str]:
-        """The chosen timelines that have none of the addresses ``here``, each with its
-        own in words."""
+        """Return the chosen timelines that share no address with ``here``.
+
+        The result maps each ID to a comma-separated list of that timeline's addresses.
+        """
         addresses = {id_: self.addresses_of(id_) for id_ in self.history.chosen}
         return {
             id_: ", ".join(sorted(own))
@@ -163,9 +185,10 @@ class Catalog:
         }
 
     def _switch_times(self) -> list[tuple[str, datetime]]:
-        """Which timeline became the chosen one when.
+        """Return the ID and start time of each successive chosen timeline.
 
-        The hosts decide that for the time of which the store knows nothing.
+        For the time before the store's records, the order is inferred from when each
+        timeline ended and how many hosts are on it.
         """
         switches = self.history.switches if self.history.has_data else []
         recorded = {record.cluster_id for record in switches}
@@ -188,7 +211,11 @@ class Catalog:
 
 
 def _by_recency(timeline: Timeline) -> tuple[datetime, int, int]:
-    """A host that has missed a restore is still on the old timeline."""
+    """Return a sort key that puts the most recent timeline last.
+
+    A host that missed a restore is still on the old timeline, so break ties by revision
+    and member count.
+    """
     members = len(timeline.running) or sum(not wal.aside for _, wal in timeline.wals)
     return timeline.ended, timeline.revision if timeline.running else 0, members
 
@@ -196,7 +223,7 @@ def _by_recency(timeline: Timeline) -> tuple[datetime, int, int]:
 def catalog_of(
     listing: Listing, config: Config, now: datetime, ids: Collection[str] = ()
 ) -> Catalog:
-    """The catalog of the store alone. ``ids``: of this cluster, as far as known."""
+    """Build the catalog of the store alone. ``ids`` are this cluster's known IDs."""
     name = config.cluster.name
     backups = [backup for backup in listing.backups if backup.cluster == name]
     stored = _by_timeline(backups, listing.archive)
@@ -235,10 +262,14 @@ def with_hosts(
     loss: HighWaterMark | None,
     now: datetime,
 ) -> Catalog:
-    """The catalog with the members, their WAL, and the backups ``on_hosts``.
+    """Return the catalog extended with the members, their WALs and their backups.
 
-    The ``views`` have the answers to ``WALS``, and perhaps to ``TIMES``. ``loss``: what
-    the cluster had reached before old data came back. Those writes are left out.
+    Args:
+        views: The members' views, which must include ``WALS`` and may include
+            ``TIMES``.
+        on_hosts: The backups found on the hosts.
+        loss: The high-water mark from before a known rollback. Files that contain the
+            writes lost in that rollback are omitted.
     """
     backups = {
         backup.name: backup
@@ -248,7 +279,8 @@ def with_hosts(
     stored = _by_timeline(backups.values(), catalog.listing.archive)
     wals = [(host, wal) for host, view in views.items() for wal in WALS.of(view)]
     running = cluster_ids_of(views)
-    # Data that was set aside may be of another cluster, whose member the host was.
+    # Ignore the IDs of set-aside data, which may come from another cluster that the
+    # host once belonged to.
     ids = {
         *running.values(),
         *(record.cluster_id for record in catalog.history.records),
@@ -272,13 +304,16 @@ def with_hosts(
 
 
 def _resolve_rollback(timeline: Timeline) -> Timeline:
-    """After a VM snapshot rollback, the archive has other writes under the same
-    numbers than the hosts and later backups. What the hosts have counts until it is
-    replaced."""
+    """Keep only one side of a timeline that a VM snapshot rollback has split.
+
+    After a rollback, the hosts and later backups reuse the archive's entry indexes and
+    revisions for different writes. Prefer the hosts' side as long as they still have it
+    as their current data, and the archive's side otherwise.
+    """
     end = timeline.archive_end
     if not end:
         return timeline
-    # A later backup shows it even if no archiver has run since then.
+    # A later backup reveals the rollback even if no archiver has run since.
     has_rolled_back = any(
         timeline.shows_rollback(end, base, OVERLAP) for base in timeline.bases
     )

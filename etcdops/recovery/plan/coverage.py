@@ -1,4 +1,4 @@
-"""How far the WAL leads from each backup of a timeline, if some files are damaged."""
+"""Work out how far the WAL extends from each backup, given the known damage."""
 
 from __future__ import annotations
 
@@ -21,21 +21,24 @@ from etcdops.recovery.store.manifest import Manifest
 
 @dataclass(frozen=True)
 class Gap:
-    """A replay of this timeline has found no entry after ``end``."""
+    """A point in a timeline's WAL, ``end``, after which a replay found no entry."""
 
     timeline: str
     end: WalPosition
     why: str
 
     def is_after(self, base: Manifest | None) -> bool:
+        """Return whether a replay from ``base`` would run into this gap."""
         start = (base.revision, end_of(base).entry) if base else (0, 0)
         return start <= (self.end.revision, self.end.entry)
 
 
 @dataclass(frozen=True)
 class Damage:
-    """What a listing does not show. ``files``: why each backup or segment with this
-    name cannot be used."""
+    """Problems that a listing of the store does not reveal.
+
+    ``files`` maps the name of each unusable backup or segment to the reason.
+    """
 
     files: Mapping[str, str] = field(default_factory=dict)
     gaps: Sequence[Gap] = ()
@@ -56,7 +59,7 @@ NO_DAMAGE = Damage()
 
 
 class Coverage:
-    """The files of a timeline that can be used. A base of None is the empty cluster."""
+    """The usable files of a timeline. A base of None means the empty cluster."""
 
     def __init__(self, timeline: Timeline, damage: Damage) -> None:
         self.timeline = timeline
@@ -68,11 +71,11 @@ class Coverage:
         self.ranges = ranges_of(self.archive, self.bases)
 
     def _is_usable(self, file: Manifest | ArchiveFile) -> bool:
-        # to make thousands of names takes time
+        # Building thousands of file names is slow, so skip it if nothing is damaged.
         return not self.damage.files or file.name not in self.damage.files
 
     def end_from(self, base: Manifest) -> WalPosition:
-        """How far the store alone leads from a backup."""
+        """Return the furthest position that the store alone reaches from ``base``."""
         end = own = end_of(base)
         index = bisect(self.ranges, own.entry + 1, key=attrgetter("first"))
         if index and own.entry <= self.ranges[index - 1].end.entry:
@@ -82,12 +85,15 @@ class Coverage:
 
     @property
     def end(self) -> WalPosition:
-        """How far the store alone leads at most. There must be a base."""
+        """The furthest position that the store alone reaches. Requires a base."""
         return furthest([*map(self.end_from, self.bases)])
 
     def reaches_revision(self, revision: int, base: Manifest | None) -> bool:
-        """Only a replay shows where the WAL on a host ends, so that counts as whole
-        until a gap is known."""
+        """Return whether a replay from ``base`` can be expected to reach ``revision``.
+
+        Only a replay shows where the WAL on a host ends, so assume that it extends far
+        enough until a gap is found.
+        """
         wals = [wal for _, wal in self.timeline.wals]
         if any(gap.is_after(base) and gap.end.revision < revision for gap in self.gaps):
             return False
@@ -99,7 +105,7 @@ class Coverage:
         return any(base.entry is None or wal.file_with(end.entry + 1) for wal in wals)
 
     def has_wal_at(self, base: Manifest) -> bool:
-        """Whether the archive or a host has the WAL of the time of a backup."""
+        """Return whether the archive or a host has the WAL that follows ``base``."""
         is_on_host = any(wal.since <= base.taken for _, wal in self.timeline.wals)
         return is_on_host or self.end_from(base) != end_of(base)
 

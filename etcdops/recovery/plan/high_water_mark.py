@@ -1,4 +1,4 @@
-"""Evidence of how far a cluster has come."""
+"""Evidence of the highest revision that a cluster has reached."""
 
 from __future__ import annotations
 
@@ -8,21 +8,26 @@ from datetime import datetime
 
 @dataclass(frozen=True)
 class HighWaterMark:
-    """The ``source`` shows that the cluster with this id was at ``revision``.
+    """Evidence that the cluster with ``cluster_id`` once reached ``revision``.
 
-    ``behind_since``: when it was first seen to have fallen behind that; it may have
-    come further again since, with other writes.
+    Attributes:
+        source: Where the evidence comes from, such as 'backup NAME'.
+        behind_since: When the cluster was first seen below ``revision``. It may have
+            passed that revision again since, with different writes.
+        command: A hint with the command that restores this revision, if there is one.
+        taken: When the backup was taken, if the source is a backup.
+        fell_to: The cluster's revision at ``behind_since``, or 0 if unknown.
     """
 
     cluster_id: int
     revision: int
     source: str
     behind_since: datetime | None = None
-    command: str = ""  # the command that brings this revision back
-    taken: datetime | None = None  # if it is a backup
-    fell_to: int = 0  # the revision at which it was first seen behind that, if known
+    command: str = ""
+    taken: datetime | None = None
+    fell_to: int = 0
 
     def covers_lost_writes(self, taken: datetime, revision: int) -> bool:
-        """Whether a backup of this time and revision has some of the lost writes."""
+        """Return whether a backup with this time and revision has any lost writes."""
         since = self.behind_since
         return since is not None and taken < since and revision > self.fell_to

@@ -1,4 +1,4 @@
-"""Rules for stores of older versions of etcdops, which wrote no timeline records."""
+"""Infer timeline history for stores written before etcdops kept timeline records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from etcdops.remote.hosts.preflight.member_list import token_time
 
 
 def inferred_record(timeline: Timeline) -> TimelineRecord:
-    """The record that a timeline would have, from its first backup."""
+    """Return a substitute record for a timeline, based on its first backup."""
     first = timeline.backups[0]
     created = token_time(first.token)
     return TimelineRecord(
@@ -31,8 +31,11 @@ def inferred_record(timeline: Timeline) -> TimelineRecord:
 def may_be_replacement(
     records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
 ) -> bool:
-    """Whether an earlier release has deployed this cluster after the last file of
-    another one, which may have been lost."""
+    """Return whether this cluster may have been deployed to replace a lost one.
+
+    That is possible if it has only inferred records, shows no revision bump, and was
+    created after the last file of another cluster with data was stored.
+    """
     if any(
         item.cause != INFERRED
         or stored[item.cluster_id].revision >= MIN_BUMPED_REVISION
@@ -48,9 +51,11 @@ def may_be_replacement(
 def was_restored(
     record: TimelineRecord, timeline: Timeline, earlier: Iterable[Timeline]
 ) -> bool:
-    """A restore raises the revisions if etcd can, and saves the data before it.
+    """Return whether ``timeline`` appears to have started with a restore.
 
-    It goes by ``order``, which stays when retention deletes the first backups.
+    A restore bumps the revision if etcd supports that, and first takes a rescue backup
+    of the old data. The time of that backup is compared with ``record.order``, which
+    does not change when retention deletes the timeline's first backups.
     """
     return timeline.revision >= MIN_BUMPED_REVISION or any(
         abs(record.order - backup.taken) <= MAX_RESTORE_DURATION

@@ -1,5 +1,9 @@
-"""The write-ahead logs on a host: of a member that runs, is stopped or has a damaged
-database, and of data that was set aside."""
+"""Describe the WALs on a host, based on the output of a probe.
+
+A host can have the WAL of its member, whether that member is running, stopped or has a
+damaged database. It can also have the WALs of data that was *set aside*, meaning
+renamed instead of deleted, for example by a restore.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ FOREVER = datetime.max.replace(tzinfo=UTC)
 
 @dataclass(frozen=True, order=True)
 class WalFile:
-    """Files are numbered one after the other."""
+    """One file of a WAL. Files are numbered consecutively."""
 
     number: int
     first_entry: int
@@ -30,11 +34,16 @@ class WalFile:
 
 @dataclass(frozen=True)
 class MemberWal:
-    """``aside``: the name of the data that was set aside; '' for the member's own.
+    """One WAL on a host.
 
-    The WAL has every request from ``since`` to ``until``, unless it is damaged.
-    ``history_since`` and ``recorded_since``: from when on its host has recorded the
-    times of the revisions that etcd still had, and of all.
+    Unless it is damaged, the WAL contains every request from ``since`` to ``until``.
+
+    Attributes:
+        aside: The name of the set-aside data, or '' for the member's current WAL.
+        history_since: The time since which the host has recorded the times of revisions
+            that etcd has not yet compacted.
+        recorded_since: The time since which the host has recorded the times of
+            revisions, including compacted ones.
     """
 
     aside: str
@@ -56,11 +65,11 @@ class MemberWal:
 
     @property
     def is_complete(self) -> bool:
-        """Whether it begins with the empty cluster, so that it needs no backup."""
+        """Whether the WAL starts from the empty cluster, and so needs no backup."""
         return self.beginning.is_empty and self.files[0].number == 0
 
     def file_with(self, entry: int) -> WalFile | None:
-        """Where to begin to read for this entry; None if the WAL begins later."""
+        """Return the file in which to look for ``entry``, or None if it is too old."""
         earlier = [file for file in self.files if file.first_entry <= entry]
         return max(earlier, default=None)
 
@@ -73,9 +82,15 @@ def _parse_wals(report: Report) -> list[MemberWal]:
 def _parse_wal(
     aside: str, directory: str, listing: str, records: str, *heads: str
 ) -> MemberWal | None:
-    """``listing`` is such as '1798259417 NAME,1798259420 NAME,'. ``records`` has the id
-    of a cluster, and the times of its first record with a history, and without.
-    ``heads``: how the oldest file begins, which may be damaged, and the newest."""
+    """Parse the probe's fields for one WAL, or return None if it is unusable.
+
+    Args:
+        listing: Modification times and names, as in '1798259417 NAME,1798259420 NAME,'.
+        records: A cluster ID, followed by the times of its first revision record that
+            is still in etcd's history and of its first compacted one.
+        heads: The first bytes of the oldest file, which may be damaged, and of the
+            newest file, in base64.
+    """
     times = {
         name: datetime.fromtimestamp(int(seconds), UTC)
         for seconds, name in re.findall(r"([0-9]+) ([^,]*),", listing)
@@ -93,10 +108,11 @@ def _parse_wal(
     beginning = oldest if oldest.cluster_id else wal.WalBeginning(newest.cluster_id)
     if not files or not beginning.cluster_id:
         return None
-    # A file was written last when the next one began.
+    # A file's last write happened when the next file was started.
     since = files[0].written
     if beginning.has_first_entry and files[0].number == 0:
-        # The folder above is as old as the member, or as the first links to its WAL.
+        # The parent directory is as old as the member, or as the first links to its
+        # WAL.
         since = min(since, times.get("..", since) - PERIOD)
     cluster, history, compacted, *_ = records.split(",")
     if cluster != str(beginning.cluster_id):  # in the first minute after a restore
@@ -115,7 +131,7 @@ def _parse_wal(
 
 
 def _newest_contiguous(files: list[WalFile]) -> list[WalFile]:
-    """The newest of the ``files`` that follow each other."""
+    """Return the newest run of consecutively numbered files, oldest first."""
     files = sorted(files)
     return [
         file
@@ -125,7 +141,7 @@ def _newest_contiguous(files: list[WalFile]) -> list[WalFile]:
 
 
 def _parse_times(report: Report) -> list[tuple[str, str]]:
-    """The id of a cluster, and lines such as '2026-12-20T14:31:02Z 81240'."""
+    """Return each cluster ID with its lines, such as '2026-12-20T14:31:02Z 81240'."""
     return [
         (f"{int(id_):x}", decode(text))
         for id_, text in report.of_kind("times")

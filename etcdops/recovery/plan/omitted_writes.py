@@ -1,4 +1,4 @@
-"""Which stored writes a restore leaves out, and which command has them."""
+"""Report the stored writes that a restore omits, and how to restore them instead."""
 
 from __future__ import annotations
 
@@ -30,10 +30,11 @@ from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
 def omitted_write_reasons(
     catalog: Catalog, id_: str, revision: int, damage: Damage
 ) -> Iterator[Reason]:
-    """What a restore of timeline ``id_`` up to ``revision`` does not have: later writes
-    of that timeline, and those of others that were stored since it began.
+    """Yield the stored writes omitted by restoring timeline ``id_`` to ``revision``.
 
-    The ``catalog`` is that of the store alone. A write is one revision.
+    These are the later writes of that timeline, and the writes of other timelines that
+    were stored after it started. Each revision counts as one write. ``catalog`` must
+    cover the store alone.
     """
     if all(record.cluster_id != id_ for record in catalog.history.records):
         yield from _possibly_omitted_writes(catalog, damage)
@@ -51,7 +52,7 @@ def omitted_write_reasons(
 
 
 def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
-    """Nobody knows which of them a snapshot of unknown origin has."""
+    """Yield the timelines whose writes a snapshot of unknown origin may be missing."""
     for timeline in map(catalog.timeline, catalog.history.chosen):
         if timeline.has_data:
             hint = _restore_hint(catalog, timeline, damage)
@@ -66,13 +67,15 @@ def _writes_after(timeline: Timeline, revision: int) -> str:
 
 
 def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> str:
-    """The writes of an ``other`` timeline that the one with this id does not have."""
+    """Describe the writes of ``other`` that are not in timeline ``id_``, if any."""
     history = catalog.history
     before = other.until(catalog.timeline(id_).began).stored_revision
     fork = history.fork_of(id_)
-    if fork and fork.parent == other.id:  # also if the new hosts' clocks were behind
+    if (
+        fork and fork.parent == other.id
+    ):  # holds even if the new hosts' clocks were slow
         before = max(before, fork.fork_revision)
-    # A timeline that nobody has chosen did not begin with the data of the chosen one.
+    # A timeline that was never chosen did not start from the chosen timeline's data.
     was_never_chosen = all(record.cluster_id != id_ for record in history.switches)
     if before and not (was_never_chosen and other.id in history.chosen):
         return _writes_after(other, before)
@@ -81,12 +84,16 @@ def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> st
         record.order for record in history.records if record.cluster_id == other.id
     )
     if other.bases and first > 1 and other.began - began > MAX_RESTORE_DURATION:
-        return "all stored writes"  # retention has deleted what told its first revision
+        return "all stored writes"  # retention deleted the record of its first revision
     return _writes_after(other, first)
 
 
 def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
-    """It names the timeline, because another one is chosen after this restore."""
+    """Return a hint for restoring as much of ``timeline`` as possible.
+
+    The command specifies the timeline, because after the current restore a different
+    one will be the chosen one.
+    """
     target: CommandLineTarget = Latest(timeline.id)
     try:
         plan(catalog, target, damage)
@@ -102,10 +109,11 @@ def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
 
 
 def undo_command(catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}) -> str:
-    """The command that brings back what the restore of timeline ``id_`` has replaced:
-    its rescue backup, or on new hosts the timeline before. '' if there is none.
+    """Return the command that undoes the restore that created timeline ``id_``.
 
-    ``files``: rescue backups outside of the store, by their paths.
+    The command restores the rescue backup or, if there is none (as on new hosts), the
+    previous timeline. Return '' if neither exists. ``files`` maps paths to rescue
+    backups outside the store.
     """
     backups = {**files, **{backup.name: backup for backup in catalog.own_backups}}
     for before, record in pairwise(catalog.history.switches):
@@ -122,8 +130,10 @@ def undo_command(catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {})
 
 
 def skipped_backup_warnings(catalog: Catalog, latest: Manifest) -> Iterator[str]:
-    """Why backups that are dated later than the ``latest`` one are not it; the newest
-    of each kind."""
+    """Explain why backups dated after ``latest`` were not selected.
+
+    For each distinct reason, only the newest backup is reported.
+    """
     usable = {backup.name for backup in catalog.timeline(latest.cluster_id).backups}
     kinds: dict[str, str] = {}
     for backup in catalog.listing.backups:

@@ -1,7 +1,8 @@
-"""Decides which backup and which WAL lead to a recovery target.
+"""Decide which backup and which part of the WAL reach a recovery target.
 
-Every restore, the test restore, a rebuild, retention and status ask ``plan``. It reads
-nothing but its arguments, so the same store gives the same plan on any machine.
+Restores, test restores, retention and ``status`` all call ``plan``, so they cannot
+disagree about what is recoverable. It depends only on its arguments, so the same store
+gives the same plan on any machine.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ MISSING_STORE_HINT = (
 
 
 class PlanRefused(Refused):
-    """No plan leads to the target. Each of the ``alternatives`` has one."""
+    """No plan reaches the target. ``alternatives`` are targets that can be reached."""
 
     def __init__(
         self,
@@ -68,24 +69,26 @@ class PlanRefused(Refused):
 
 @dataclass(frozen=True)
 class Plan:
-    """Begin with the backup ``base``, and replay the WAL up to ``end``.
+    """A recipe for recovery: start from the backup ``base`` and replay to ``end``.
 
-    The WAL is in the ``segments`` and on the hosts of the ``timeline``.
+    The WAL comes from ``segments`` and from the hosts of ``timeline``.
     """
 
     timeline: Timeline
     end: RecoveryPoint
-    base: Manifest | None = None  # None: the empty cluster
+    base: Manifest | None = None  # None means the empty cluster
     segments: Sequence[ArchiveFile] = ()
-    replays: bool = True  # False: the base is the result
-    # The backup to compare with. Without one, a running member gives a snapshot.
+    replays: bool = True  # False if the base itself is the result
+    # A later backup to compare the result with. If there is none, a snapshot of a
+    # running member is used.
     later: Manifest | None = None
-    # Why no WAL leads there. Then only the history in the later snapshot has the keys.
+    # Set if no WAL reaches the target. The keys can then be recovered only from the
+    # history in a later snapshot.
     no_wal: PlanRefused | None = field(default=None, compare=False)
 
 
 def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
-    """Raises a ``PlanRefused`` if there is none."""
+    """Return a plan that reaches ``target``, or raise ``PlanRefused``."""
     if isinstance(target, Latest):
         return _plan_latest(catalog, target, damage)
     if isinstance(target, PointTarget):
@@ -109,7 +112,7 @@ def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | Non
 
 
 def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
-    """``PlanRefused`` if the store leaves in doubt which one that is."""
+    """Return the chosen timeline, or raise ``PlanRefused`` if it is ambiguous."""
     timelines = [catalog.timeline(id_) for id_ in catalog.chosen_in_store]
     if len(timelines) > 1:
         raise _ambiguous_timeline_refusal(catalog, timelines, Latest(), damage)
@@ -117,8 +120,11 @@ def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
 
 
 def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
-    """The backup of a timeline with the highest revision. ``PlanRefused`` if one with a
-    lower revision may have come after it."""
+    """Return the timeline's backup with the highest revision.
+
+    Raise ``PlanRefused`` if there is none, or if a backup with a lower revision may
+    have been taken after it.
+    """
     if not timeline.bases:
         raise _no_backup_refusal(catalog, timeline)
     highest = timeline.bases[-1]
@@ -130,7 +136,7 @@ def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
 
 
 def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
-    """To the last write that the store has of a timeline, and never to less."""
+    """Plan up to the timeline's last stored write, refusing to settle for less."""
     timeline = _named_timeline(catalog, target) or chosen_timeline(catalog, damage)
     coverage = Coverage(timeline, damage)
     if at_fork := _plan_fork(catalog, coverage):
@@ -146,7 +152,7 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
         for backup in reversed(coverage.bases)
         if coverage.end_from(backup) == end
     ]
-    # One that is dated after the end may be from after a rollback that nobody has seen.
+    # A backup dated after the end may have been taken after an undetected rollback.
     base = next((backup for backup in bases if backup.taken <= end.time), bases[0])
     # Users and leases change without a new revision.
     is_missing_entries = stored == timeline.archive_end and end.entry < stored.entry
@@ -160,24 +166,29 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
 def _unreadable_revisions(
     catalog: Catalog, target: Latest, newest: WalPosition
 ) -> list[int]:
-    """The revisions in the names of later backups whose manifests cannot be read."""
+    """Return the revisions in the names of later backups with unreadable manifests."""
     named = () if target.timeline else catalog.listing.unreadable_backups
     return [backup.revision for backup in named if backup.time >= newest.time]
 
 
 def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
-    """A timeline of which nothing is stored yet has the data with which it began."""
+    """Plan for a timeline with nothing stored yet, using the data it started from.
+
+    That data is the parent timeline's state at the fork. Return None if this case does
+    not apply.
+    """
     fork = catalog.history.fork_of(coverage.timeline.id)
     if not fork or coverage.timeline.stored_revision or catalog.listing.unreadable:
         return None
     parent = Coverage(catalog.timeline(fork.parent).until(fork.began), coverage.damage)
     point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
-    # The rescue of a restore is what it has replaced, perhaps with other users.
+    # A restore's rescue backup holds the data that was replaced, whose users may
+    # differ.
     for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
         is_missing_entries = point.entry and end_of(backup).entry < point.entry
         if backup.revision == point.revision and not is_missing_entries:
             return Plan(parent.timeline, point, backup, replays=False)
-    with suppress(PlanRefused):
+    with suppress(PlanRefused):  # replaced by a more specific refusal below
         return _plan_point(catalog, parent, point)
     ends = [parent.end_from(base) for base in _bases_before(parent, point) if base]
     end = furthest(ends) if ends else None
@@ -198,8 +209,11 @@ def _plan_point_target(catalog: Catalog, target: PointTarget, damage: Damage) ->
 def _resolve_timeline(
     catalog: Catalog, target: PointTarget, damage: Damage
 ) -> Timeline:
-    """``PlanRefused`` if the operator may as well mean another one. A missing file does not
-    decide that."""
+    """Return the timeline that ``target`` refers to.
+
+    Raise ``PlanRefused`` if the operator could equally mean another one. Missing files
+    do not settle the question.
+    """
     timeline = _timeline_with(catalog, target)
     chosen = catalog.history.chosen
     ambiguous = map(catalog.timeline, chosen if timeline.id in chosen else ())
@@ -229,8 +243,11 @@ def _named_timeline(catalog: Catalog, target: CommandLineTarget) -> Timeline | N
 
 
 def _timeline_with(catalog: Catalog, target: PointTarget) -> Timeline:
-    """The timeline that was the chosen one at a time; or the newest of those that come
-    nearest to a revision."""
+    """Return the most likely timeline for ``target``.
+
+    For a time, that is the timeline that was the chosen one then. For a revision, it is
+    the newest of the timelines that come closest to it.
+    """
     if not catalog.periods and catalog.listing.is_missing:
         raise _missing_dir_refusal(catalog)
     if not catalog.periods:
@@ -259,7 +276,7 @@ def _resolve_point(coverage: Coverage, target: PointTarget) -> RecoveryPoint:
     newest = END if timeline.ends_in_wal else timeline.revision
     if isinstance(target, AtRevision):
         return target.choose(timeline.times_near(timeline.began), 1, newest)
-    # The recovery window begins with the time of a backup.
+    # The recovery window starts at the time of a backup, so that time must be known.
     times = {wal.start.record for wal in coverage.ranges if wal.start}
     timeline = replace(timeline, archived_times=timeline.archived_times | times)
     end = timeline.archive_end
@@ -281,8 +298,10 @@ def _plan_point(catalog: Catalog, coverage: Coverage, point: RecoveryPoint) -> P
 
 
 def backup_after(coverage: Coverage, revision: int) -> Manifest | None:
-    """The first backup that has this revision in its history, or else the first that
-    has reached it."""
+    """Return the first backup whose history contains ``revision``.
+
+    If there is none, return the first backup past that revision, or None.
+    """
     rolled_back = coverage.timeline.rolled_back
     later = [
         backup
@@ -299,11 +318,11 @@ def backup_after(coverage: Coverage, revision: int) -> Manifest | None:
 
 
 def _bases_before(coverage: Coverage, point: RecoveryPoint) -> list[Manifest | None]:
-    """The backups that have nothing from after the point, the nearest first; and then
-    the empty cluster.
+    """Return the bases at or before ``point``, nearest first, followed by None.
 
-    Users and leases change without a new revision. So of backups with the same one, the
-    last before a time counts; and for a revision, the first.
+    Users and leases change without a new revision. So among backups with the same
+    revision, prefer the last if the target is a time, and the first if it is a
+    revision.
     """
     limit = (point.revision, point.time or FOREVER)
     before = [base for base in coverage.bases if (base.revision, base.taken) <= limit]
@@ -315,8 +334,11 @@ def _bases_before(coverage: Coverage, point: RecoveryPoint) -> list[Manifest | N
 def _bases_for_changes(
     coverage: Coverage, target: ChangesSince
 ) -> list[Manifest | None]:
-    """The last backup before the changes. If the WAL does not go back that far, each
-    later one shows fewer of them."""
+    """Return the last base before the changes, followed by later ones as fallbacks.
+
+    The fallbacks apply if the WAL does not go back far enough. Each shows fewer changes
+    than the one before it.
+    """
     earlier = [base for base in coverage.bases if base.revision <= target.after]
     later = [
         base
@@ -332,7 +354,7 @@ def _plan_replay(
     bases: Sequence[Manifest | None],
     point: RecoveryPoint,
 ) -> Plan:
-    """From the first of the ``bases`` from which the WAL leads to the point."""
+    """Plan a replay from the first of ``bases`` whose WAL reaches ``point``."""
     for base in bases:
         if coverage.reaches_revision(point.revision, base):
             return Plan(coverage.timeline, point, base, coverage.segments_after(base))
@@ -365,7 +387,7 @@ def _no_wal_reason(catalog: Catalog) -> str:
 def _with_alternatives(
     refusal: Refused, catalog: Catalog, coverage: Coverage, target: PointTarget
 ) -> PlanRefused:
-    """Add the nearest revisions before and after the target that the store has."""
+    """Add the nearest stored revisions before and after the target to a refusal."""
     ends = [*map(end_of, coverage.bases), *map(coverage.end_from, coverage.bases)]
     before = [end.revision for end in ends if target.is_after(end.record)]
     after = [end.revision for end in ends if not target.is_after(end.record)]
@@ -382,7 +404,7 @@ def _with_alternatives(
 
 
 def _at_revision(catalog: Catalog, timeline: Timeline, revision: int) -> AtRevision:
-    """It names the timeline unless there is no other."""
+    """Return a target for ``revision``, with the timeline unless it is the only one."""
     is_only = [*catalog.timelines] == catalog.history.chosen == [timeline.id]
     return AtRevision(revision, timeline="" if is_only else timeline.id)
 
@@ -424,7 +446,7 @@ def _latest_unknown_refusal(
 
 
 def _other_timelines_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
-    """What to restore if nothing of a timeline can be."""
+    """Return a hint on what to restore if nothing of ``timeline`` is restorable."""
     for other in catalog.followed:
         coverage = Coverage(other, damage)
         if other.id not in ("", timeline.id) and coverage.bases:
@@ -469,7 +491,7 @@ def _ambiguous_timeline_refusal(
     target: CommandLineTarget,
     damage: Damage,
 ) -> PlanRefused:
-    # No flag names the timeline of backups that do not tell their id.
+    # Backups that record no cluster ID cannot be selected with --timeline.
     named = [
         replace(target, timeline=candidate.id)
         for candidate in timelines
@@ -493,7 +515,7 @@ def _ambiguous_timeline_refusal(
 def _reachable_targets(
     catalog: Catalog, target: CommandLineTarget, damage: Damage
 ) -> Sequence[CommandLineTarget]:
-    """The target if it has a plan; else for `latest` the furthest revision."""
+    """Return ``target`` if it is reachable, or else the alternatives to `latest`."""
     try:
         plan(catalog, target, damage)
     except PlanRefused as refusal:
@@ -502,7 +524,10 @@ def _reachable_targets(
 
 
 def describe_timeline(timeline: Timeline) -> str:
-    """Such as '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'."""
+    """Return a timeline's ID and extent, for messages.
+
+    For example: '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'.
+    """
     if not timeline.stored_end:
         return f"{timeline.id} (without a backup)"
     return f"{timeline.id} (stored up to {timeline.stored_end.record})"

@@ -1,7 +1,9 @@
-"""Recovery targets: what a command wants back.
+"""Recovery targets, which specify the state that a command should recover.
 
-``known`` are the recorded times of revisions (store/revision_times.py). ``oldest`` and
-``newest`` are the revisions between which a history is complete.
+A target given as a time or a revision is resolved to a ``RecoveryPoint``. Throughout
+this module, ``known`` is a list of records of when the cluster had which revision (see
+store/revision_times.py), and ``oldest`` and ``newest`` are the first and last revisions
+of the available history.
 """
 
 from __future__ import annotations
@@ -27,22 +29,22 @@ from etcdops.recovery.store.revision_times import MAX_GAP, RevisionTime
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.time_args import parse_with_host_clocks, show
 
-END = sys.maxsize  # as a revision: as far as the WAL goes
+END = sys.maxsize  # a revision that means "as far as the WAL goes"
 
 
 @dataclass(frozen=True)
 class RecoveryPoint:
-    """The state right after a ``revision``.
+    """The state right after ``revision``.
 
-    Users and leases change without a new revision. So a point that was asked for by its
-    time has the ``time`` of the record that tells its revision, and perhaps the
-    ``entry`` of the WAL.
+    Users and leases change without a new revision. A point that was requested by time
+    therefore also has the ``time`` of the record that gave its revision and, if known,
+    that record's WAL ``entry``.
     """
 
     revision: int
     time: datetime | None = None
     entry: int = 0
-    # The archive ends at that entry, which may be a few revisions later.
+    # Whether the archive ends at ``entry``, which may be a few revisions later.
     is_end: bool = False
     note: str = ""
 
@@ -53,7 +55,7 @@ class RecoveryPoint:
 
 @dataclass(frozen=True)
 class AtRevision:
-    """Right after a revision, in the history of ``backup`` if the user named one."""
+    """The state right after a revision, within ``backup`` if the user specified one."""
 
     revision: int
     backup: LocalFile | Backup | None = None
@@ -68,7 +70,7 @@ class AtRevision:
     def choose(
         self, known: Sequence[RevisionTime], oldest: int, newest: int
     ) -> RecoveryPoint:
-        """``Refused`` if it is not in the history."""
+        """Return the recovery point, or raise ``Refused`` if it is out of range."""
         if oldest <= self.revision <= newest:
             return RecoveryPoint(self.revision)
         times = ""
@@ -84,8 +86,10 @@ class AtRevision:
 
 @dataclass(frozen=True)
 class AtTime:
-    """At a time, in the history of ``backup`` if the user named one. ``typed`` is such
-    as '14:31' or '10m'."""
+    """The state at a time, within ``backup`` if the user specified one.
+
+    ``typed`` is the user's original argument, such as '14:31' or '10m'.
+    """
 
     time: datetime
     backup: LocalFile | Backup | None = None
@@ -96,7 +100,7 @@ class AtTime:
         return self.time > record.time
 
     def revision_before(self, known: Sequence[RevisionTime]) -> int:
-        """The last one that is known to be from before the time; 0 if none is."""
+        """Return the last revision recorded at or before the time, or 0."""
         before = (record.revision for record in known if record.time <= self.time)
         return max(before, default=0)
 
@@ -107,11 +111,13 @@ class AtTime:
         newest: int,
         is_exact: bool = False,
     ) -> RecoveryPoint:
-        """The last recorded revision before the time, and in words how exact that is.
+        """Return the last recorded revision before the time, with a precision note.
 
-        Nothing that was written later is in it. ``Refused`` if nobody knows it.
-        ``is_exact``: the last known time is that of a segment. That of a backup is not
-        exact, because it also has what was written right after.
+        The point includes nothing that was written later. Raise ``Refused`` if the
+        revision at that time is unknown.
+
+        Pass ``is_exact`` if the last known time comes from a segment. The time of a
+        backup is not exact, because the backup also includes writes made just after it.
         """
         covered = _between(known, oldest, newest)
         matching = _revisions_at(self.time, covered)
@@ -142,7 +148,7 @@ class AtTime:
 
 @dataclass(frozen=True)
 class AtPoint:
-    """A point that was found in the history of a snapshot."""
+    """A point that has already been resolved within a snapshot's history."""
 
     timeline: Timeline
     point: RecoveryPoint
@@ -150,8 +156,10 @@ class AtPoint:
 
 @dataclass(frozen=True)
 class ChangesSince:
-    """As many as there are of the changes from ``after`` to ``until``. Another source
-    has those from ``before`` on."""
+    """As many as possible of the changes between revisions ``after`` and ``until``.
+
+    The changes from revision ``before`` onward are available from another source.
+    """
 
     timeline: Timeline
     after: int
@@ -161,13 +169,13 @@ class ChangesSince:
 
 @dataclass(frozen=True)
 class EndOfWal:
-    """The last write that any host or the store has."""
+    """The state after the last write on any host or in the store."""
 
     timeline: Timeline
 
 
 PointTarget = AtTime | AtRevision
-CommandLineTarget = PointTarget | Latest  # what a command line can say
+CommandLineTarget = PointTarget | Latest  # targets that a user can specify
 Target = CommandLineTarget | AtPoint | ChangesSince | EndOfWal
 
 
@@ -189,17 +197,17 @@ def restore_command_for(target: CommandLineTarget) -> str:
 def parse_point_target(
     run: Run, backup: SnapshotRef | None, at: str | None, revision: str | None
 ) -> PointTarget | None:
-    """What --at or --revision ask for; None without them.
+    """Return the target given by --at or --revision, or None if neither was passed.
 
-    ``UsageError`` also for '': a script may have set no time, and does not mean the
-    latest one.
+    An empty value raises ``UsageError``: it probably comes from an unset variable in a
+    script, and must not be taken to mean the latest state.
     """
     if at is not None and revision is not None:
         raise UsageError(
             "--at and --revision exclude each other",
             hint="a revision is more exact than a time",
         )
-    if isinstance(backup, Latest):  # every backup and the WAL count then
+    if isinstance(backup, Latest):  # search all backups and the WAL
         backup = None
     if at is not None:
         return AtTime(parse_with_host_clocks(run, at, "--at"), backup, at)
@@ -223,8 +231,10 @@ def _describe_nearest(
     known: Sequence[RevisionTime],
     covered: Sequence[RevisionTime],
 ) -> str:
-    """The known records before and after a time, in words. ``covered``: those that the
-    history still has."""
+    """Describe the known records just before and after ``target_time``.
+
+    ``covered`` lists the records whose revisions are still in the history.
+    """
     by_time = sorted(known, key=attrgetter("time"))
     before = [record for record in by_time if record.time <= target_time]
     after = [record for record in by_time if record.time > target_time]
@@ -239,7 +249,7 @@ def _describe_nearest(
 
 
 def _revisions_at(target_time: datetime, known: Sequence[RevisionTime]) -> set[int]:
-    """The last known revision before a time; several if a clock went backwards."""
+    """Return the last known revision before a time; several if a clock jumped back."""
     revisions = set()
     for before, after in pairwise(known):
         is_recent = target_time - before.time <= MAX_GAP

@@ -1,4 +1,4 @@
-"""The recovery window: the times to which a restore can go back."""
+"""Compute the recovery window: the times to which the cluster can be restored."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_GAPS_SHOWN = 3
 
 
 def stored_window(catalog: Catalog, damage: Damage = NO_DAMAGE) -> list[Span]:
-    """The spans in which the store alone has every write, the oldest first."""
+    """Return the time spans for which the store alone has every write, oldest first."""
     spans = []
     for timeline, start, end in catalog.periods:
         for wal in Coverage(timeline, damage).ranges:
@@ -52,8 +52,11 @@ def window_document(spans: Iterable[Span]) -> list[dict[str, str]]:
 def earliest_restore_time(
     catalog: Catalog, views: Mapping[str, View], damage: Damage = NO_DAMAGE
 ) -> datetime | None:
-    """With the hosts, a restore can go back to any time since then; None if that is
-    not known. The ``views`` have the answers to ``SCHEDULE``."""
+    """Return the earliest time from which every moment can be restored, if known.
+
+    Unlike ``stored_window``, this also counts the WALs and backups on the hosts.
+    ``views`` must include the ``SCHEDULE`` probe.
+    """
     schedules = filter(None, map(SCHEDULE.of, views.values()))
     scheduled = [taken for schedule in schedules for taken in schedule.taken]
     spans = stored_window(catalog, damage)
@@ -65,7 +68,7 @@ def earliest_restore_time(
         spans += _spans_on_hosts(timeline, bases)
     start = FOREVER
     for first, last in sorted(spans, key=lambda span: span[1], reverse=True):
-        # The first record of a timeline comes up to a minute late.
+        # Bridge small gaps, because a timeline's first record can be a minute late.
         if start - last <= 2 * PERIOD:
             start = min(start, first)
     return None if start == FOREVER else start
@@ -75,7 +78,7 @@ def _spans_on_hosts(timeline: Timeline, bases: Sequence[datetime]) -> Iterator[S
     for host, wal in timeline.wals:
         end = wal.until
         if timeline.running and not wal.aside:
-            if host not in timeline.running:  # the others have gone on without it
+            if host not in timeline.running:  # the cluster continued without it
                 end = wal.written
             elif wal.history_since:
                 yield wal.history_since, FOREVER
@@ -84,7 +87,7 @@ def _spans_on_hosts(timeline: Timeline, bases: Sequence[datetime]) -> Iterator[S
 
 
 def _span_starts(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime]:
-    """From when on the WAL of a member leads to revisions whose times are known."""
+    """Yield the times from which this WAL reaches revisions with known times."""
     recorded = wal.recorded_since
     if recorded and wal.is_complete:
         yield recorded
@@ -93,12 +96,12 @@ def _span_starts(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime
             continue
         if recorded:
             yield max(taken, recorded)
-        elif wal.written - taken <= 2 * PERIOD:  # the first record is still to come
+        elif wal.written - taken <= 2 * PERIOD:  # the first record is not yet due
             yield taken
 
 
 def describe_earliest_time(start: datetime | None) -> str:
-    """Such as 'restore --at goes back to 2026-12-20 14:31'."""
+    """Return a line such as 'restore --at goes back to 2026-12-20 14:31'."""
     if start is None:
         return "it is not known how far back restore --at can go"
     return f"restore --at goes back to {start.astimezone():%Y-%m-%d %H:%M}"

@@ -1,8 +1,8 @@
-"""A timeline: the life of the cluster under one id.
+"""A timeline: the life of the cluster under one cluster ID.
 
-A first deploy, a restore and a recovery each give the cluster a new id. Within one
-timeline, a snapshot has the keys of all revisions since its last compaction, and the
-WAL leads from a backup to every later revision.
+A first deploy, a restore and a recovery each give the cluster a new ID. Within one
+timeline, a snapshot contains the keys at every revision since its last compaction, and
+replaying the WAL on top of a backup reaches every later revision.
 """
 
 from __future__ import annotations
@@ -32,30 +32,32 @@ from etcdops.recovery.store.archive.file_names import (
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import EARLIEST, RevisionTime, by_revision
 
-NEARBY_BACKUPS = 12  # backups on each side of a time whose records are searched for it
+# When looking up a time, search the records of this many backups on each side of it.
+NEARBY_BACKUPS = 12
 
 
 @dataclass(frozen=True)
 class Timeline:
-    """What the store and the hosts have of one timeline."""
+    """The backups, WALs and running members that belong to one timeline."""
 
     id: str
-    backups: Sequence[Manifest] = ()  # with rescues, the oldest first
-    archive: Sequence[ArchiveFile] = ()  # in the order of the WAL
+    backups: Sequence[Manifest] = ()  # including rescue backups, oldest first
+    archive: Sequence[ArchiveFile] = ()  # in WAL order
     wals: Sequence[tuple[str, MemberWal]] = ()  # each with the name of its host
     running: Mapping[str, View] = field(default_factory=dict)
-    # When old data was found to have come back. Since then, the same revisions stand
-    # for other writes.
+    # When a rollback to old data was detected. After a rollback, the same revision
+    # numbers stand for different writes.
     rolled_back: datetime | None = None
     member_times: Sequence[RevisionTime] = ()
-    # The times inside the segments. Whoever reads a segment adds them.
+    # The revision times recorded inside segments, added as the segments are read.
     archived_times: set[RevisionTime] = field(default_factory=set)
 
     @cached_property
     def bases(self) -> list[Manifest]:
-        """The backups from which the WAL can lead on, by their revisions.
+        """The backups from which the WAL can be replayed, sorted by revision.
 
-        No rescue: another etcd may have made it, whose entries had other numbers.
+        Rescue backups are excluded, because they may come from a separate etcd whose
+        entry indexes differ.
         """
         backups = [backup for backup in self.backups if backup.purpose == "backup"]
         return sorted(backups, key=by_revision)
@@ -66,7 +68,7 @@ class Timeline:
 
     @cached_property
     def stored_end(self) -> WalPosition | None:
-        """The furthest that a backup or the archive has. Rescues do not count."""
+        """The furthest position in the archive or a backup, ignoring rescue backups."""
         ends = [*map(end_of, self.bases), *filter(None, [self.archive_end])]
         return furthest(ends) if ends else None
 
@@ -75,8 +77,11 @@ class Timeline:
         return ranges_of(self.archive, self.bases)
 
     def date_of(self, backup: Manifest) -> datetime:
-        """When a backup was made. If its date is before a segment with a lower
-        revision, or after one with a higher revision, that of the segment counts."""
+        """Return when a backup was taken, corrected for clock errors.
+
+        The time is clamped to lie after every segment with a lower revision and before
+        every segment with a higher one.
+        """
         revision = attrgetter("end.revision")
         lower = bisect_left(self.archive, backup.revision, key=revision)
         higher = bisect(self.archive, backup.revision, key=revision)
@@ -90,10 +95,10 @@ class Timeline:
     def shows_rollback(
         self, end: WalPosition, backup: Manifest, skew: timedelta
     ) -> bool:
-        """Whether a backup was made after ``end``, although it has a lower revision.
+        """Return whether ``backup`` is newer than ``end`` despite a lower revision.
 
-        Its date says that only if nothing else tells the order. Clocks may differ by
-        ``skew``.
+        A later date is decisive only if nothing else establishes the order. ``skew`` is
+        the tolerated difference between clocks.
         """
         if backup.revision >= end.revision or backup.taken - end.time <= skew:
             return False
@@ -103,14 +108,14 @@ class Timeline:
 
     def _wal_connects(self, backup: Manifest, end: WalPosition) -> bool:
         entry = entry_of(backup)
-        # Each entry raises the revision by one at most.
+        # Each entry raises the revision by at most one.
         return end.revision - backup.revision <= end.entry - entry and any(
             wal.first - 1 <= entry and end.entry <= wal.end.entry for wal in self.ranges
         )
 
     @cached_property
     def revision(self) -> int:
-        """The newest of which a member or a backup can give a snapshot."""
+        """The newest revision of the running members or, failing that, the backups."""
         statuses = [view.status for view in self.running.values() if view.status]
         return max((source.revision for source in statuses or self.backups), default=0)
 
@@ -120,19 +125,19 @@ class Timeline:
 
     @property
     def has_data(self) -> bool:
-        """Whether a write is stored. An empty cluster has revision 1."""
+        """Whether any write is stored. An empty cluster is at revision 1."""
         return self.stored_revision > 1
 
     @property
     def last_stored(self) -> datetime:
-        """The time of its last backup or segment. Rescues do not count."""
+        """The time of the last backup or segment, ignoring rescue backups."""
         times = [*map(self.date_of, self.bases)]
         times += [file.end.time for file in self.archive]
         return max(times, default=EARLIEST.time)
 
     @cached_property
     def began(self) -> datetime:
-        """The earliest time that is known of it."""
+        """The earliest time at which the timeline is known to have existed."""
         times = [backup.since or self.date_of(backup) for backup in self.backups]
         times += [file.end.time for file in self.archive]
         times += [record.time for record in self.member_times]
@@ -140,7 +145,7 @@ class Timeline:
 
     @cached_property
     def ended(self) -> datetime:
-        """``FOREVER`` if a member is still on this timeline."""
+        """The timeline's last known time, or ``FOREVER`` if a member is still on it."""
         times = [*map(self.date_of, self.backups)]
         times += [wal.until for _, wal in self.wals]
         times += [file.end.time for file in self.archive]
@@ -148,9 +153,9 @@ class Timeline:
 
     @property
     def ends_in_wal(self) -> bool:
-        """Whether only the WAL may have its last writes.
+        """Whether the timeline's last writes may exist only in the WAL.
 
-        A restore or a recovery saves the last ones as a rescue, if it can.
+        A restore or recovery saves the last writes in a rescue backup if it can.
         """
         if self.running:
             return False
@@ -160,19 +165,20 @@ class Timeline:
         return not (is_aside and self.backups and self.backups[-1].purpose == "rescue")
 
     def until(self, time: datetime) -> Timeline:
-        """It without the files that were stored after ``time``."""
+        """Return a copy without the files that were stored after ``time``."""
         archive = [file for file in self.archive if file.end.time <= time]
         later = next((file for file in self.archive if file.end.time > time), None)
-        # A bundle has segments of one hour, so it may begin before that time.
+        # A bundle holds an hour of segments, so it may start before that time.
         if later and later.kind == BUNDLE and hour_of(later.end.time) <= time:
             archive.append(later)
         backups = [backup for backup in self.backups if self.date_of(backup) <= time]
         return replace(self, backups=backups, archive=archive)
 
     def has_wal_between(self, begin: datetime, end: datetime) -> bool:
-        """Whether a host or the archive has its WAL of this time without a gap.
+        """Return whether a host or the archive has a gapless WAL for this interval.
 
-        What lies before the oldest segment is no gap: retention has deleted that.
+        The time before the oldest segment does not count as a gap, because retention
+        has deleted it.
         """
         if any(wal.since <= begin and end <= wal.until for _, wal in self.wals):
             return True
@@ -186,12 +192,12 @@ class Timeline:
         return is_oldest or wal.start.time <= begin
 
     def distance_to(self, revision: int) -> int:
-        """How far a revision is from those that this timeline is known to have."""
+        """Return how far ``revision`` lies outside the timeline's known revisions."""
         first, last = self.known_revisions()
         return max(first - revision, revision - last, 0)
 
     def known_revisions(self) -> tuple[int, int]:
-        """The first and the last. Unless it was restored, it has begun at 1."""
+        """Return the first and last known revisions; the first is 1 unless restored."""
         revisions = [self.revision, *map(by_revision, self.times_near(self.began))]
         beginnings = [wal.beginning for _, wal in self.wals]
         is_restored = max(revisions) >= MIN_BUMPED_REVISION or any(
@@ -202,16 +208,16 @@ class Timeline:
         return first, max(revisions)
 
     def times_near(self, time: datetime) -> list[RevisionTime]:
-        """``times``, with the records of the backups around ``time`` only."""
+        """Return ``times``, using only the backups taken around ``time``."""
         index = bisect(self.backups, time, key=attrgetter("taken"))
         return self.times(
             self.backups[max(index - NEARBY_BACKUPS, 0) : index + NEARBY_BACKUPS]
         )
 
     def times(self, backups: Sequence[Manifest] = ()) -> list[RevisionTime]:
-        """When it had which revision, in the order of the revisions.
+        """Return when the timeline had which revision, in revision order.
 
-        The members, the archive and these ``backups`` tell that.
+        The records come from the members, the archive and the given ``backups``.
         """
         known = list(self.member_times)
         if self.backups and not self.running:
@@ -219,13 +225,14 @@ class Timeline:
             if not known or newest.taken > known[-1].time:
                 known.append(RevisionTime(newest.taken, newest.revision))
         archived = {*self.archived_times, *(file.end.record for file in self.archive)}
-        if self.running:  # more may have been archived since the members answered
+        if self.running:  # the archive may be newer than the members' responses
             archived = {
                 record for record in archived if record.revision <= self.revision
             }
         known = revision_times.fill_from_backups(known, backups)
         known = revision_times.merge_archived(known, archived)
         if known and self.wals and not self.running and self.ended > known[-1].time:
-            # No later write has a time, so none is taken for an earlier one.
+            # Later writes have no recorded time, so map the remaining time to the last
+            # known revision. That never includes a write made after the target.
             known.append(RevisionTime(self.ended, known[-1].revision))
         return known

@@ -1,7 +1,9 @@
-"""Which timeline has replaced which, and which one the operator has chosen.
+"""Work out which timeline replaced which, and which one is currently chosen.
 
-deploy, restore and recover leave a record in the store. legacy_stores.py has the rules
-for a timeline without one.
+Timestamps cannot decide this, because an old cluster that comes back writes the newest
+files. Instead, ``deploy``, ``restore`` and ``recover`` each leave a record in the
+store, and this module processes those records in order. legacy_stores.py handles
+timelines that have no record.
 """
 
 from __future__ import annotations
@@ -29,19 +31,19 @@ class TimelineHistory:
     """The timelines of one cluster."""
 
     records: list[TimelineRecord] = field(default_factory=list)
-    # the records by which a timeline became a chosen one, the oldest first
+    # The records that made a timeline the chosen one, oldest first.
     switches: list[TimelineRecord] = field(default_factory=list)
-    # the id of the chosen timeline; several if the store leaves that in doubt
+    # The ID of the chosen timeline, or several IDs if the store is ambiguous.
     chosen: list[str] = field(default_factory=list)
     has_data: bool = False  # whether a timeline that was ever chosen has stored writes
-    is_ours: bool = True  # False: only the name says that it is this cluster's
+    is_ours: bool = True  # False if only the name links it to this cluster
 
     def accepts(self, id_: str) -> bool:
-        """Whether this timeline may be backed up without a word of the operator."""
+        """Return whether this timeline may be backed up without operator approval."""
         return id_ in self.chosen or not self.has_data
 
     def fork_of(self, id_: str) -> TimelineRecord | None:
-        """The record that names the parent of a timeline."""
+        """Return the record that names the timeline's parent, if there is one."""
         forks = (
             record
             for record in self.records
@@ -56,12 +58,15 @@ def history_of(
     own_identifiers: Collection[str],
     unreadable: Collection[datetime],
 ) -> TimelineHistory:
-    """The history of the cluster that has had one of the addresses and ids in
-    ``own_identifiers``. ``unreadable``: the times of backups that have writes, and whose
-    timeline is unknown.
+    """Return the history of the cluster that matches ``own_identifiers``.
 
-    Several clusters in one store may have the same name. If none fits, each of them may
-    be this one, which has got new hosts.
+    Several clusters in one store may have the same name. If none of them matches, any
+    of them may be this cluster before it moved to new hosts.
+
+    Args:
+        own_identifiers: Addresses and cluster IDs known to belong to this cluster.
+        unreadable: The times of backups that contain writes but whose timeline is
+            unknown.
     """
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
     unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
@@ -100,10 +105,10 @@ def history_of(
 def _group_by_cluster(
     records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
 ) -> list[tuple[set[str], list[TimelineRecord]]]:
-    """The ids and addresses of each cluster, with its records.
+    """Return the IDs and addresses of each cluster, together with its records.
 
-    Two timelines are of one cluster if one is the parent of the other, or if they had a
-    member at the same address.
+    Two timelines belong to the same cluster if one is the parent of the other, or if
+    they had a member at the same address.
     """
     clusters: list[set[str]] = []
     for record in records:
@@ -126,7 +131,10 @@ def _group_by_cluster(
 def _is_established(
     records: Iterable[TimelineRecord], stored: Mapping[str, Timeline]
 ) -> bool:
-    """A cluster that was only deployed at new addresses may stand in for a lost one."""
+    """Return whether the records show more than a fresh deploy.
+
+    A cluster that has only been deployed may be a replacement for a lost one.
+    """
     return any(
         record.chosen or (record.cause != "deploy" and _has_data(record, stored))
         for record in records
@@ -143,13 +151,16 @@ def _replay_records(
     stored: Mapping[str, Timeline],
     unreadable: Collection[datetime],
 ) -> TimelineHistory:
+    """Build the history of one cluster by processing its records in order."""
     history = TimelineHistory()
     for record in records:
         if record.cause == "deploy" and any(time < record.began for time in unreadable):
             history.has_data = True
         rivals = _rivals_of(record, history, stored)
         if rivals is not None:
-            if record.parent in history.chosen[:-1]:  # this ends the doubt for it
+            if (
+                record.parent in history.chosen[:-1]
+            ):  # a fork shows it was the chosen one
                 parent_fields = {"cluster_id": record.parent}
                 history.switches.append(record.model_copy(update=parent_fields))
             history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
@@ -162,8 +173,10 @@ def _replay_records(
 def _rivals_of(
     record: TimelineRecord, before: TimelineHistory, stored: Mapping[str, Timeline]
 ) -> list[str] | None:
-    """The timelines that may still be the chosen one after this record; None if the
-    record changes nothing."""
+    """Return the other timelines that may still be the chosen one after ``record``.
+
+    Return None if the record does not change the choice.
+    """
     earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
     if not before.has_data or (record.chosen and record.cause == "deploy"):
         return []
@@ -176,7 +189,7 @@ def _rivals_of(
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
     if legacy_stores.was_restored(record, stored[record.cluster_id], earlier):
-        # Old hosts have come back, or the restore was undone: the files look the same.
+        # Either old hosts came back or the restore was undone. The files look the same.
         return [
             timeline.id
             for timeline in earlier
@@ -186,10 +199,10 @@ def _rivals_of(
 
 
 def _continued_after(timeline: Timeline, record: TimelineRecord) -> bool:
-    """Whether a timeline was still stored after this record had replaced it.
+    """Return whether files were still stored for a timeline after it was replaced.
 
-    Then its folder has not seen the record, which may be that of a rehearsal in a copy
-    of the store.
+    If so, its control machine never saw ``record``, which may come from a rehearsal in
+    a copy of the store.
     """
     is_announced = record.takes_over or record.cause != "restore"
     margin = SWITCH_DETECTION_DELAY if is_announced else OVERLAP
@@ -199,7 +212,7 @@ def _continued_after(timeline: Timeline, record: TimelineRecord) -> bool:
         for backup in timeline.bases
         if _ignores_switch(backup, record)
     ]
-    # What the store had before the record may be dated up to its ``order``.
+    # Files that were stored before the record may be dated as late as its ``order``.
     new = [point for point in stored if point.revision > record.replaced_revision]
     return any(point.time > record.began + margin for point in new) or any(
         point.time > record.order + margin for point in stored
@@ -207,8 +220,12 @@ def _continued_after(timeline: Timeline, record: TimelineRecord) -> bool:
 
 
 def _ignores_switch(backup: Manifest, record: TimelineRecord) -> bool:
-    """`inv backup FILE` also stores an old cluster that has come back. If a backup does
-    not tell that, it counts as such on the hosts of the new timeline."""
+    """Return whether a backup was taken as if its timeline were still the chosen one.
+
+    `inv backup FILE` also backs up an old cluster that has come back, and marks the
+    backup as not accepted. A backup without that field is assumed to be such a case if
+    it was taken on the new timeline's hosts.
+    """
     if backup.accepted is None:
         return backup.addresses.isdisjoint(record.addresses)
     return backup.accepted

@@ -1,4 +1,4 @@
-"""The record that deploy, restore and recover leave in the store."""
+"""The record that ``deploy``, ``restore`` and ``recover`` leave in the store."""
 
 from __future__ import annotations
 
@@ -13,18 +13,20 @@ TIMELINES_DIR = "timelines"
 RECORD_NAME = re.compile(
     r"(?P<cluster>.+)-(?P<order>\d{8}T\d{6}Z)-(?P<id>[0-9a-f]{1,16})\.json"
 )
-# Causes of records that are not in the store
+# Values of ``cause`` for records that are synthesized rather than read from the store.
 INFERRED = "inferred"
 UNREADABLE = "unreadable"
-# The time of a segment is rounded up, and the clocks of members differ a little.
+# The tolerance for comparing times: segment times are rounded up, and the members'
+# clocks differ slightly.
 OVERLAP = timedelta(seconds=2)
-# An archiver looks at the records each minute, and stores its timeline until then.
+# An archiver polls the records once a minute, and keeps archiving its old timeline
+# until it sees a new record.
 SWITCH_DETECTION_DELAY = timedelta(minutes=2)
 MAX_RESTORE_DURATION = timedelta(hours=1)
 
 
 class TimelineRecord(BaseModel):
-    """Says that a timeline has begun, or that the operator has chosen it."""
+    """A record that a timeline has started, or that the operator has chosen it."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -33,16 +35,17 @@ class TimelineRecord(BaseModel):
     cluster_id: Hex
     cause: str  # the task that wrote it
     chosen: bool = False
-    parent: Hex = ""  # the timeline whose data it begins with
+    parent: Hex = ""  # the timeline whose data this one started from
     fork_revision: int = 0  # the revision of that data
-    # Its last entry, if a restore has replayed it: users change without a new revision.
+    # The last entry of that data, if a restore replayed the WAL. The revision alone is
+    # not enough, because users change without a new revision.
     fork_entry: int = 0
-    # The highest revision that the store had of what it replaces, or 0
+    # The highest stored revision of the replaced timelines, or 0.
     replaced_revision: int = 0
-    takes_over: bool = False  # the operator has said that this may still run
+    takes_over: bool = False  # the operator confirmed the old cluster may still run
     began: UtcTime
-    # Records count in this order. It is later than ``began`` if a clock was wrong: no
-    # file of what it replaces was dated later.
+    # The sort key for records. It is later than ``began`` if a clock was wrong, so that
+    # no file of the replaced timelines is dated after it.
     order: UtcTime
     addresses: tuple[str, ...] = ()
 

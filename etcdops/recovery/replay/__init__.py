@@ -1,7 +1,11 @@
-"""Replays the WAL after a backup, and checks the result against what the cluster has
-said of itself. It knows nothing of stores and plans.
+"""Replay the WAL on top of a snapshot, and verify the result.
 
-A real etcd makes every database (etcd_replayer.py), because etcd's rules change between
-patch releases. Python only looks (python_replayer.py), and leaves all that is in doubt
-to etcd.
+The result is checked against *witnesses*: observations recorded from the live cluster,
+such as its revision or HashKV. Callers supply the snapshot, the entries and the
+witnesses as a ``ReplayInput``, so this package does not deal with stores or plans.
+
+Every database that will be restored is written by a real etcd (etcd_replayer.py),
+because etcd's behavior changes even between patch releases. A faster Python model
+(python_replayer.py) is used only for inspection, and the replay falls back to etcd for
+any request that releases handle differently.
 """

@@ -1,4 +1,8 @@
-"""Talks to a script or to a port at a site, through a socket on the control machine."""
+"""Connect a local socket to a script or a TCP port, either locally or on a host.
+
+This lets the code that drives the temporary etcd work the same way wherever it runs. A
+``host`` of None means the control machine.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,8 @@ from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.timeouts import WEEK
 
 STOP_TIMEOUT = 10  # seconds
-# A command like all others, so that a restore does not depend on SSH's port forwarding.
+# Relay the connection through an ordinary command, so that a restore does not depend on
+# SSH port forwarding.
 CONNECT = """
 exec bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$1" || exit
 cat <&0 >&3 &
@@ -31,14 +36,17 @@ kill $(jobs -p)' connect "$1"
 def connect_to_script(
     host: Host | None, script: HostScript, *args: str
 ) -> AbstractContextManager[socket.socket]:
-    """The standard input and output of a script, which must end when its input does."""
+    """Start a script and return a socket connected to its stdin and stdout.
+
+    The script must exit when its input is closed.
+    """
     return _run_on_host(host, script, *args) if host else _run_locally(script, *args)
 
 
 def connect_to_port(
     host: Host | None, port: int
 ) -> AbstractContextManager[socket.socket]:
-    """A connection to a port of the loopback interface."""
+    """Return a socket connected to a port on the loopback interface."""
     if host:
         return _run_on_host(host, CONNECT, str(port))
     connection = socket.create_connection(("127.0.0.1", port), STOP_TIMEOUT)
@@ -62,6 +70,7 @@ def _run_locally(script: HostScript, *args: str) -> Iterator[socket.socket]:
             yield ours
         finally:
             for number in (signal.SIGTERM, signal.SIGKILL):
+                # The script may already have exited, or may not respond to SIGTERM.
                 with suppress(ProcessLookupError, subprocess.TimeoutExpired):
                     os.killpg(process.pid, number)
                     process.wait(STOP_TIMEOUT)
@@ -75,12 +84,12 @@ def _run_on_host(
     ours, theirs = socket.socketpair()
 
     def stdin_chunks() -> Iterator[bytes]:
-        with suppress(OSError):
+        with suppress(OSError):  # a closed socket ends the input
             while data := theirs.recv(MIB):
                 yield data
 
     def receive(data: bytes) -> None:
-        with suppress(OSError):  # nobody listens any more
+        with suppress(OSError):  # the reader has closed its end
             theirs.sendall(data)
 
     def run() -> None:
@@ -95,7 +104,7 @@ def _run_on_host(
                     check=False,
                 )
             finally:
-                with suppress(OSError):
+                with suppress(OSError):  # it may already be disconnected
                     theirs.shutdown(socket.SHUT_RDWR)
 
     running = in_background(run)

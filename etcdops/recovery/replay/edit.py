@@ -1,4 +1,4 @@
-"""Lets a real etcd change the keys in a snapshot, and save a new one."""
+"""Edit the keys in a snapshot with a temporary etcd, and save a new snapshot."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
 class SnapshotEditor:
-    """Each change is a new revision. etcd takes them also if the snapshot has an alarm,
-    which the new one has again."""
+    """A temporary etcd for editing a snapshot. Each key change creates a revision.
+
+    Alarms would block writes, so they are cleared at the start and raised again by
+    ``save``.
+    """
 
     def __init__(self, etcd: EtcdReplayer, snapshot: Snapshot) -> None:
         self._etcd = etcd
@@ -27,7 +30,7 @@ class SnapshotEditor:
         self._set_alarms(DISARM)
 
     def replace(self, prefix: bytes, values: Mapping[bytes, bytes]) -> None:
-        """Delete all keys that begin with ``prefix``, and put ``values``."""
+        """Delete all keys that start with ``prefix``, then put ``values``."""
         self._etcd.send([root_request("delete", (1, prefix), (2, range_end(prefix)))])
         expected = self._etcd.revision + len(values)
         for key, value in sorted(values.items()):
@@ -60,7 +63,11 @@ class SnapshotEditor:
 def edit_snapshot(
     locator: EtcdLocator, snapshot: Snapshot, release: str = ""
 ) -> Iterator[SnapshotEditor]:
-    """By default with the release that will serve the data, unless that is too old."""
+    """Yield an editor for ``snapshot`` that runs the given etcd ``release``.
+
+    The default is the release in config.yaml, or the one that wrote the snapshot if its
+    minor version is newer.
+    """
     if not release:
         release = locator.run.config.cluster.version
         own = (snapshot.manifest and snapshot.manifest.etcd_version) or release

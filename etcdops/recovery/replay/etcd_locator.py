@@ -1,5 +1,8 @@
-"""Finds a release of etcd, and a site to run it: the control machine, or else a
-host."""
+"""Find an etcd release for a replay, and a machine that can run it.
+
+The combination is called a *site*. The control machine is preferred, and the cluster's
+hosts are the fallback.
+"""
 
 from __future__ import annotations
 
@@ -28,19 +31,22 @@ RELEASE_SOURCE_HINT = "set release.url or release.archive"
 
 
 class EtcdFailed(OpsError):
-    """The temporary etcd could not do its work. That says nothing about the data."""
+    """A failure of the temporary etcd, which does not imply that the data is bad."""
 
 
 class EtcdCrashed(EtcdFailed):
-    """The temporary etcd panicked, which it does on data that it cannot interpret."""
+    """A panic of the temporary etcd, typically on data that it cannot interpret."""
 
 
 @dataclass(frozen=True)
 class ReplaySite:
-    """etcd ``version`` in the folder ``bin_dir``, and a ``directory`` for its data.
+    """An etcd release, and the place where it will run.
 
-    ``host`` is None for the control machine. ``archive``: the host must be sent this
-    first.
+    Attributes:
+        bin_dir: The directory that contains the binaries.
+        directory: The working directory for the temporary etcd's data.
+        host: The host to run on, or None for the control machine.
+        archive: A release archive that must first be uploaded to the host, if any.
     """
 
     version: str
@@ -59,7 +65,7 @@ class ReplaySite:
 
 @dataclass
 class EtcdLocator:
-    """``work`` is the private folder of the run."""
+    """A cached lookup of replay sites. ``work`` is the run's private directory."""
 
     run: Run
     work: Path
@@ -68,7 +74,7 @@ class EtcdLocator:
     _errors: list[OpsError] = field(default_factory=list)
 
     def find(self, version: str) -> ReplaySite:
-        """That release; or the nearest one that can be had, with a warning."""
+        """Return a site for ``version``, or warn and use the closest available one."""
         if version not in self._sites:
             site = self._exact(version)
             if site and site.host and self._errors:
@@ -90,7 +96,7 @@ class EtcdLocator:
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
         why = str(errors[0]) if errors else "no host has a folder for it"
         unknown = unsupported_release_reason(wanted)
-        if unknown:  # no release that we know can read its data
+        if unknown:  # older minor versions cannot read its data
             versions = {
                 candidate
                 for candidate in versions
@@ -125,7 +131,7 @@ class EtcdLocator:
         )
 
     def _find_on_host(self, version: str) -> ReplaySite | None:
-        """A host that has the release comes first, then the one with most memory."""
+        """Pick a host, preferring those with the release installed, then by memory."""
 
         def rank(name: str) -> tuple[bool, int]:
             report = self._hosts[name]
@@ -138,7 +144,8 @@ class EtcdLocator:
             }
             if not free:
                 continue
-            # in GiB, so that the first one counts of folders on the same disk
+            # Compare whole GiB, so that the first of several directories on the same
+            # disk wins.
             directory = max(free, key=lambda directory: free[directory] >> 30)
             host = self.run.fleet[name]
             if installed := dict(report.of_kind("release")).get(version):
@@ -160,7 +167,8 @@ class EtcdLocator:
             return self._archives[version, arch]
         run = self.run
         settings = run.config.release
-        if version != run.config.cluster.version:  # for which release.sha256 is
+        # release.sha256 applies only to the configured version.
+        if version != run.config.cluster.version:
             settings = settings.model_copy(update={"sha256": ""})
         archive = None
         with run.ui.transfer("download") as progress:
@@ -174,8 +182,10 @@ class EtcdLocator:
 
 
 def release_distance(wanted: str, other: str) -> tuple[bool, int, int]:
-    """Sorts releases by how well they stand in for ``wanted``. An older minor release
-    comes last: it may not read the data."""
+    """Return a sort key for how well ``other`` can substitute for ``wanted``.
+
+    Older minor versions sort last, because they may be unable to read the data.
+    """
     _, wanted_minor, wanted_patch = parse_version(wanted)
     _, minor, patch = parse_version(other)
     return minor < wanted_minor, abs(minor - wanted_minor), abs(patch - wanted_patch)

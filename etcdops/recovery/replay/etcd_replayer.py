@@ -1,4 +1,4 @@
-"""Applies entries with a real etcd of the release that has written them."""
+"""Apply WAL entries with a real etcd, ideally of the release that wrote them."""
 
 from __future__ import annotations
 
@@ -21,24 +21,30 @@ from etcdops.recovery.replay.etcd_requests import root_request, with_checked_get
 from etcdops.recovery.replay.replay_input import LoggedRequest
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
-# A database that has grown by less than this is not worth a defragmentation.
+# Defragmentation is not worthwhile unless the database has grown by more than this.
 DEFRAG_GROWTH_FACTOR = 1.02
 
 
 @dataclass(frozen=True)
 class SavedData:
-    """A snapshot with so many ``keys``, which etcd ``release`` has made."""
+    """A snapshot that a temporary etcd has saved.
+
+    Attributes:
+        keys: The number of keys.
+        release: The etcd release that wrote the file.
+        last_entry: The last WAL entry that it includes, or 0 if unknown.
+    """
 
     path: Path
     info: SnapshotInfo
     keys: int
     release: str
     auth_revision: int = 0
-    last_entry: int = 0  # of the WAL, if that is known
+    last_entry: int = 0
 
 
 class EtcdReplayer:
-    """A ``Replayer`` whose data can be saved as a snapshot."""
+    """A ``Replayer`` backed by a temporary etcd, whose data can be saved to a file."""
 
     def __init__(
         self, locator: EtcdLocator, base: Snapshot | None, has_one_member: bool
@@ -49,7 +55,7 @@ class EtcdReplayer:
         self._running = ExitStack()
         self._added_keys = 0
         self._has_compacted = False
-        self._reported_revision = base.info.revision if base else 1  # by ``writes``
+        self._reported_revision = base.info.revision if base else 1  # see flush_writes
 
     def start(self, site: ReplaySite, snapshot: Path | None) -> None:
         ui = self._locator.run.ui
@@ -77,11 +83,12 @@ class EtcdReplayer:
         return self._etcd.gauges.auth_revision
 
     def set_release(self, release: str) -> None:
+        """Restart etcd on the same data if ``release`` needs a different binary."""
         site = self._locator.find(release)
         if site == self._etcd.site:
             return
         if parse_version(minor(site.version)) < parse_version(minor(self.release)):
-            # no etcd starts with the data of a newer cluster
+            # etcd refuses data with a newer cluster version, so downgrade it first.
             version = f"{minor(site.version)}.0".encode()
             self.send([root_request("cluster version", (1, version))])
         with self._copy() as path:
@@ -101,15 +108,19 @@ class EtcdReplayer:
         etcd.apply(requests)
         self._added_keys += etcd.gauges.keys - before.keys
         if self.compacted > before.compacted:
-            # or the next writes would find no free pages, and the database would grow
+            # Wait for the compaction to free its pages, or the next writes would grow
+            # the database.
             etcd.wait_until(lambda gauges: gauges.compactions > before.compactions)
             self._has_compacted = True
 
     def writes(
         self, batch: Sequence[LoggedRequest]
     ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
-        """The changes are read from the database, before a compaction drops them. That
-        does not tell which request has made them."""
+        """Apply a batch, yielding the pending writes if it ends with a compaction.
+
+        Writes are read back from the database, which must happen before a compaction
+        discards them. The database does not record which request made each write.
+        """
         if batch and batch[-1].request.kind == "compact":
             self.apply(batch[:-1])
             yield from self.flush_writes()
@@ -128,7 +139,8 @@ class EtcdReplayer:
             yield None, list(written)
 
     def hash(self) -> int | None:
-        # Without any key, a member also hashes what its compaction has yet to delete.
+        # With no keys left, a member's hash also covers records that its compaction has
+        # yet to delete, so it cannot be compared.
         if self.compacted and not self._etcd.gauges.keys:
             return None
         return self._etcd.hash()
@@ -144,7 +156,7 @@ class EtcdReplayer:
     def save(
         self, target: Path, *, keep_running: bool = False, defragment: bool = False
     ) -> SavedData:
-        """This ends the etcd, unless it ``keep_running``."""
+        """Save a snapshot to ``target``, and stop etcd unless ``keep_running``."""
         base = self._base
         self._etcd.commit()
         has_grown = self._etcd.gauges.size > DEFRAG_GROWTH_FACTOR * (
@@ -184,7 +196,11 @@ def etcd_replayer(
     *,
     has_one_member: bool = False,
 ) -> Iterator[EtcdReplayer]:
-    """``has_one_member``: the entries are those of a cluster with one member."""
+    """Yield a running replayer that starts from ``base``, or empty if that is None.
+
+    Pass ``has_one_member`` if the entries come from a single-member cluster (see
+    ``with_checked_gets``).
+    """
     with closing(EtcdReplayer(locator, base, has_one_member)) as replayer:
         replayer.start(locator.find(release), base.path if base else None)
         yield replayer

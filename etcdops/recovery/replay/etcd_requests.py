@@ -1,4 +1,7 @@
-"""The requests that the temporary etcd is sent: those of a WAL, and our own."""
+"""Build and adapt the Raft requests that are sent to the temporary etcd.
+
+Requests are encoded by hand as (protobuf field number, value) pairs.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +19,17 @@ MUTATING_KINDS = {
     *AUTH_CHANGE_KINDS,
     *("compact", "alarm", "lease grant", "lease checkpoint"),
 }
-# They only read, or are about members that the temporary etcd does not have.
+# These requests either only read, or concern a membership that the temporary etcd does
+# not share.
 SKIPPED_KINDS = {*FIELD_NUMBERS} - MUTATING_KINDS
 VERSION_PATTERNS = {
     "members": re.compile(rb"\x1a\x0a/0/version\x22.(\d+\.\d+)"),
     "cluster version": re.compile(rb"\xa2\x51.\x0a.(\d+\.\d+)"),
 }
-# etcd has a user root whenever authentication is on, and refuses only older revisions.
+# A header that always authorizes a request: the root user exists whenever
+# authentication is enabled, and etcd rejects only auth revisions that are too old.
 AS_ROOT = message((1, 1), (2, b"root"), (3, 1 << 62))
-ALWAYS_TRUE = 9  # as the relation of a condition: one that etcd does not know holds
+ALWAYS_TRUE = 9  # etcd treats a condition with an unknown operator as true
 
 
 def root_request(kind: str, *fields: tuple[int, int | bytes]) -> bytes:
@@ -32,18 +37,19 @@ def root_request(kind: str, *fields: tuple[int, int | bytes]) -> bytes:
 
 
 def new_cluster_version(logged: LoggedRequest) -> str:
-    """The minor release, if this entry says that all members now have it; else ''."""
+    """Return the minor version that this entry sets as the cluster version, or ''."""
     pattern = VERSION_PATTERNS.get(logged.request.kind)
     match = pattern and pattern.search(logged.data)
     return match[1].decode() if match else ""
 
 
 def with_checked_gets(logged: LoggedRequest) -> bytes:
-    """The entry, so that a follower treats it as the member does that has taken it.
+    """Return the entry's data, rewritten so that a follower checks its gets.
 
-    Only that member refuses a transaction whose get is forbidden or compacted; in many
-    releases the others drop the gets unseen. But they check the rights for a condition,
-    and the revision of a get in an inner transaction.
+    Only the member that received a transaction rejects it if one of its gets is
+    forbidden or reads a compacted revision. In many releases the other members drop the
+    gets without checking them. They do check the permissions for a condition and the
+    revision of a get in a nested transaction, so add those for each get.
     """
     request = logged.request
     if request.kind != "txn":

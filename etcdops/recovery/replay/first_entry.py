@@ -1,8 +1,8 @@
-"""Finds the first entry whose effect a backup does not have.
+"""Find the first WAL entry that a backup does not include.
 
-A database names its last entry, the `consistent_index`. But 3.4 saves that only when
-keys or users change, so it may be too low. And 3.5.0 to 3.5.2 save it before they apply
-the entry, so it may be one too high.
+A database records its last applied entry as `consistent_index`, but that is not always
+accurate. etcd 3.4 saves it only when keys or users change, so it may be too low. etcd
+3.5.0 to 3.5.2 save it before applying the entry, so it may be one too high.
 """
 
 from __future__ import annotations
@@ -33,14 +33,16 @@ from etcdops.recovery.store.witnesses import Witness
 
 
 def first_entries(replay_input: ReplayInput) -> list[int]:
-    """Each entry that can be the first, the most likely one first. The witnesses decide
-    between them."""
+    """Return the candidates for the first entry to apply, most likely first.
+
+    If there are several, the replay tries them in turn against the witnesses.
+    """
     base = replay_input.base
     if not base:
         return [1]
     index = last_entry_in(base.path)
     candidates = [index + 1]
-    # the replay says what cannot be read, if it comes so far
+    # The replay itself reports an unreadable entry, if it gets that far.
     with suppress(OpsError, DecodeError, UnsupportedRequest):
         if saves_index_too_early(replay_input.release):
             if entry := next(filter(None, replay_input.entries(index)), None):
@@ -54,8 +56,11 @@ def first_entries(replay_input: ReplayInput) -> list[int]:
 
 
 def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
-    """Whether the entry can have made the last change in the snapshot. If not, it is
-    right to apply it: it is missing, or it changes nothing a second time."""
+    """Return whether the entry may have made the last change in the snapshot.
+
+    If not, applying it is safe: either the snapshot does not include it, or applying it
+    a second time changes nothing.
+    """
     request = parse_request(entry)
     if not request or request.kind not in DECODERS:
         return request is not None and request.kind in AUTH_CHANGE_KINDS
@@ -74,7 +79,7 @@ def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
 def _before_next_write(
     replay_input: ReplayInput, first: int, revision: int
 ) -> Iterator[WalEntry]:
-    """The entries up to the first witness that has seen a later revision."""
+    """Yield the entries before the first witness of a revision after ``revision``."""
     later: set[int] = set()
     known = 0
 
@@ -96,8 +101,12 @@ def _before_next_write(
 
 
 def _ends_of_rejections(entries: Iterable[WalEntry], snapshot: Path) -> Iterator[int]:
-    """The entries whose effect the snapshot seems to have, and before which etcd has
-    refused what it would accept now: they end an alarm, or grant a lease."""
+    """Yield the indexes of entries before which etcd may have rejected writes.
+
+    These entries clear an alarm or grant a lease, and the snapshot seems to include
+    their effect. Replaying the entries before them would wrongly accept writes that
+    etcd had rejected.
+    """
     alarms = alarms_in(snapshot)
     with Database(snapshot) as db:
         leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
@@ -121,4 +130,4 @@ def _ends_of_rejections(entries: Iterable[WalEntry], snapshot: Path) -> Iterator
             alarm = numbers[2], numbers[3]
             if numbers[1] == DISARM and alarm not in alarms:
                 yield entry.index
-            alarms.add(alarm)  # a second request to end it tells nothing
+            alarms.add(alarm)  # a repeated disarm is no evidence

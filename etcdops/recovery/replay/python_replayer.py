@@ -1,5 +1,8 @@
-"""Applies entries with our own copy of etcd's rules, which is fast and needs no etcd.
-It only serves to look at the past."""
+"""Apply WAL entries with a Python model of etcd's state machine.
+
+The model is fast and needs no etcd binary. It is used only to inspect past states,
+never to write data to a cluster.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 
 @dataclass
 class PythonReplayer:
-    """A ``Replayer`` that raises ``Doubt`` where releases of etcd differ."""
+    """A ``Replayer`` that raises ``UnsupportedRequest`` where etcd releases differ."""
 
     state: State
 
@@ -36,7 +39,7 @@ class PythonReplayer:
         return self.state.users.revision
 
     def set_release(self, release: str) -> None:
-        """It has only the rules that all releases share."""
+        """Do nothing, because the model has no release-specific behavior."""
 
     def apply(self, batch: Sequence[LoggedRequest]) -> None:
         for _ in self.writes(batch):

@@ -1,4 +1,13 @@
-"""Leads a replayer through the entries, and stops at each witness to check it."""
+"""Replay WAL entries on top of a snapshot and verify the result along the way.
+
+``WalReplay`` feeds batches of entries (see batching.py) to a ``Replayer``, which is
+either a temporary etcd or a faster Python model of etcd's state machine.
+
+A *witness* is an observation recorded from the live cluster, such as its revision after
+a given entry or its HashKV at a given revision. Batches end wherever a witness applies,
+so that the ``Verifier`` can compare the replayed state with it. A matching revision is
+only a sanity check; verifying the keys takes a HashKV or a later snapshot.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +38,12 @@ from etcdops.remote.runs.run import Run
 
 PROGRESS_SECONDS = 5.0
 
-Write = tuple[Request | None, list[KeyValue]]  # one revision, and its request if known
+# The request behind one revision (if known) and the keys that it changed.
+Write = tuple[Request | None, list[KeyValue]]
 
 
 class Replayer(Protocol):
-    """Holds the data of a cluster, and applies entries to it."""
+    """An etcd state machine to which WAL entries can be applied."""
 
     @property
     def revision(self) -> int: ...
@@ -43,28 +53,28 @@ class Replayer(Protocol):
 
     @property
     def auth_revision(self) -> int:
-        """0 if it is not known."""
+        """The current auth revision, or 0 if unknown."""
 
     def set_release(self, release: str) -> None:
-        """This release of etcd has written the entries that come now."""
+        """Declare which etcd release wrote the entries that follow."""
 
     def apply(self, batch: Sequence[LoggedRequest]) -> None:
-        """Only the last one may be a compaction."""
+        """Apply a batch, in which only the last request may be a compaction."""
 
     def writes(self, batch: Sequence[LoggedRequest]) -> Iterator[Write]:
-        """``apply``, and yield what is written, now or with a later batch."""
+        """Apply a batch and yield its writes, or defer them to a later call."""
 
     def flush_writes(self) -> Iterator[Write]:
-        """What ``writes`` has not yielded yet."""
+        """Yield the writes that ``writes`` has deferred."""
 
     def hash(self) -> int | None:
-        """Its HashKV; None if it has none that can be compared."""
+        """Return the current HashKV, or None if it is not comparable to a member's."""
 
     def keys_match(self, snapshot: Path) -> bool:
-        """Whether the snapshot had the same keys at this revision."""
+        """Return whether ``snapshot`` has the same keys at the current revision."""
 
     def changes_with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
-        """Changes of these keys. The last one of each says what it is now."""
+        """Yield changes under ``prefix``. Each key's last change is current."""
 
 
 R = TypeVar("R", bound=Replayer, covariant=True)
@@ -295,8 +305,13 @@ def replay_with_etcd(
     *,
     trusts_wal: bool = False,
 ) -> T:
-    """Let ``work`` replay with a real etcd. It is called again if a witness says that
-    the backup ends at another entry."""
+    """Call ``work`` with a replay backed by a temporary etcd and return its result.
+
+    With some etcd releases, the first entry to apply is ambiguous (see
+    ``first_entries``). The candidates are then tried in turn, so ``work`` may be called
+    more than once. If they all fail verification, raise the error from the one that got
+    furthest or, with ``trusts_wal``, use that candidate anyway.
+    """
 
     def attempt(first: int, trusts: bool) -> T:
         with etcd_replayer(
@@ -327,8 +342,12 @@ def replay_for_inspection(
     replay_input: ReplayInput,
     work: Callable[[WalReplay[Replayer]], T],
 ) -> T:
-    """Let ``work`` replay in Python; and again with a real etcd, if that is in doubt.
-    No cluster may get what it finds."""
+    """Call ``work`` with the fast Python replay and return its result.
+
+    If the Python model cannot handle a request or fails verification, call ``work``
+    again with a real etcd. Use this only for inspection: the result must never be
+    written to a cluster.
+    """
     first, *_ = first_entries(replay_input)
     try:
         with python_replayer(replay_input.base, locator.work) as replayer:

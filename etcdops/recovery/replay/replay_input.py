@@ -1,4 +1,4 @@
-"""What a replay is given: a backup, the entries after it, and what is known of them."""
+"""The input to a replay: a snapshot, the entries after it, and their witnesses."""
 
 from __future__ import annotations
 
@@ -9,17 +9,13 @@ from etcdops.formats.etcd_files.wal_entries import Request, WalEntry
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
-WRITE_KINDS = {
-    "put",
-    "delete",
-    "txn",
-    "lease revoke",
-}  # these raise the revision by one
+# The kinds of requests that may raise the revision, each by at most one.
+WRITE_KINDS = {"put", "delete", "txn", "lease revoke"}
 
 
 @dataclass(slots=True)
 class LoggedRequest:
-    """The data of an entry, and the request in it."""
+    """A WAL entry's raw data and the request parsed from it."""
 
     data: bytes
     request: Request
@@ -27,12 +23,20 @@ class LoggedRequest:
 
 @dataclass(frozen=True)
 class ReplayInput:
-    """``base`` is None for a cluster without data; etcd ``release`` ran then.
+    """Everything that a replay needs, regardless of where it is stored.
 
-    ``entries(first)`` gives the entries from that index on, without a gap, each time it
-    is called. A None among them asks not to read ahead, because the next ones take long
-    to get. While it is read, ``witnesses`` may grow, and so may ``releases``, which
-    says from which entry on another release ran.
+    ``witnesses`` and ``releases`` may grow while the entries are being read.
+
+    Attributes:
+        base: The snapshot to start from, or None for an empty cluster.
+        release: The etcd release that the cluster ran at the time of ``base``.
+        entries: Returns a new iterator over the contiguous entries from a given index.
+            A None in the stream pauses read-ahead, because the next entries are slow to
+            fetch.
+        witnesses: The observations against which to verify the replay.
+        releases: The releases that the cluster ran, keyed by the first entry to which
+            each applies.
+        has_one_member: Whether the entries come from a single-member cluster.
     """
 
     base: Snapshot | None
@@ -44,4 +48,5 @@ class ReplayInput:
 
     @property
     def origin(self) -> str:
+        """The name of the starting point, for messages."""
         return self.base.name if self.base else "the beginning of the cluster"

@@ -1,7 +1,8 @@
-"""Takes the keys of a snapshot back to a revision of its own history, without any WAL.
+"""Rewind a snapshot's keys to an earlier revision in its own history, without a WAL.
 
-No request gives a key its old revisions and version again. But etcd only appends to its
-history, so the later part can be cut off. A real etcd then writes a new database.
+No etcd request can give a key back its old revisions and version. However, etcd only
+appends to its history, so the later part can be truncated in the database file. A real
+etcd then writes a clean database from that file.
 """
 
 from __future__ import annotations
@@ -20,17 +21,18 @@ from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
 
-# that a lease lives which is added again, unless its application renews it
+# The TTL of a recreated lease, which expires unless its application renews it.
 LEASE_SECONDS = 30
 
 
 def rewind(
     locator: EtcdLocator, later: Snapshot, revision: int, release: str = ""
 ) -> tuple[SavedData, int]:
-    """The new snapshot, and how many of its keys have a lease that has ended since.
+    """Return the rewound snapshot, and the number of keys whose lease was recreated.
 
-    Such a lease is added again. Without it the key would stay for ever, and PostgreSQL,
-    for example, would never elect a new primary.
+    A lease that has expired or been revoked since ``revision`` is granted again.
+    Otherwise its keys would never expire, and a PostgreSQL cluster, for example, would
+    never elect a new primary.
     """
     path = locator.work / f"revision-{revision}.db"
     _copy(locator, later, path, release)
@@ -54,10 +56,11 @@ def rewind(
 
 
 def _copy(locator: EtcdLocator, snapshot: Snapshot, target: Path, release: str) -> None:
-    target.unlink(missing_ok=True)  # of a replay that has failed
+    target.unlink(missing_ok=True)  # may be left over from a failed replay
     require_free_space(locator.work, snapshot.info.size)
     if snapshots.has_unfinished_compaction(snapshot.path):
-        # etcd finishes it now, because it must delete nothing after the cut
+        # Let etcd finish the compaction now, because it must not delete anything once
+        # the history is truncated.
         with edit_snapshot(locator, snapshot, release) as editor:
             editor.save(target)
     else:

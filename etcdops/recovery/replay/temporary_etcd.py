@@ -1,8 +1,8 @@
-"""A real etcd that applies the entries which we send it.
+"""Run a throwaway etcd and feed it WAL entries over Raft.
 
-It is one of two members, and we speak raft as the other one, its leader. A follower
-decides nothing by itself, so no lease ends. It serves no clients: its metrics say how
-far it has come, and it tells its peers its HashKV.
+The etcd is the follower in a two-member cluster, and this module plays the leader. A
+follower makes no decisions of its own, so no lease expires during the replay. It serves
+no clients: its progress is read from its metrics, and its HashKV from its peer port.
 """
 
 from __future__ import annotations
@@ -43,19 +43,20 @@ from etcdops.remote.ssh.compression import (
     is_compressible,
 )
 
-# Seconds for one step, such as a compaction. A large database gets more.
+# The timeout for one step, such as a compaction, in seconds. It is extended for large
+# databases.
 TIMEOUT = 1800
-IDLE_SECONDS = 3  # etcd closes a peer's connection after five
-OUR_URL = "unix://localhost:1"  # a socket in its own folder that is never there
-APPEND = 3  # raft's MsgApp
-# A new cluster of two members has two entries in this term.
+IDLE_SECONDS = 3  # etcd closes an idle peer connection after five seconds
+OUR_URL = "unix://localhost:1"  # the leader's peer URL, a socket that never exists
+APPEND = 3  # Raft's MsgApp
+# A new two-member cluster starts with two entries in this term.
 TERM = 1
 FIRST_INDEX = 2
-# After this many entries etcd commits its database (--snapshot-count), and forgets the
-# entries before them. So as many empty ones keep its memory small.
+# After this many entries (--snapshot-count), etcd commits its database and discards
+# older entries. Sending that many empty ones therefore keeps its memory use low.
 FLUSH = [b""] * 5001
-CHUNK = 8 * MIB  # bytes of requests between two of these flushes
-# Bytes; a smaller message is sent faster than curl starts.
+CHUNK = 8 * MIB  # bytes of requests between flushes
+# In bytes. Sending a smaller message directly takes less time than starting curl.
 MIN_POST_SIZE = 32 << 10
 METRICS = {
     "applied": "server_proposals_applied_total",
@@ -70,8 +71,10 @@ METRICS = {
 
 @dataclass(frozen=True)
 class Gauges:
-    """What the metrics say; 0 for one that this release lacks. ``compactions`` counts
-    those that have finished."""
+    """The temporary etcd's metrics, with 0 for any that its release does not export.
+
+    ``compactions`` counts completed compactions.
+    """
 
     applied: int = 0
     revision: int = 0
@@ -91,7 +94,7 @@ class Gauges:
 
 
 class _Script:
-    """files/recovery/replay.sh while it runs."""
+    """A connection to a running files/recovery/replay.sh, which manages the etcd."""
 
     def __init__(self, site: ReplaySite, channel: socket.socket, ui: Reporter) -> None:
         self._site = site
@@ -101,16 +104,17 @@ class _Script:
         self.scale_timeout(0)
 
     def scale_timeout(self, size: int) -> None:
-        """From now on, each step may work on a database of ``size`` bytes."""
+        """Set the timeout for each step to suit a database of ``size`` bytes."""
         self.seconds = TIMEOUT + timeout_for_size(size)
         self._channel.settimeout(self.seconds)
 
     def query(self, command: str, data: Iterable[bytes] = ()) -> Report:
-        with suppress(OSError):  # it has ended, and its answer says why
+        with suppress(OSError):  # if the script exited, its output explains why
             self._channel.sendall(f"{command}\n".encode())
             for chunk in data:
                 self._channel.sendall(chunk)
         lines = ["it does not answer"]
+        # A read error or timeout ends in the failure below.
         with suppress(OSError), self._channel.makefile(errors="replace") as response:
             for line in response:
                 if line == "\n":
@@ -128,9 +132,12 @@ class _Script:
             self.query(f"receive {name} {size}", data)
 
     def post(self, message: bytes, cluster_id: str) -> bool:
-        """Let the host give a raft message to etcd, because nothing can be packed
-        inside our own TLS connection. False if that saves nothing, or has failed, as
-        it does without curl or GNU wget."""
+        """Try to send a Raft message in compressed form, for the host to deliver.
+
+        The direct TLS connection to etcd cannot be compressed. Return False if
+        compression would not help or if delivery failed, as it does when the host has
+        neither curl nor GNU wget.
+        """
         is_large = len(message) >= MIN_POST_SIZE
         if not (self._can_post and is_large and is_compressible(message)):
             return False
@@ -160,7 +167,7 @@ class _Script:
 
 
 class _HttpsConnection(http.client.HTTPConnection):
-    """HTTPS to a port of the temporary etcd."""
+    """An HTTPS connection to a port of the temporary etcd."""
 
     def __init__(
         self, site: ReplaySite, port: int, tls: ssl.SSLContext, seconds: int
@@ -191,7 +198,7 @@ class _HttpsConnection(http.client.HTTPConnection):
             "X-Etcd-Cluster-ID": self.cluster_id,
             "X-Server-Version": self._site.version,
         }
-        if self._site.host:  # the metrics are long, and are read after each batch
+        if self._site.host:  # the metrics are large and read after every batch
             headers["Accept-Encoding"] = "gzip"
         self.request(method, path, body, headers)
         response = self.getresponse()
@@ -204,7 +211,7 @@ class _HttpsConnection(http.client.HTTPConnection):
 
 
 class TemporaryEtcd:
-    """``gauges`` are those after the last entry that it has applied."""
+    """A running temporary etcd. ``gauges`` holds its most recently read metrics."""
 
     def __init__(
         self,
@@ -219,7 +226,7 @@ class TemporaryEtcd:
         self._metrics = metrics
         self._index = FIRST_INDEX
         self._unflushed = 0
-        self._seconds_per_entry = 0.0  # seconds that an entry has taken
+        self._seconds_per_entry = 0.0  # measured on the previous batch
         self.gauges = Gauges()
         members = json.loads(self._query(peer, "GET", "/members") or "[]")
         ids = {member["peerURLs"][0]: member["id"] for member in members}
@@ -228,7 +235,7 @@ class TemporaryEtcd:
         self.apply([b""])
 
     def apply(self, requests: Sequence[bytes]) -> None:
-        """Returns when etcd has applied these entries."""
+        """Send the requests as Raft entries and wait until etcd has applied them."""
         if self._unflushed > CHUNK:
             self._unflushed = 0
             self._script.query("tidy")
@@ -236,11 +243,13 @@ class TemporaryEtcd:
         self._unflushed += sum(map(len, requests))
         self._append(requests)
         started_at = time.monotonic()
-        # each look at the metrics costs etcd as much as some hundred entries
+        # Delay the first poll, because each one costs etcd as much as applying a few
+        # hundred entries.
         time.sleep(min(self._seconds_per_entry * len(requests) / 2, 0.2))
         self.wait_until(lambda gauges: gauges.applied >= self._index, started_at)
         self._seconds_per_entry = (time.monotonic() - started_at) / len(requests)
-        # etcd reads its metrics in any order, so the others may have been older
+        # etcd collects its metrics in no fixed order, so in the last poll the other
+        # values may have been older than ``applied``.
         self._poll_gauges()
 
     def wait_until(
@@ -253,23 +262,26 @@ class TemporaryEtcd:
                 raise self._script.failure(
                     f"a step has not ended within {self._script.seconds // 60} min"
                 )
-            time.sleep(min(waited / 2, 0.5))
+            time.sleep(min(waited / 2, 0.5))  # poll less often as the wait grows
 
     def hash(self) -> int | None:
-        """HashKV at its revision; None if this release does not tell its peers."""
+        """Return the current HashKV, or None if the peer port does not serve it."""
         response = self._query(self._peer, "GET", "/members/hashkv", b"{}")
         return None if response is None else int(json.loads(response).get("hash", 0))
 
     def commit(self) -> None:
-        """Let it write all that it has applied to its database."""
+        """Make etcd commit all applied entries to its database."""
         self.apply(FLUSH)
-        self.apply([b""])  # it takes this one only after the commit
+        self.apply([b""])  # etcd applies this only after the commit
 
     def copy_database(
         self, target: Path, *, defragment: bool = False, keep_running: bool = True
     ) -> None:
-        """Write what it has committed to the file ``target`` on the control machine.
-        Unless it ``keep_running``, it ends first, which saves a copy and its memory."""
+        """Copy the committed database to ``target`` on the control machine.
+
+        Without ``keep_running``, stop etcd first and move the file instead, which saves
+        a copy and frees etcd's memory.
+        """
         directory = self._script.query("copy" if keep_running else "move")["folder"]
         if defragment:
             self._script.query("defrag")
@@ -309,7 +321,11 @@ class TemporaryEtcd:
     def _query(
         self, port: _HttpsConnection, method: str, path: str, body: bytes = b""
     ) -> bytes | None:
-        """None if etcd refuses. To ask twice is safe: raft knows entries by index."""
+        """Return the body of an HTTP response, or None if the status is not 2xx.
+
+        A failed connection is retried once. That is safe, because Raft identifies
+        entries by index.
+        """
         for _ in range(2):
             with suppress(OSError, http.client.HTTPException):
                 status, content = port.query(method, path, body)
@@ -322,10 +338,10 @@ class TemporaryEtcd:
 def running(
     site: ReplaySite, base: Path | None, work: Path, ui: Reporter | None = None
 ) -> Iterator[TemporaryEtcd]:
-    """An etcd with the data of the verified snapshot ``base``, or without data. It ends
-    and its files go with the block, or with this process.
+    """Run an etcd with the data of the verified snapshot ``base``, or with no data.
 
-    ``ui`` shows the transfers to and from a host.
+    The etcd stops and its files are deleted when the block or this process exits.
+    ``ui`` shows the progress of transfers to and from a host.
     """
     size = base.stat().st_size if base else 0
     name = "" if not base else "base" if site.host else str(base.absolute())
@@ -353,7 +369,7 @@ def running(
         stack.callback(peer.disconnect)
         stack.callback(metrics.disconnect)
         etcd = TemporaryEtcd(site, script, peer, metrics)
-        # In 3.4, `snapshot restore` may have finished it already.
+        # In etcd 3.4, `snapshot restore` may already have finished the compaction.
         if base and "resumes_compaction" in started and has_unfinished_compaction(base):
             etcd.wait_until(lambda gauges: gauges.compactions > 0)
         yield etcd

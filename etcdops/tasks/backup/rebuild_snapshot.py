@@ -1,4 +1,9 @@
-"""snapshot.rebuild: makes a snapshot from a member's data directory."""
+"""The ``snapshot.rebuild`` task: create a snapshot from a member's data directory.
+
+``recovery.data_dir`` does the rebuilding. This module validates the arguments, bumps
+the revision if clients may have seen writes that the result omits, and reports how far
+the result can be trusted.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +52,7 @@ def rebuild_snapshot(
             "--allow-damage cannot stop at a revision",
             hint="omit --revision for a best-effort snapshot of the latest state",
         )
-    # on the disk of the result, because $TMPDIR may be small
+    # Work next to the output file, because $TMPDIR may be too small.
     with temporary_dir(target.parent) as work:
         with open_source(run, flags, work) as source:
             result = (
@@ -101,7 +106,7 @@ def _parse_revision(text: str | None) -> int | None:
 
 
 def _best_effort(source: DataDirSource) -> RebuildResult | SalvageResult:
-    """Prefer an exact replay, unless it omits writes that are still readable."""
+    """Try an exact replay, and salvage instead if it fails or omits readable writes."""
     try:
         result = rebuild(source, None)
     except Refused as refusal:
@@ -124,14 +129,18 @@ def _omits_readable_writes(result: RebuildResult, wal: ScannedWal) -> bool:
 def _may_be_behind_clients(
     result: RebuildResult | SalvageResult, wal: ScannedWal
 ) -> bool:
-    """Return whether a client may have seen something that the result does not have."""
+    """Return whether a client may have seen a write that is missing from the result."""
     if isinstance(result, SalvageResult):
         return True
     return bool(result.doubts or _lost_writes(result, wal)) or len(wal.members) > 1
 
 
 def _bump_revision(site: ReplaySite, saved: SavedData) -> Path:
-    """Return a copy with a bumped revision. k3s, RKE2 and Talos restore without one."""
+    """Return a copy of the snapshot with a bumped revision.
+
+    The bump has to be in the file, because k3s, RKE2 and Talos restore without
+    --bump-revision.
+    """
     info = saved.info
     expected = info.revision + BUMP
     snapshot = Snapshot("the result", saved.path, info, None)
@@ -234,7 +243,7 @@ def _show_uncommitted(ui: Reporter, result: RebuildResult, wal: ScannedWal) -> N
 
 
 def _lost_writes(result: RebuildResult, wal: ScannedWal) -> str:
-    """Describe the writes that may be missing after the result, or return ''."""
+    """Return a warning about later writes that the result may be missing, or ''."""
     revision = result.saved.info.revision
     reached = result.comparison.reached
     trouble = wal.problem_after(result.saved.last_entry)
