@@ -51,7 +51,7 @@ def audit(result: Path, wal: ScannedWal, last_entry: int) -> Iterator[Mismatch]:
     if changes.keys:
         keys = count(len(changes.keys), "key")
         yield Mismatch(
-            f"it does not have the WAL's last change to {keys}"
+            f"it is missing the WAL's last change to {keys}"
             f" ({format_sample_keys(sorted(changes.keys))})",
             any(change.is_certain for change in changes.keys.values()),
         )
@@ -61,9 +61,9 @@ def audit(result: Path, wal: ScannedWal, last_entry: int) -> Iterator[Mismatch]:
         if (ttl is not None) != (lease in leases)
     }
     if wrong := wrong | _missing_leases(result, leases):
-        yield Mismatch(f"it has lost or wrongly kept {count(len(wrong), 'lease')}")
+        yield Mismatch(f"it has {count(len(wrong), 'lease')} missing or left over")
     if _reapply_user_changes(users, wal, last_entry) != users:
-        yield Mismatch("its users or roles differ from their last changes in the WAL")
+        yield Mismatch("its users or roles do not match their last changes in the WAL")
 
 
 def format_sample_keys(keys: list[bytes]) -> str:

@@ -64,13 +64,13 @@ def require_readable(database: Path, commit: Meta) -> None:
     """Raise ``DamagedData`` if a page of any bucket is damaged or out of place."""
     readable = find_readable(database, commit)
     if readable.is_scanned:
-        raise DamagedData("a page that leads to its keys is damaged")
+        raise DamagedData("a page needed to locate its keys is damaged")
     if readable.gaps:
         raise DamagedData(f"it is missing {readable.unreadable}")
     with DamagedDatabase(database, commit) as db:
         for bucket, contents in OTHER_BUCKETS.items():
             if db.intact_bucket(bucket) is None:
-                raise DamagedData(f"a page of its {contents} is damaged")
+                raise DamagedData(f"a page that holds its {contents} is damaged")
 
 
 def unverified_values(
@@ -124,5 +124,5 @@ def describe(suspects: list[tuple[bytes, Suspect]]) -> tuple[str, bool]:
     revision = int.from_bytes(worst.revision_key[:8])
     text = f"the value of {as_argument(key)} at revision {revision} {worst.evidence}"
     if others := sum(suspect.evidence == worst.evidence for _, suspect in suspects) - 1:
-        text += f" (as for {count(others, 'other value')})"
+        text += f" (the same applies to {count(others, 'other value')})"
     return text, worst.is_damaged

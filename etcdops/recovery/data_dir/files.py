@@ -78,8 +78,11 @@ def open_data_dir(path: Path, work: Path) -> Iterator[MemberFiles]:
     directory = _find_files(path, work)
     if any(map(_is_locked, directory.files)):
         raise Refused(
-            f"{path}: a running etcd holds this folder",
-            hint="stop it first; or take its snapshot: `etcdctl snapshot save FILE`",
+            f"{path}: a running etcd is using this directory",
+            hint=(
+                "stop etcd first, or take a snapshot instead:"
+                " `etcdctl snapshot save FILE`"
+            ),
             kind="folder-in-use",
         )
     with ExitStack() as checks:
@@ -115,7 +118,8 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
                 other.message, hint=other.hint if is_compressed else hint
             ) from None
     raise UsageError(
-        f"{path}: has neither member/snap/db nor files in member/wal", hint=hint
+        f"{path}: found neither member/snap/db nor any WAL files in member/wal",
+        hint=hint,
     )
 
 
@@ -146,8 +150,8 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
 def _multiple_dirs_error(path: Path, *members: os.PathLike[str]) -> OpsError:
     first, second, *_ = map(os.fspath, members)
     return UsageError(
-        f"{path}: has several data folders, such as {first!r} and {second!r}",
-        hint="name one of them; unpack an archive first",
+        f"{path}: contains several data directories, such as {first!r} and {second!r}",
+        hint="pass only one of them; if this is an archive, extract it first",
     )
 
 

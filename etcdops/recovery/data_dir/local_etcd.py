@@ -60,8 +60,9 @@ class LocalEtcdLocator(EtcdLocator):
                 site = local or self._download(version)
             if not self.is_version_known and not self._sites:
                 self.run.ui.warn(
-                    f"{self._version_requirement(version)}, so {site.version} is used; if the cluster"
-                    " runs a different minor version, pass that as --etcd"
+                    f"{self._version_requirement(version)}, so etcd {site.version} is"
+                    " used; if the cluster runs a different minor version, pass a"
+                    " matching binary as --etcd"
                 )
             self._sites[version] = self._sites[site.version] = site
         return self._sites[version]
@@ -111,7 +112,9 @@ class LocalEtcdLocator(EtcdLocator):
             f"{self._version_requirement(version)}, and no suitable etcd is on the PATH"
         )
         if minor(version) not in LATEST_PATCHES:
-            message = f"{requirement}; etcdops does not know that version"
+            message = (
+                f"{requirement}; etcdops does not know of a release of that version"
+            )
             raise EtcdFailed(message, hint=self._download_hint(version))
         cache = self.run.cache
         with self.run.ui.transfer("download") as progress:
@@ -124,7 +127,7 @@ class LocalEtcdLocator(EtcdLocator):
         if not directory:
             raise EtcdFailed(
                 f"{requirement}; the official release does not run on this machine",
-                hint="copy the data to a Linux with glibc on x86_64 or aarch64",
+                hint="copy the data to a Linux machine with glibc (x86_64 or aarch64)",
             )
         return ReplaySite(version, str(directory), str(self.work))
 
@@ -132,19 +135,22 @@ class LocalEtcdLocator(EtcdLocator):
         program, actual = self._explicit_binary
         if not actual:
             raise UsageError(
-                f"--etcd={self.program} is neither an etcd that runs on this machine"
-                " nor an archive with one",
+                f"--etcd={self.program} is neither an etcd binary that runs on this"
+                " machine nor an archive that contains one",
                 hint=self._download_hint(version),
             )
         what = f"--etcd is {actual}, but {self._version_requirement(version)}"
         if self.is_version_known and minor(actual) != minor(version):
             if parse_version(actual) < parse_version(version):
                 raise UsageError(what, hint=self._download_hint(version))
-            self.run.ui.warn(f"{what}; an older etcd may not start with the result")
+            self.run.ui.warn(
+                f"{what}; an older etcd may be unable to start from the result"
+            )
         if site := self._sites.get(actual) or self._site(program, actual):
             return site
         raise UsageError(
-            f"no {releases.restore_tool(actual)} is next to {program} or on the PATH",
+            f"could not find {releases.restore_tool(actual)} next to {program} or on"
+            " the PATH",
             hint=self._download_hint(actual),
         )
 

@@ -80,16 +80,17 @@ def read_buckets(wal: ScannedWal, history: ReadableHistory) -> ReadableBuckets:
             buckets.auth_entry = entry
     if buckets.leases is None:
         buckets.notes.append(
-            "the database's leases could not be read, so only the WAL's are known"
+            "could not read the database's leases, so only leases in the WAL are known"
         )
     if buckets.auth is None:
         buckets.notes.append(
-            "users, roles and the authentication setting could not be read, so only"
-            " their changes in the WAL are applied; authentication may be disabled"
+            "could not read the users, roles and authentication setting, so only the"
+            " changes to them in the WAL are applied; authentication may be disabled"
         )
     elif wal.last_reachable_from(buckets.auth_entry) < wal.last:
         buckets.notes.append(
-            "users, roles and leases may lack changes that the WAL has lost"
+            "the WAL is incomplete, so some changes to users, roles and leases may be"
+            " missing"
         )
     return buckets
 

@@ -83,8 +83,9 @@ class RebuildResult:
             # If no write lies between two commits, they share all pages that hold keys,
             # so their agreement shows nothing.
             doubts.append(
-                "a database has no checksums, and there is no independent starting"
-                " point to check its keys against; a snapshot as --base would be one"
+                "the database has no checksums, and there is no independent starting"
+                " point to check its keys against; pass a snapshot as --base to provide"
+                " one"
             )
         return doubts
 
@@ -102,19 +103,19 @@ def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
     if rewound := next(_results(source, by_trust, partial(_rewind, wanted)), None):
         return rewound
     if result:
-        why = source.wal.problem_after(result.saved.last_entry) or "it ends there"
+        why = source.wal.problem_after(result.saved.last_entry) or "the WAL ends there"
         raise Refused(
             f"the WAL reaches only revision {result.saved.info.revision}, not {wanted}:"
             f" {why}",
-            hint="pass a lower --revision, or none",
+            hint="pass a lower --revision, or omit it",
             kind="log-does-not-reach",
         )
     if plan.to_replay or plan.to_rewind:
         raise no_start_point_error()
     raise Refused(
-        f"revision {wanted} is from before {source.starts[-1]}, whose history no longer"
-        " has it",
-        hint="pass a snapshot from before that revision as --base",
+        f"cannot go back to revision {wanted}: it predates {source.starts[-1]}, whose"
+        " history has been compacted past it",
+        hint="pass a snapshot taken before that revision as --base",
         kind="no-earlier-backup",
     )
 
@@ -138,7 +139,7 @@ def start_for_history(source: DataDirSource) -> StartPoint:
         try:
             findings = _audit(source, start, start.snapshot.path, start.entry)
         except DamagedData as damage:
-            ui.warn(f"{start} is not used: {damage.message}")
+            ui.warn(f"cannot use {start}: {damage.message}")
             continue
         for finding in findings:
             ui.warn(f"{start} may be damaged: {finding}")
@@ -182,7 +183,9 @@ def _replay_best_start(
     try:
         second = next(_results(source, latest, from_start), None)
     except EtcdFailed as error:
-        source.locator.run.ui.warn(f"no comparison with {LATEST}: {error.message}")
+        source.locator.run.ui.warn(
+            f"could not cross-check the result against {LATEST}: {error.message}"
+        )
         return first
     if not second:
         return first
@@ -211,8 +214,8 @@ def choose(earlier: RebuildResult, latest: RebuildResult) -> RebuildResult:
     return replace(
         chosen,
         disagreement=(
-            f"{earlier.start} and {latest.start} lead to different states; the result"
-            f" is from {chosen.start}, because {why}"
+            f"{earlier.start} and {latest.start} produce different states; the result"
+            f" is based on {chosen.start}, because {why}"
         ),
     )
 
@@ -236,7 +239,7 @@ def _results(
             can_continue = isinstance(error, EtcdFailed) and start != starts[-1]
             if not (is_damaged or can_continue):
                 raise
-            source.locator.run.ui.warn(f"{start} is not used: {error.message}")
+            source.locator.run.ui.warn(f"could not use {start}: {error.message}")
 
 
 def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildResult:
@@ -263,7 +266,7 @@ def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildRes
     try:
         result = replay.replay_with_etcd(locator, start.replay_input(source.wal), save)
     except ReplayMismatch as mismatch:
-        mismatch.hint = "pass the release that wrote the data as --etcd"
+        mismatch.hint = "pass the etcd release that wrote the data as --etcd"
         raise
     findings = _audit(source, start, result.saved.path, result.saved.last_entry)
     return replace(result, findings=findings)
@@ -272,18 +275,19 @@ def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildRes
 def _rewind(revision: int, source: DataDirSource, start: StartPoint) -> RebuildResult:
     assert start.snapshot
     ui = source.locator.run.ui
-    ui.step(f"Go back in the history of {start}")
+    ui.step(f"Rewind the history of {start}")
     findings = _audit(source, start, start.snapshot.path, start.entry)
     release = start.release(source.wal)
     saved, leased = rewind(source.locator, start.snapshot, revision, release)
     ui.warn(
-        f"users, roles and leases are those of revision {start.revision}: only keys"
-        " have a history, and the WAL cannot be replayed from an earlier snapshot"
+        f"users, roles and leases remain as of revision {start.revision}: only keys"
+        " have a history, and there is no earlier starting point from which the WAL"
+        " could be replayed"
     )
     if leased:
         ui.warn(
-            f"the leases of {leased:,} keys had expired, and get {LEASE_SECONDS} s"
-            " again"
+            f"the leases of {leased:,} keys had expired or been revoked, and were"
+            f" recreated with a TTL of {LEASE_SECONDS} s"
         )
     return RebuildResult(saved, start, revision, findings=findings)
 
@@ -320,13 +324,18 @@ def _compare_with_database(
     is_unverified = start.unverified_assumption and not result.reproduces_database
     is_refuted = comparison.contradicts or (comparison.different and is_unverified)
     if is_refuted and not start.is_member_database:
-        hint = "pass a snapshot of this cluster as --base, and its release as --etcd"
+        hint = (
+            "pass a snapshot of this cluster as --base, and its etcd release as --etcd"
+        )
         if not start.unverified_assumption:
-            hint += "; if the database is wrong, remove it from a copy of the directory"
+            hint += (
+                "; if the database is the one that is wrong, remove it from a copy of"
+                " the data directory"
+            )
         raise Refused(
-            f"{start} leads to different keys than the member had: from revision"
-            f" {comparison.first_different} on, {comparison.different:,} records in the"
-            f" database differ, and {source.wal}",
+            f"replaying from {start} produced keys that differ from the member's:"
+            f" {comparison.different:,} records in the database do not match, starting"
+            f" at revision {comparison.first_different}; {source.wal}",
             hint=f"{hint}; otherwise, {BEST_EFFORT_HINT}",
             kind="data-differs",
         )

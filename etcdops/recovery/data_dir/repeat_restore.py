@@ -75,7 +75,7 @@ def restore_again(
     if bump and has_flag:
         argv += [f"--bump-revision={bump}", "--mark-compacted"]
     if why := _try_run(argv, START_TIMEOUT + timeout_for_size(snapshot.info.size)):
-        raise EtcdFailed(f"{site}: cannot restore {snapshot.name}: {why}")
+        raise EtcdFailed(f"{site}: could not restore {snapshot.name}: {why}")
     path = work / name
     if bump and not has_flag:
         _copy_with_revision(
@@ -114,7 +114,7 @@ def _try_run(argv: list[str], seconds: int) -> str:
             check=True,
         )
     except subprocess.TimeoutExpired:
-        return f"it has not ended within {seconds} s"
+        return f"timed out after {seconds} s"
     except subprocess.CalledProcessError as error:
         error_output: str = error.stderr.decode(errors="replace").strip()
         return error_output.rpartition("\n")[2] or f"exit status {error.returncode}"

@@ -60,7 +60,7 @@ class SalvageResult:
 
 def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
     """Combine all readable data, using ``earlier`` to fill gaps in the database."""
-    source.locator.run.ui.step("Collect what is readable")
+    source.locator.run.ui.step("Collect the readable data")
     history = open_history(source.database, earlier)
     history.replace_suspects(source.wal)
     readable_buckets = read_buckets(source.wal, history)
@@ -72,8 +72,11 @@ def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
         state.keys.load(history.records())
         if not (next(state.keys.elements(), None) or changes.keys):
             raise Refused(
-                f"no key can be read from the database, and {source.wal}",
-                hint="restore a snapshot, or rebuild the data of a different member",
+                f"could not read any key from the database, and {source.wal}",
+                hint=(
+                    "restore a snapshot, or rebuild from a different member's data"
+                    " directory"
+                ),
                 kind="no-earlier-backup",
             )
         base = _write_base(source, state.keys, history, readable_buckets)
@@ -89,9 +92,9 @@ def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
         losses.append(f"etcd rejected the last change to {count(rejected, 'key')}")
     if unknown:
         losses.append(
-            f"{count(unknown, 'lease')} could not be read, and will expire"
-            f" {LEASE_SECONDS} s after the restore unless a client renews them; their"
-            " keys are then deleted"
+            f"could not read {count(unknown, 'lease')}; each will expire"
+            f" {LEASE_SECONDS} s after the restore, deleting its keys, unless a client"
+            " renews it"
         )
     return SalvageResult(saved, losses)
 
@@ -235,19 +238,22 @@ def _lost_keys(
     """Yield warnings about keys that may be missing or wrong in the result."""
     wal = source.wal
     others = f"the WAL and {history.earlier.name}" if history.earlier else "the WAL"
-    outcome = f"unless it is in {others}, it may be missing, outdated or resurrected"
+    outcome = f"may be missing, stale or resurrected unless it appears in {others}"
     if not history.database or not history.commit:
-        yield f"the database could not be read, so only the keys in {others} are known"
+        yield (
+            f"could not read the database, so only keys that appear in {others} are"
+            " known"
+        )
     else:
         if history.is_scanned:
             yield (
-                "a page that leads to the keys is lost, so all pages were searched,"
-                f" also free ones; any key can be affected: {outcome}"
+                "a page needed to locate the keys is lost, so all pages were searched,"
+                f" including free ones; any key {outcome}"
             )
         elif history.gaps:
             yield (
-                f"could not read the database's records {_describe(history.gaps)}; a"
-                f" key last changed there is affected: {outcome}"
+                f"could not read the database's records {_describe(history.gaps)}; any"
+                f" key last changed there {outcome}"
             )
         if keys := sorted(history.suspect_keys - changes.keys.keys()):
             yield (
@@ -255,17 +261,20 @@ def _lost_keys(
                 f" copy was used where one exists ({format_sample_keys(keys)})"
             )
     for before, after in pairwise(wal.ranges):
-        yield f"WAL entries {before.stop} to {after.start - 1} could not be read"
+        yield f"could not read WAL entries {before.stop} to {after.start - 1}"
     if wal.tail_problem:
-        yield f"the last writes may be missing: {wal.tail_problem}"
+        yield f"the most recent writes may be missing: {wal.tail_problem}"
     if changes.keys:
         assumed = sum(not change.is_certain for change in changes.keys.values())
         text = (
-            f"the WAL changed {count(len(changes.keys), 'key')}, whose revisions and"
-            " versions differ from the original ones"
+            f"updated {count(len(changes.keys), 'key')} from the WAL, so their"
+            " revisions and versions differ from the originals"
         )
         if assumed:
-            text += f"; for {assumed:,} of them, it is assumed that the write succeeded"
+            text += (
+                f"; for {assumed:,} of them, the write is only assumed to have"
+                " succeeded"
+            )
         yield text
 
 

@@ -82,7 +82,7 @@ class StartPoint:
     @property
     def assumption_warning(self) -> str:
         """A complete message about the ``unverified_assumption``."""
-        return f"nothing verifies {self.unverified_assumption}"
+        return f"could not verify {self.unverified_assumption}"
 
     def __str__(self) -> str:
         if not self.snapshot:
@@ -157,7 +157,10 @@ def find_start_points(
         starts = [start for start in starts if start not in too_old]
         if not starts:
             refusal = _too_old_error(too_old[0], wal)
-            ui.warn(f"{too_old[0]} is not used: the WAL starts at entry {wal.first}")
+            ui.warn(
+                f"cannot use {too_old[0]}: the WAL does not start until entry"
+                f" {wal.first}"
+            )
     if base:
         outcome = _from_base(base, directory, wal, locator)
         if isinstance(outcome, StartPoint):
@@ -165,7 +168,7 @@ def find_start_points(
         else:
             refusal = outcome
             if starts or (wal.beginning.is_empty and wal.first == 1):
-                ui.warn(f"--base is not used: {outcome.message}")
+                ui.warn(f"ignoring --base: {outcome.message}")
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
         starts.append(StartPoint(None))
     starts = [_with_skipped_entries(start, wal) for start in starts]
@@ -177,7 +180,7 @@ def find_start_points(
 def no_start_point_error() -> Refused:
     return Refused(
         "cannot rebuild the exact state: the database has no usable commit, and the WAL"
-        " does not reach back to an empty cluster",
+        " does not go back to an empty cluster",
         hint=f"pass your newest snapshot as --base, or {BEST_EFFORT_HINT}",
         kind="no-earlier-backup",
     )
@@ -185,9 +188,9 @@ def no_start_point_error() -> Refused:
 
 def _too_old_error(start: StartPoint, wal: ScannedWal) -> Refused:
     return Refused(
-        f"the database is intact, but ends at entry {start.entry} (revision"
-        f" {start.revision}), and {wal}; it can be restored as it is, but would lack"
-        " all of those writes",
+        "the database is intact but too old for the WAL: it ends at entry"
+        f" {start.entry} (revision {start.revision}), and {wal}; it can be restored as"
+        " is, but all writes in the WAL would be lost",
         hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT_HINT}",
         kind="no-earlier-backup",
     )
@@ -206,8 +209,9 @@ def _with_skipped_entries(start: StartPoint, wal: ScannedWal) -> StartPoint:
     return replace(
         start,
         unverified_assumption=(
-            f"that etcd had refused all writes in the entries {start.entry + 1} to"
-            f" {last}, for an alarm or a lease; if not, they are missing"
+            f"that etcd rejected every write in entries {start.entry + 1} to {last}"
+            " because of an alarm or a missing lease; if it accepted any, they are"
+            " missing from the result"
         ),
     )
 
@@ -223,7 +227,7 @@ def _from_member_database(
     with Database(database) as db:
         metas = db.commits()
     if not metas:
-        ui.warn("the database is not used: both of its meta pages are damaged")
+        ui.warn("cannot use the database: both of its meta pages are damaged")
     starts: list[StartPoint] = []
     for name, meta in zip([LATEST, PREVIOUS], metas, strict=False):
         copy = locator.work / f"commit-{len(starts)}.db"
@@ -231,7 +235,7 @@ def _from_member_database(
             starts.append(_from_commit(name, database, meta, copy, wal, is_forced))
         except DamagedData as damage:
             copy.unlink(missing_ok=True)
-            ui.warn(f"{name} is not used: {damage.message}")
+            ui.warn(f"cannot use {name}: {damage.message}")
         if is_forced:
             break
     if len(starts) == 2:
@@ -252,9 +256,11 @@ def _from_commit(
     snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
     start = StartPoint(snapshot, last_entry_in(copy))
     if not start.entry and start.revision == 1:
-        raise DamagedData("it is empty, like a database that etcd has just created")
+        raise DamagedData("it is empty, which suggests that etcd recreated it")
     if commits.is_before_restart(start.entry, wal):
-        doubt = "etcd has restarted since, and may have applied some writes twice"
+        doubt = (
+            "etcd may have restarted after this commit and applied some writes twice"
+        )
         start = replace(start, doubt=doubt)
     is_recent = commits.is_after_compaction(start.entry, wal)
     suspects = commits.unverified_values(
@@ -286,7 +292,7 @@ def _from_base(
     base = StartPoint(snapshot, last_entry_in(snapshot.path))
     members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
     if members and wal.members and members.isdisjoint(wal.members):
-        why = "it has other members"
+        why = "its member IDs do not match the WAL's"
     else:
         verdict = check_position(wal, base.entry, snapshot, locator.work)
         why = (
@@ -301,9 +307,8 @@ def _from_base(
         return _from_restore(snapshot, directory, wal, locator)
     if why:
         raise Refused(
-            f"{base} is from a different cluster, or from before a restore: {why}, and"
-            f" {wal}",
-            hint="pass a snapshot of this cluster, or omit --base",
+            f"{base} is from a different cluster or predates a restore: {why}; {wal}",
+            hint="pass a snapshot taken from this cluster, or omit --base",
             kind="snapshot-of-other-cluster",
         )
     if not _is_reached(base, wal):
@@ -311,8 +316,8 @@ def _from_base(
     return replace(
         base,
         unverified_assumption=(
-            f"that {snapshot.name} is a snapshot of this cluster; if it is from before"
-            " a restore, or from a different cluster, writes are missing"
+            f"that {snapshot.name} was taken from this cluster; if it predates a"
+            " restore or is from a different cluster, the result is missing writes"
         ),
     )
 
@@ -341,12 +346,13 @@ def _from_restore(
     restored = restore_again(site, snapshot, "restored.db", BUMP if bumps else 0)
     if revision := unreached_revision(restored, wal, locator.work):
         return Refused(
-            f"the WAL begins with a restore, but does not go on from {snapshot.name}:"
-            f" a client names revision {revision} before the replay has come so far",
+            f"the WAL starts with a restore but does not continue from {snapshot.name}:"
+            f" a request refers to revision {revision} before the replay reaches it",
             hint=(
-                "keep the data directory, because its WAL has later writes; pass a"
-                " snapshot from after that restore, or the restored one if"
-                f" --bump-revision was {BUMP} or not given; otherwise, {BEST_EFFORT_HINT}"
+                "keep the data directory, because its WAL contains later writes; pass a"
+                " snapshot taken after that restore, or the snapshot that was restored"
+                f" if --bump-revision was {BUMP} or omitted; otherwise,"
+                f" {BEST_EFFORT_HINT}"
             ),
             kind="log-does-not-reach",
         )
@@ -354,8 +360,8 @@ def _from_restore(
     return StartPoint(
         restored,
         last_entry_in(restored.path),
-        f"that this cluster was restored from {snapshot.name}, {how}; after another"
-        " snapshot it had other keys, and after another bump other revisions",
+        f"that this cluster was restored from {snapshot.name} {how}; if it was not, the"
+        " result has the wrong keys or revisions",
     )
 
 
@@ -377,16 +383,16 @@ def _unreachable_base_error(
         with suppress(NotADatabase):  # needed only to add detail to the message
             reached = find_readable(database).info.revision
     if reached > base.revision:
-        message += f"; the database has later writes, up to revision {reached}"
+        message += f"; the database contains later writes, up to revision {reached}"
     hint = (
         "restoring this snapshot would lose writes that are still readable; pass a"
-        f" newer one as --base, or {BEST_EFFORT_HINT}"
+        f" newer snapshot as --base, or {BEST_EFFORT_HINT}"
     )
     if base.entry > wal.last and reached <= base.revision:
         hint = (
             "keep the data directory; if the cluster was restored after this snapshot"
-            " was taken, the WAL has later writes: pass a newer snapshot, or omit"
-            f" --base and {BEST_EFFORT_HINT}; otherwise nothing readable is newer than the"
-            " snapshot, and you can restore it as it is"
+            " was taken, the WAL contains later writes: pass a newer snapshot, or omit"
+            f" --base and {BEST_EFFORT_HINT}; otherwise, nothing readable is newer than"
+            " the snapshot, and you can restore it as is"
         )
     return Refused(message, hint=hint, kind="log-does-not-reach")

@@ -65,15 +65,15 @@ class ScannedWal:
 
     def __str__(self) -> str:
         if not self.ranges:
-            return "the WAL has no entry that can be read"
+            return "the WAL has no readable entries"
         spans = [
             f"{entry_range.start} to {entry_range[-1]}" for entry_range in self.ranges
         ]
         if len(spans) > 3:
             spans[1:-1] = ["..."]
         damage = ", ".join(sorted(self.damaged_files))
-        text = f"the WAL has the entries {', '.join(spans)}"
-        return f"{text} (it is damaged in {damage})" if damage else text
+        text = f"the WAL contains entries {', '.join(spans)}"
+        return f"{text} (damage found in {damage})" if damage else text
 
     @property
     def first(self) -> int:
@@ -101,11 +101,14 @@ class ScannedWal:
             None,
         ):
             return (
-                f"the WAL is damaged or has a gap after entry {entry}, so its entries"
+                f"the WAL is damaged or has a gap after entry {entry}, so entries"
                 f" {later.start} to {self.last} cannot be replayed"
             )
         if entry > self.last and not self.tail_problem:
-            return f"the WAL ends with entry {self.last}, before the database's {entry}"
+            return (
+                f"the WAL ends at entry {self.last}, but the database had already"
+                f" reached entry {entry}"
+            )
         return self.tail_problem
 
     def entries_from(self, first: int) -> Iterator[WalEntry]:
@@ -171,11 +174,13 @@ class ScannedWal:
         is_read_to_end = stream.tell() == size  # normally, preallocated zeros remain
         self.tail_problem = ""
         if reader.ends_in_damage or has_trailing_data(stream) or not reader.end:
-            self.tail_problem = f"the WAL is damaged in its last file, {file.name}"
+            self.tail_problem = f"the last WAL file, {file.name}, is damaged"
         elif FILE_SIZE <= reader.end == size:
-            self.tail_problem = f"the WAL's file after {file.name} is missing"
+            self.tail_problem = f"the WAL file after {file.name} is missing"
         elif is_read_to_end and not _was_repaired(file):
-            self.tail_problem = f"the WAL's last file, {file.name}, seems to be cut off"
+            self.tail_problem = (
+                f"the last WAL file, {file.name}, appears to be truncated"
+            )
         self.is_torn = not self.tail_problem and _is_torn(stream, reader)
 
     def _record_entry(self, entry: WalEntry) -> None:

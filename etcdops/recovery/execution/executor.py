@@ -97,7 +97,7 @@ class Executor:
         run.announce_inspection()
         views = query_members(run, also=(WALS, TIMES, *rollback.PROBES))
         for line in reason_lines(views.errors.values()):
-            run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
+            run.ui.warn(f"cannot use a host's WAL and backups: {line}")
         repository = backups.repository
         stored = repository.catalog(*ids, *cluster_ids_of(views).values())
         on_hosts = list(chain(*backups.on_hosts.values()))
@@ -105,7 +105,7 @@ class Executor:
         if missing := rollback.find(repository, views, known):
             run.ui.warn(
                 f"{missing.reason.message}; a backup with those writes is used only if"
-                " you name it"
+                " you specify it by name"
             )
         loss = known_loss(run.config)
         catalog = with_hosts(stored, views, on_hosts, loss, run.now())
@@ -151,7 +151,7 @@ class Executor:
         if any(gap in self.damage.gaps for gap in damage.gaps):
             raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
         for name, why in damage.files.items():
-            self.backups.run.ui.warn(f"{why}; going on without {name}")
+            self.backups.run.ui.warn(f"{why}; continuing without {name}")
         self.damage |= damage
 
     def _in_named_backup(self, target: PointTarget, named: Snapshot) -> AtPoint:
@@ -200,7 +200,9 @@ class Executor:
         run = self.backups.run
         taken = self.backups.live_snapshots
         if timeline.running and timeline.id not in taken:
-            run.ui.step("Take a snapshot of the running cluster: no backup is as new")
+            run.ui.step(
+                "Take a snapshot of the running cluster: no backup is recent enough"
+            )
             path = self.backups.work / f"running-{timeline.id}.db"
             try:
                 manifest = create.snapshot_best_effort(
@@ -208,7 +210,7 @@ class Executor:
                 )
             except (HostError, HostsFailed, DiskFull) as error:
                 path.unlink(missing_ok=True)  # the WAL may still reach the target
-                run.ui.warn(f"no snapshot: {error.summary}")
+                run.ui.warn(f"could not take a snapshot: {error.summary}")
                 return None
             info = verify_snapshot(path)
             taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)
@@ -223,14 +225,14 @@ class Executor:
         newest = [timeline.id for timeline in self.catalog.followed[:1]]
         if not self.named and plan.timeline.id not in newest:
             self.backups.run.ui.warn(
-                f"that is on timeline {plan.timeline.id}, which is not the present one:"
-                " a restore, a recovery or a deploy lies in between"
+                f"that point is on timeline {plan.timeline.id}, which is not the"
+                " current one: there has been a restore, recovery or deploy in between"
             )
 
 
 def access_denied_refusal(why: PlanRefused, error: OpsError) -> PlanRefused:
     """Return a refusal that advises fixing the access instead of giving up writes."""
-    message = f"{error}; that does not mean that any data is lost"
+    message = f"{error}; this does not mean that any data is lost"
     refusal = PlanRefused(message, kind=why.kind, hint=error.hint)
     refusal.exit_code = error.exit_code
     return refusal

@@ -83,12 +83,15 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id
     if not (plan and is_same and plan.end.revision >= last.manifest.revision):
-        hint = "name the backup that you want instead of latest: `inv snapshot.list`"
+        hint = "specify a backup by name instead of latest: `inv snapshot.list`"
         if plan and plan.timeline.id:
             furthest = AtRevision(plan.end.revision, timeline=plan.timeline.id)
-            hint = f"restore the furthest that it has: {restore_command_for(furthest)}; or {hint}"
+            hint = (
+                f"restore as much as the store has: {restore_command_for(furthest)}; or"
+                f" {hint}"
+            )
         denial = executor.backups.store.denied.get(last.manifest.document)
-        raise denial or OpsError(why, hint=f"mount its disk; or {hint}")
+        raise denial or OpsError(why, hint=f"mount the store's disk; or {hint}")
 
 
 def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> None:
@@ -99,8 +102,8 @@ def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> N
         run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts_hint(run)}")
     if backups.repository.is_own and not latest.addresses & run.config.peer_hosts:
         run.ui.warn(
-            f"{name} was made when the members had other addresses than in config.yaml:"
-            f" {', '.join(sorted(latest.addresses))}"
+            f"{name} was taken when the members' addresses differed from those in"
+            f" config.yaml: {', '.join(sorted(latest.addresses))}"
         )
 
 
@@ -108,6 +111,6 @@ def newer_on_hosts_hint(run: Run) -> str:
     """Return a hint that the hosts may have newer backups than the store."""
     return (
         "if backups are scheduled, the hosts may have newer ones:"
-        f" `inv ssh all ls {run.config.backup.schedule.dir}`; then name one instead of"
-        " latest"
+        f" `inv ssh all ls {run.config.backup.schedule.dir}`; then specify one by name"
+        " instead of latest"
     )

@@ -49,8 +49,8 @@ def open_snapshot(
             return
     if tolerates is Tolerance.DAMAGE:
         raise UsageError(
-            "--allow-damage reads only a file that is not encrypted",
-            hint="copy the backup from the store, and name that file",
+            "--allow-damage works only with an unencrypted file",
+            hint="copy the backup from the store, and pass that file",
         )
     with open_backups(run, id_) as backups:
         yield find_snapshot(backups, stored)
@@ -63,5 +63,5 @@ def _adjust_hint_without_config(run: Run) -> Iterator[None]:
         yield
     except OpsError as error:
         if "inv snapshot.list" in error.hint and not run.has_config:
-            error.hint = "name another file"
+            error.hint = "pass a different file"
         raise

@@ -76,8 +76,8 @@ class PlanReplay:
             and not end.time
         ):
             self._run.ui.warn(
-                f"users and roles are those of {wal.origin}: they change without a new"
-                " revision; for an earlier time, use --at"
+                f"users and roles are taken from {wal.origin}, because they can change"
+                " without a new revision; for an earlier time, use --at"
             )
         return saved
 
@@ -188,12 +188,13 @@ class PlanReplay:
         restore_command = restore_command_for(AtRevision(last_good, timeline=timeline))
         if run.task in ("restore", "recover"):
             return (
-                f"to go back to that point: {restore_command}; to take what the WAL gives,"
-                f" although it may be wrong: `{run.command} --trust-wal`"
+                f"to go back to that point: {restore_command}; to accept the replayed"
+                f" data even though it may be wrong: `{run.command} --trust-wal`"
             )
         return (
-            "while the cluster runs, compare its members and make a new backup:"
-            f" `inv check-data`; `inv backup`; to go back to that point: {restore_command}"
+            "while the cluster runs, compare its members and take a new backup:"
+            " `inv check-data`; `inv backup`; to go back to that point:"
+            f" {restore_command}"
         )
 
 

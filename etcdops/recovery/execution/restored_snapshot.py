@@ -113,9 +113,9 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     if plan.end.is_end and plan.end.time > plan.base.taken:
         written = revision_times.time_of(snapshot.info.revision, plan.timeline.times())
         ui.line(
-            f"the WAL archive has all writes until about"
-            f" {time_args.show(plan.end.time)};"
-            f" the last one was made by {time_args.show(written or plan.end.time)}"
+            "the WAL archive contains all writes up to about"
+            f" {time_args.show(plan.end.time)}; the last write was no later than"
+            f" {time_args.show(written or plan.end.time)}"
         )
     return snapshot
 
@@ -160,7 +160,7 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
         for change in describe_auth_changes(
             *map(snapshots.users_in, (saved.path, later.path))
         ):
-            run.ui.line(f"taken back: {printable(change)}")
+            run.ui.line(f"reverted: {printable(change)}")
     source = (
         later.manifest
         if later
@@ -193,14 +193,14 @@ def _rewind_keys(
     saved, short_lived = rewind(executor.locator, later, revision)
     when = time_args.show(manifest.taken) if manifest else later.name
     run.ui.warn(
-        f"only the keys go back; users, roles, passwords and leases are those of"
+        "only the keys are reverted; users, roles, passwords and leases remain as of"
         f" {when}: {why.message}"
     )
     if short_lived:
         run.ui.warn(
-            f"{count(short_lived, 'key')} with a lease that has ended since: etcd"
-            f" deletes them {LEASE_SECONDS} s after the restore, unless their"
-            " application renews the lease"
+            f"found {count(short_lived, 'key')} whose lease has since expired or been"
+            f" revoked: etcd deletes each such key {LEASE_SECONDS} s after the restore,"
+            " unless its application renews the lease"
         )
     return _within_quota(executor, saved)
 
@@ -270,7 +270,7 @@ def _warn_about_lost_writes(
         run.ui.warn(f"writes after revision {revision} may be lost: {trouble}")
     if known and known[-1].revision > revision:
         run.ui.warn(
-            f"the WAL only leads to revision {revision}, and the cluster had reached"
+            f"the WAL reaches only revision {revision}, but the cluster had reached"
             f" {known[-1].revision}"
         )
 

@@ -63,7 +63,9 @@ def find_in_former_members(run: Run, views: Views) -> Iterator[Reason]:
         try:
             yield from filter(None, [find(run, views, name)])
         except OpsError as error:  # the project directory may be read-only
-            run.ui.warn(f"the WAL of {name} is not compared with the others: {error}")
+            run.ui.warn(
+                f"could not compare the WAL of {name} with the other members: {error}"
+            )
 
 
 def find(run: Run, views: Views, name: str) -> Reason | None:
@@ -85,16 +87,18 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
             )
         except HostsFailed as error:  # this may be why the member is being replaced
             raise_local_error(error.reasons)
-            run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
+            run.ui.warn(
+                f"{cause(error)}; its WAL was not compared with the other members"
+            )
             return None
         missing = _count_missing(run, timeline, work, writes) if writes else 0
     if not missing:
         return None
     return Reason(
-        "writes are missing in the cluster, and its data may be all that is left of"
-        f" them: its WAL has {count(missing, 'acknowledged write')} or more that the"
-        " cluster lacks",
-        "to continue with its data, after saving the cluster's data in a backup:"
+        "the cluster is missing writes, and this member's data may be the only copy:"
+        f" its WAL contains at least {count(missing, 'acknowledged write')} that the"
+        " cluster does not have",
+        "to back up the cluster's data and then continue with this member's data:"
         f" `inv restore {name}`; {DISCARD_DATA_HINT}",
         name,
     )
@@ -170,7 +174,10 @@ def _count_missing(run: Run, timeline: Timeline, work: Path, writes: Writes) -> 
     if entry and hash(entry.data) == writes[last]:
         return 0
     if not entry and (reader.trouble or not timeline.wals):
-        run.ui.line("no other WAL reaches back to its last write: only revisions count")
+        run.ui.line(
+            "no other WAL goes back to this member's last write, so only revisions are"
+            " compared"
+        )
         return 0
     start = min(wal.files[0].first_entry for _, wal in timeline.wals)
     reader = WalReader(run, timeline, work, max(min(writes), start))

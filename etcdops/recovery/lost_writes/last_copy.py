@@ -59,8 +59,9 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
         return None
     reason = missing.reason
     return Reason(
-        f"its data may be all that is left of them: {reason.message}",
-        f"{reason.hint}; {diverged_member.DISCARD_DATA_HINT}; then the same command again",
+        f"this member's data may be the only copy of some writes: {reason.message}",
+        f"{reason.hint}; {diverged_member.DISCARD_DATA_HINT}; then run the same command"
+        " again",
         name,
     )
 
@@ -79,5 +80,5 @@ def _writes_without_backup(repository: Repository, name: str) -> str:
         return ""
     return (
         f"{name} has data from before a restore or recovery, at revision"
-        f" {data.revision}, and no backup here has its last writes"
+        f" {data.revision}, and no known backup contains its last writes"
     )

@@ -49,17 +49,21 @@ class ClusterRollback:
 
     @property
     def reason(self) -> Reason:
-        before = f"{self.furthest.revision} before ({self.furthest.source})"
-        description = f"the cluster is at revision {self.revision}, but was at {before}"
+        before = f"{self.furthest.revision} ({self.furthest.source})"
+        description = (
+            f"the cluster is at revision {self.revision}, but had previously reached"
+            f" {before}"
+        )
         if since := self.furthest.behind_since:
             description = (
-                f"the cluster was at revision {before}, and had fallen behind that on"
+                f"the cluster had reached revision {before}, but was found below it on"
                 f" {since:%F %H:%M} UTC"
             )
         return Reason(
-            "writes are missing, because old data has come back, for example after a"
-            f" VM snapshot rollback: {description}",
-            self.command or "look for a backup from before: `inv snapshot.list`",
+            "writes are missing because the cluster has reverted to older data, for"
+            f" example after a VM snapshot rollback: {description}",
+            self.command
+            or "look for a backup from before the rollback: `inv snapshot.list`",
         )
 
 
@@ -69,7 +73,7 @@ def mark_from_backup(backup: Manifest) -> HighWaterMark:
         backup.revision,
         f"backup {backup.name}",
         command=(
-            "to bring them back, in place of all writes since the rollback:"
+            "to restore them and discard all writes since the rollback:"
             f" `inv restore {backup.name}`"
         ),
         taken=backup.taken,
@@ -113,7 +117,7 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
         revision,
         f"data of {name}",
         command=(
-            "to bring them back, in place of all writes since the rollback:"
+            "to restore them and discard all writes since the rollback:"
             f" `inv restore {name}`"
         ),
     )
@@ -285,7 +289,10 @@ def read_data_marks(
     """Call ``read_data_mark`` for these members, and warn about each failure."""
     answers = run.fleet.try_all(lambda host: read_data_mark(host, seconds), names)
     for error in answers.errors.values():
-        run.ui.warn(f"{error}, so it is unknown whether only it has some writes")
+        run.ui.warn(
+            f"{error}, so it is unknown whether this member has the only copy of some"
+            " writes"
+        )
     return answers
 
 
@@ -302,7 +309,9 @@ def read_data_mark(host: Host, seconds: int = 0) -> HighWaterMark | None:
     )
     values = Report(done.stdout)
     if not values.get("revision") and done.seconds >= seconds:
-        raise HostError(f"its database was not read within {seconds} s", host=host.name)
+        raise HostError(
+            f"reading its database timed out after {seconds} s", host=host.name
+        )
     try:
         # Metrics may use exponent notation, such as 1.2e+06.
         revision = int(float(values["revision"]))

@@ -45,10 +45,10 @@ def omitted_write_reasons(
             where = f"after revision {revision}"
         else:
             writes = _writes_on_other_timeline(catalog, timeline, id_)
-            where = f"of timeline {timeline.id}"
+            where = f"from timeline {timeline.id}"
         if writes:
             hint = _restore_hint(catalog, timeline, damage)
-            yield Reason(f"this leaves out {writes} {where}", hint)
+            yield Reason(f"this omits {writes} {where}", hint)
 
 
 def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
@@ -57,7 +57,9 @@ def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reaso
         if timeline.has_data:
             hint = _restore_hint(catalog, timeline, damage)
             yield Reason(
-                f"this may lack writes of timeline {describe_timeline(timeline)}", hint
+                "this may be missing writes from timeline"
+                f" {describe_timeline(timeline)}",
+                hint,
             )
 
 
@@ -104,8 +106,11 @@ def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
         target = AtRevision(coverage.end.revision, timeline=timeline.id)
         if refusal.kind != "latest-unknown":
             command = restore_command_for(target)
-            return f"not all of them can be restored; the furthest is: {command}"
-    return f"to restore them, in place of the data of this restore: {restore_command_for(target)}"
+            return (
+                "not all of them can be restored; the closest you can get is:"
+                f" {command}"
+            )
+    return f"to restore them instead of this data: {restore_command_for(target)}"
 
 
 def undo_command(catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}) -> str:
@@ -140,21 +145,25 @@ def skipped_backup_warnings(catalog: Catalog, latest: Manifest) -> Iterator[str]
         if backup.cluster != catalog.cluster or backup.taken < latest.taken:
             continue
         if backup.cluster_id not in catalog.timelines:
-            reason = f"is newer, but {describe_other_cluster(backup)}; ignored"
+            reason = f"is newer, but is {describe_other_cluster(backup)}; ignored"
         elif backup.purpose == "rescue" and backup.revision > latest.revision:
             reason = (
-                f"has later writes than {latest.name}: it is the data from before a"
-                " restore or a recover; if you need them, name it instead of latest"
+                f"has later writes than {latest.name}: it contains the data from before"
+                " a restore or recovery; if you need those writes, specify it by name"
+                " instead of latest"
             )
         elif backup.cluster_id == latest.cluster_id and backup.name not in usable:
             reason = (
-                "is newer, but the cluster had lost writes before it; to go on without"
-                " those, name it instead of latest"
+                "is newer, but was taken after the cluster lost writes; to continue"
+                " without those writes, specify it by name instead of latest"
             )
         elif backup.name in catalog.from_future:
             is_ignored = backup.revision < latest.revision
             advice = "ignored, because its revision is not the highest"
-            reason = f"is dated in the future; {advice if is_ignored else 'check that'}"
+            reason = (
+                "is dated in the future;"
+                f" {advice if is_ignored else 'check the clocks'}"
+            )
         else:
             continue
         kinds.setdefault(reason, backup.name)

@@ -48,7 +48,7 @@ OTHER_BACKUPS_HINT = (
     " writes: `inv restore NAME`"
 )
 MISSING_STORE_HINT = (
-    "if the backups are there, mount its disk, or correct the path in config.yaml"
+    "if the backups should be there, mount the disk or correct the path in config.yaml"
 )
 
 
@@ -359,18 +359,22 @@ def _plan_replay(
         if coverage.reaches_revision(point.revision, base):
             return Plan(coverage.timeline, point, base, coverage.segments_after(base))
     nearest = next(filter(None, bases), None)
-    where = "its end" if point.revision == END else f"revision {point.revision}"
+    where = (
+        "the end of the timeline"
+        if point.revision == END
+        else f"revision {point.revision}"
+    )
     reason = "; ".join(coverage.damage.reasons[:3]) or _no_wal_reason(catalog)
     if not nearest and not coverage.gaps:
         raise PlanRefused(
-            f"no usable backup is from before {where}, and no WAL goes back to the"
-            f" beginning of the cluster: {reason}",
+            f"no usable backup predates {where}, and no WAL goes back to the creation"
+            f" of the cluster: {reason}",
             hint=OTHER_BACKUPS_HINT,
             kind="no-earlier-backup",
         )
     origin = nearest.name if nearest else "the beginning of the cluster"
     raise PlanRefused(
-        f"no WAL leads from {origin} to {where}: {reason}",
+        f"no WAL covers the range from {origin} to {where}: {reason}",
         hint=OTHER_BACKUPS_HINT,
         kind="log-does-not-reach",
     )
@@ -379,7 +383,8 @@ def _plan_replay(
 def _no_wal_reason(catalog: Catalog) -> str:
     if catalog.unresponsive:
         return (
-            f"the WAL may be on {', '.join(catalog.unresponsive)}, which did not answer"
+            f"the WAL may be on {', '.join(catalog.unresponsive)}, which did not"
+            " respond"
         )
     return "no host has that WAL"
 
@@ -397,7 +402,10 @@ def _with_alternatives(
     ]
     hint = refusal.hint
     if targets:
-        hint += f"; the nearest in the store: {' and '.join(map(flags_of, targets))}"
+        hint += (
+            "; the nearest restorable points in the store:"
+            f" {' and '.join(map(flags_of, targets))}"
+        )
     return PlanRefused(
         refusal.message, kind=refusal.kind, hint=hint, alternatives=targets
     )
@@ -420,9 +428,9 @@ def _incomplete_refusal(
         return PlanRefused(reason, hint=f"{hint}; {others}", kind="stored-log-broken")
     target = _at_revision(catalog, coverage.timeline, end.revision)
     return PlanRefused(
-        f"the store leads only to revision {end.revision} ({show(end.time)}), which"
-        f" lacks {count(stored - end.revision, 'later write')} of keys: {reason}",
-        hint=f"{hint}; to restore what there is: {restore_command_for(target)}",
+        f"the store reaches only revision {end.revision} ({show(end.time)}), which"
+        f" omits {count(stored - end.revision, 'later write')} to keys: {reason}",
+        hint=f"{hint}; to restore what is available: {restore_command_for(target)}",
         kind="stored-log-broken",
         alternatives=[target],
     )
@@ -433,12 +441,12 @@ def _latest_unknown_refusal(
 ) -> PlanRefused:
     target = _at_revision(catalog, timeline, Coverage(timeline, NO_DAMAGE).end.revision)
     return PlanRefused(
-        f"it is unknown which backup is the latest: {later.name} is dated later than"
-        f" {timeline.bases[-1].name}, but has a lower revision, so a clock was wrong or"
-        " old data has come back",
+        f"cannot determine the latest backup: {later.name} is dated later than"
+        f" {timeline.bases[-1].name} but has a lower revision, so either a clock was"
+        " wrong or the cluster reverted to older data",
         hint=(
-            f"the furthest is: {restore_command_for(target)}; or name the backup that you want"
-            " instead of latest: `inv snapshot.list`"
+            f"the furthest restorable point is: {restore_command_for(target)}; or"
+            " specify a backup by name instead of latest: `inv snapshot.list`"
         ),
         kind="latest-unknown",
         alternatives=[target],
@@ -452,13 +460,14 @@ def _other_timelines_hint(catalog: Catalog, timeline: Timeline, damage: Damage) 
         if other.id not in ("", timeline.id) and coverage.bases:
             target = AtRevision(coverage.end.revision, timeline=other.id)
             return (
-                f"the furthest is: {restore_command_for(target)}; {OTHER_BACKUPS_HINT}"
+                f"the furthest restorable point is: {restore_command_for(target)};"
+                f" {OTHER_BACKUPS_HINT}"
             )
     return OTHER_BACKUPS_HINT
 
 
 def _missing_dir_refusal(catalog: Catalog) -> PlanRefused:
-    message = f"{catalog.listing.where}: the folder does not exist"
+    message = f"{catalog.listing.where}: the directory does not exist"
     return PlanRefused(message, hint=MISSING_STORE_HINT, kind="no-backup")
 
 
@@ -466,12 +475,12 @@ def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
     if catalog.listing.is_missing:
         return _missing_dir_refusal(catalog)
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
-    hint = "to make one: `inv backup`; if it has had backups, mount its disk"
+    hint = "to take one: `inv backup`; if the store should have backups, mount its disk"
     others = _other_timelines_hint(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
     if unreadable := catalog.listing.unreadable:
         message += f" that can be used: {unreadable[0]}"
-        hint = f"put a good copy in its place; {others}"
+        hint = f"replace that file with an intact copy; {others}"
     elif catalog.cluster in names:
         message += f" on timeline {timeline.id}"
         hint = others
@@ -479,8 +488,9 @@ def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
         message += f", only of {', '.join(names)}"
         name = "NAME" if names[1:] else names[0]
         hint = (
-            f"for a copy beside it: `inv restore latest --of-cluster={name}`; if it is"
-            " lost, and these hosts replace it: `etcdops init --from=STORE`"
+            "for a separate copy of that cluster:"
+            f" `inv restore latest --of-cluster={name}`; if that cluster is lost and"
+            " these hosts replace it: `etcdops init --from=STORE`"
         )
     return PlanRefused(message, hint=hint, kind="no-backup")
 
@@ -504,7 +514,7 @@ def _ambiguous_timeline_refusal(
     ]
     commands = "; or ".join(map(restore_command_for, targets))
     return PlanRefused(
-        "it is unknown which timeline is meant:"
+        "cannot determine which timeline you mean:"
         f" {' or '.join(map(describe_timeline, timelines))}",
         hint=f"choose one: {commands}" if commands else OTHER_BACKUPS_HINT,
         kind="timeline-unknown",

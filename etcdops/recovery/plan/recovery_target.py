@@ -77,7 +77,7 @@ class AtRevision:
         if covered := _between(known, oldest, newest):
             times = f" ({show(covered[0].time)} to {show(covered[-1].time)})"
         raise Refused(
-            f"revision {self.revision} is not in this history, which has the revisions"
+            f"revision {self.revision} is not in this history, which covers revisions"
             f" {oldest} to {newest}{times}",
             hint="choose one of these, or another backup: `inv snapshot.list`",
             kind="revision-not-in-history",
@@ -126,7 +126,7 @@ class AtTime:
             matching = before if before and not is_exact else {covered[-1].revision}
         if len(matching) != 1:
             raise Refused(
-                f"it is unknown which revision the cluster had at {show(self.time)};"
+                f"cannot determine which revision the cluster had at {show(self.time)};"
                 f" {_describe_nearest(self.time, known, covered)}",
                 hint=(
                     "to see what happened when: `inv snapshot.changes`; then use"
@@ -142,7 +142,7 @@ class AtTime:
         ]
         record = max(records, key=attrgetter("time"))
         early = format_duration(self.time - record.time)
-        note = f" (as it was at {show(record.time)}, {early} before the time asked for)"
+        note = f" (as it was at {show(record.time)}, {early} before the requested time)"
         return RecoveryPoint(revision, record.time, record.entry, note=note)
 
 
@@ -204,8 +204,8 @@ def parse_point_target(
     """
     if at is not None and revision is not None:
         raise UsageError(
-            "--at and --revision exclude each other",
-            hint="a revision is more exact than a time",
+            "--at and --revision are mutually exclusive",
+            hint="a revision is more precise than a time",
         )
     if isinstance(backup, Latest):  # search all backups and the WAL
         backup = None
@@ -215,7 +215,7 @@ def parse_point_target(
         return None
     if not re.fullmatch("[1-9][0-9]{0,18}", revision):
         raise UsageError(
-            f"--revision is the number of a revision, such as 4711, not {revision!r}"
+            f"--revision must be a revision number, such as 4711, not {revision!r}"
         )
     return AtRevision(int(revision), backup)
 
@@ -239,11 +239,11 @@ def _describe_nearest(
     before = [record for record in by_time if record.time <= target_time]
     after = [record for record in by_time if record.time > target_time]
     nearest = [
-        str(record) if record in covered else f"{record} (compacted since)"
+        str(record) if record in covered else f"{record} (since compacted)"
         for record in (*before[-1:], *after[:1])
     ]
     if not nearest:
-        return "no time is known of this snapshot"
+        return "this snapshot has no recorded times"
     verb = "are" if len(nearest) > 1 else "is"
     return f"the nearest known {verb} {' and '.join(nearest)}"
 

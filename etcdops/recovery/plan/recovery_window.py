@@ -42,7 +42,7 @@ def describe_window(spans: Sequence[Span]) -> str:
     ]
     if len(gaps) > MAX_GAPS_SHOWN:
         gaps[:-MAX_GAPS_SHOWN] = ["at earlier times"]
-    return f"{text}, but not {', '.join(gaps)}" if gaps else text
+    return f"{text}, except {', '.join(gaps)}" if gaps else text
 
 
 def window_document(spans: Iterable[Span]) -> list[dict[str, str]]:

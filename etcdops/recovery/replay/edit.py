@@ -37,7 +37,7 @@ class SnapshotEditor:
             self._etcd.send([root_request("put", (1, key), (2, value))])
         if self._etcd.revision != expected:
             raise OpsError(
-                f"{self._snapshot.name}: etcd has refused to change a key in it",
+                f"{self._snapshot.name}: etcd rejected a change to one of its keys",
                 hint="use another backup: `inv snapshot.list`",
             )
 

@@ -79,7 +79,10 @@ class EtcdLocator:
             site = self._exact(version)
             if site and site.host and self._errors:
                 error = self._errors[-1]
-                self._warn(f"{site} is used, because it cannot be had here: {error}")
+                self._warn(
+                    f"using {site}, because that release is not available on this"
+                    f" machine: {error}"
+                )
             self._sites[version] = site or self._nearest(version)
         return self._sites[version]
 
@@ -94,7 +97,7 @@ class EtcdLocator:
         for report in self._hosts.values():
             versions |= {version for version, _ in report.of_kind("release")}
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
-        why = str(errors[0]) if errors else "no host has a folder for it"
+        why = str(errors[0]) if errors else "no host has a suitable working directory"
         unknown = unsupported_release_reason(wanted)
         if unknown:  # older minor versions cannot read its data
             versions = {
@@ -107,15 +110,19 @@ class EtcdLocator:
         ):
             if site := self._exact(version):
                 self._warn(
-                    f"etcd {version} is used in place of {wanted}, which cannot be"
-                    f" had: {why}"
+                    f"using etcd {version} instead of {wanted}, which is not available:"
+                    f" {why}"
                 )
                 return site
         if unknown:
             raise EtcdFailed(unknown.message, hint=unknown.hint)
         raise EtcdFailed(
-            f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
-            hint=f"{RELEASE_SOURCE_HINT}; if this is no Linux: `inv check`",
+            f"etcd {wanted} is needed, but could not be run on this machine or on any"
+            f" host: {why}",
+            hint=(
+                f"{RELEASE_SOURCE_HINT}; if this machine does not run Linux:"
+                " `inv check`"
+            ),
         )
 
     def _find_local(self, version: str) -> ReplaySite | None:

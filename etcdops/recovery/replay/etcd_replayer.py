@@ -169,7 +169,7 @@ class EtcdReplayer:
         info = seal(target)
         if info.revision != self.revision:
             raise EtcdFailed(
-                f"{self._etcd.site}: has saved revision {info.revision}, not"
+                f"{self._etcd.site}: saved revision {info.revision} instead of"
                 f" {self.revision}"
             )
         before = base.manifest.keys if base and base.manifest else None

@@ -123,8 +123,8 @@ class Verifier:
         with self._handle_mismatch():
             if not self._replayer.keys_match(later.path):
                 raise ReplayMismatch(
-                    f"the WAL leads from {origin} to other keys than {later.name}"
-                    f" has at revision {revision}",
+                    f"replaying the WAL from {origin} produced keys that differ from"
+                    f" {later.name} at revision {revision}",
                     self.witnesses.verified,
                 )
             is_at_end = revision == later.info.revision
@@ -137,8 +137,8 @@ class Verifier:
         with self._handle_mismatch():
             if revision < end.revision:
                 raise ReplayMismatch(
-                    f"the WAL leads only to revision {revision}, where the cluster"
-                    f" had {end}",
+                    f"the replay ended at revision {revision}, but the cluster had"
+                    f" reached {end}",
                     self.witnesses.agreed,
                 )
 
@@ -353,8 +353,8 @@ def replay_for_inspection(
         with python_replayer(replay_input.base, locator.work) as replayer:
             return work(WalReplay(locator.run, replay_input, replayer, first, False))
     except UnsupportedRequest as unsupported:
-        why = f"the WAL has {unsupported}"
+        why = f"the WAL contains {unsupported}"
     except ReplayMismatch:
-        why = "the fast replay differs from what the cluster has recorded"
-    locator.run.ui.line(f"etcd itself takes over: {why}")
+        why = "the fast replay does not match the cluster's recorded state"
+    locator.run.ui.line(f"falling back to a real etcd: {why}")
     return replay_with_etcd(locator, replay_input, work)

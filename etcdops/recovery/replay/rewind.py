@@ -48,7 +48,7 @@ def rewind(
             saved = editor.save(path, defragment=True)
         if saved.info.revision != revision or not snapshots.keys_match(state, path):
             raise EtcdFailed(
-                f"{later.name}: etcd has saved other keys than those of revision"
+                f"{later.name}: the keys that etcd saved do not match revision"
                 f" {revision}",
                 hint="use another backup: `inv snapshot.list`",
             )

@@ -113,7 +113,7 @@ class _Script:
             self._channel.sendall(f"{command}\n".encode())
             for chunk in data:
                 self._channel.sendall(chunk)
-        lines = ["it does not answer"]
+        lines = ["no response"]
         # A read error or timeout ends in the failure below.
         with suppress(OSError), self._channel.makefile(errors="replace") as response:
             for line in response:
@@ -162,7 +162,10 @@ class _Script:
             )
         return EtcdFailed(
             f"{self._site}: {why}",
-            hint="check the free memory and disk there, and run the same command again",
+            hint=(
+                "check the free memory and disk space on that machine, then run the"
+                " same command again"
+            ),
         )
 
 
@@ -260,7 +263,7 @@ class TemporaryEtcd:
             waited = time.monotonic() - started_at
             if waited > self._script.seconds:
                 raise self._script.failure(
-                    f"a step has not ended within {self._script.seconds // 60} min"
+                    f"a step timed out after {self._script.seconds // 60} min"
                 )
             time.sleep(min(waited / 2, 0.5))  # poll less often as the wait grows
 
@@ -308,13 +311,13 @@ class TemporaryEtcd:
         if self._script.post(body, self._peer.cluster_id):
             return
         if self._query(self._peer, "POST", "/raft", body) is None:
-            raise self._script.failure("it does not take our entries")
+            raise self._script.failure("it rejected the replayed entries")
 
     def _poll_gauges(self) -> Gauges:
         text = self._query(self._metrics, "GET", "/metrics") or b""
         self.gauges = Gauges.parse(text.decode())
         if not self.gauges.revision:
-            raise self._script.failure("its metrics have no revision")
+            raise self._script.failure("its metrics do not include a revision")
         self._script.scale_timeout(self.gauges.size)
         return self.gauges
 

@@ -49,7 +49,7 @@ def rebuild_snapshot(
     target_revision = _parse_revision(revision)
     if target_revision and allow_damage:
         raise UsageError(
-            "--allow-damage cannot stop at a revision",
+            "--allow-damage cannot be combined with --revision",
             hint="omit --revision for a best-effort snapshot of the latest state",
         )
     # Work next to the output file, because $TMPDIR may be too small.
@@ -73,12 +73,15 @@ def rebuild_snapshot(
     else:
         _show_rebuilt(ui, to, result, source.wal, target_revision)
     if len(source.wal.members) > 1 and not target_revision:
-        ui.warn("the cluster had other members, and these may have later writes")
+        ui.warn(
+            "the cluster had other members, whose data directories may contain later"
+            " writes"
+        )
     _show_alarms(ui, target)
     if is_bumped:
         ui.result(
-            f"the file's revision is raised to {saved.info.revision + BUMP} and its"
-            " history is marked as compacted, so that clients read everything again"
+            f"the snapshot's revision was bumped to {saved.info.revision + BUMP} and"
+            " its history marked as compacted, so that clients reload all their data"
         )
     ui.result(
         "to restore it, add the member's --name, --initial-cluster and"
@@ -92,7 +95,7 @@ def rebuild_snapshot(
 def _check_target(target: Path, data: Path) -> None:
     if target.resolve().is_relative_to(member_directory(data).resolve()):
         raise UsageError(
-            f"{target} is in the data directory, which must stay unchanged",
+            f"{target} is inside the data directory, which must stay unchanged",
             hint="pass a different location as --to",
         )
 
@@ -100,7 +103,7 @@ def _check_target(target: Path, data: Path) -> None:
 def _parse_revision(text: str | None) -> int | None:
     if text is not None and not (text.isdecimal() and int(text)):
         raise UsageError(
-            f"--revision is the number of a revision, such as 4711, not {text!r}"
+            f"--revision must be a revision number, such as 4711, not {text!r}"
         )
     return int(text) if text else None
 
@@ -147,8 +150,9 @@ def _bump_revision(site: ReplaySite, saved: SavedData) -> Path:
     bumped = restore_again(site, snapshot, "raised.db", expected - info.stored_revision)
     if (bumped.info.revision, bumped.info.compact_revision) != (expected, expected):
         raise EtcdFailed(
-            f"{site}: raised the revision to {bumped.info.revision}, not {expected}",
-            hint="pass a different release as --etcd",
+            f"{site}: bumped the revision to {bumped.info.revision} instead of"
+            f" {expected}",
+            hint="pass a different etcd release as --etcd",
         )
     return bumped.path
 
@@ -160,8 +164,9 @@ def _show_salvaged(ui: Reporter, to: str, result: SalvageResult) -> None:
         f" readable data, written by etcd {saved.release} (incomplete)"
     )
     ui.warn(
-        "the result is incomplete: it combines what could be read, and the cluster may"
-        f" never have been in exactly this state; {KEEP_DATA_HINT}"
+        "the result is incomplete: it is pieced together from the data that was"
+        " readable, and the cluster may never have been in exactly this state;"
+        f" {KEEP_DATA_HINT}"
     )
     for loss in result.losses:
         ui.warn(loss)
@@ -190,11 +195,15 @@ def _show_rebuilt(
     if lost := _lost_writes(result, wal):
         ui.warn(lost)
     elif not result.doubts:
-        ui.result(f"nothing is lost that the WAL has, up to its last entry, {wal.last}")
+        ui.result(
+            "nothing is lost from the WAL: the result includes it up to its last entry,"
+            f" {wal.last}"
+        )
     if _omits_readable_writes(result, wal):
         ui.warn(
-            "the data directory has readable writes that this result seems to lack; to"
-            " include them in a best-effort snapshot, add --allow-damage"
+            "the data directory contains readable writes that appear to be missing from"
+            " this result; to include them in a best-effort snapshot, add"
+            " --allow-damage"
         )
 
 
@@ -204,8 +213,8 @@ def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
         ui.warn(result.disagreement)
     if comparison.different:
         ui.warn(
-            f"the database differs from the result in"
-            f" {count(comparison.different, 'record')}, first at revision"
+            "the database differs from the result in"
+            f" {count(comparison.different, 'record')}, starting at revision"
             f" {comparison.first_different}"
         )
     if result.doubts:
@@ -214,17 +223,17 @@ def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
         )
     elif result.confirming_start:
         ui.result(
-            f"confirmed: {result.confirming_start} leads to the same keys, leases, users and"
-            " roles"
+            f"confirmed: replaying from {result.confirming_start} produces the same"
+            " keys, leases, users and roles"
         )
     elif comparison.equal:
         ui.result(
-            f"confirmed by {count(comparison.equal, 'record')} that the database still"
-            f" has, up to revision {comparison.last_equal}"
+            f"confirmed by {count(comparison.equal, 'matching record')} in the"
+            f" database, up to revision {comparison.last_equal}"
         )
     else:
         ui.result(
-            "confirmed by checksums only: the database has no record to compare with"
+            "confirmed by checksums only: the database has no records to compare with"
         )
 
 
@@ -234,12 +243,12 @@ def _show_uncommitted(ui: Reporter, result: RebuildResult, wal: ScannedWal) -> N
         return
     text = (
         f"the WAL does not record that the writes after revision {result.committed}"
-        " were committed, so their clients may not have received a response; they are"
-        " included"
+        " were committed, so their clients may not have received a response; the result"
+        " includes them"
     )
     if len(wal.members) > 1:
         text += ", although a new leader may have dropped them"
-    ui.warn(f"{text}; --revision={result.committed} leaves them out")
+    ui.warn(f"{text}; --revision={result.committed} omits them")
 
 
 def _lost_writes(result: RebuildResult, wal: ScannedWal) -> str:
@@ -249,15 +258,15 @@ def _lost_writes(result: RebuildResult, wal: ScannedWal) -> str:
     trouble = wal.problem_after(result.saved.last_entry)
     if reached > revision:
         return (
-            f"the writes of revisions {revision + 1} to at least {reached} are lost:"
-            f" {trouble or 'the WAL ends before the database'}"
+            f"the writes from revision {revision + 1} to at least {reached} are lost:"
+            f" {trouble or 'the WAL ends before the database does'}"
         )
     if trouble:
         return f"writes after revision {revision} may be lost: {trouble}"
     if wal.is_torn:
         return (
-            "the last record of the WAL was only partly written, and is omitted; after"
-            " a power cut, no client was told that it is stored"
+            "the last record of the WAL was only partly written and is omitted; if a"
+            " power cut caused this, the write was never acknowledged to a client"
         )
     return ""
 
@@ -266,7 +275,7 @@ def _show_alarms(ui: Reporter, snapshot: Path) -> None:
     kinds = {kind for _, kind in alarms_in(snapshot)}
     for kind in sorted(kinds):
         ui.warn(
-            f"the alarm {'NOSPACE' if kind == NOSPACE else 'CORRUPT'} is part of the"
-            " snapshot, and blocks all writes; after the restore, remove its cause,"
-            " then run: `etcdctl alarm disarm`"
+            f"the snapshot contains a {'NOSPACE' if kind == NOSPACE else 'CORRUPT'}"
+            " alarm, which blocks writes; after the restore, fix its cause, then run:"
+            " `etcdctl alarm disarm`"
         )
