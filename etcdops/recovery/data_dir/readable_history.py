@@ -75,7 +75,7 @@ class ReadableHistory:
         return beyond[0] <= revision or len(beyond) > sum(1 for _ in self.in_tree())
 
     def replace_suspects(self, wal: ScannedWal) -> None:
-        """Replace each value that seems to have lost a page with another copy."""
+        """Replace values that seem to have lost a page, where another copy exists."""
         if not self.database or not self.commit:
             return
         suspects = unverified_values(self.database, self.commit, wal)

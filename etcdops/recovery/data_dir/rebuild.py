@@ -333,7 +333,7 @@ def _compare_with_database(
                 " the data directory"
             )
         raise Refused(
-            f"replaying from {start} produced keys that differ from the member's:"
+            f"{start} produces keys that differ from the member's:"
             f" {comparison.different:,} records in the database do not match, starting"
             f" at revision {comparison.first_different}; {source.wal}",
             hint=f"{hint}; otherwise, {BEST_EFFORT_HINT}",

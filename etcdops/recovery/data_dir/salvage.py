@@ -257,7 +257,7 @@ def _lost_keys(
             )
         if keys := sorted(history.suspect_keys - changes.keys.keys()):
             yield (
-                f"the value of {count(len(keys), 'key')} may be damaged; an earlier"
+                f"the value of {count(len(keys), 'key')} may be damaged; another"
                 f" copy was used where one exists ({format_sample_keys(keys)})"
             )
     for before, after in pairwise(wal.ranges):
@@ -267,8 +267,8 @@ def _lost_keys(
     if changes.keys:
         assumed = sum(not change.is_certain for change in changes.keys.values())
         text = (
-            f"updated {count(len(changes.keys), 'key')} from the WAL, so their"
-            " revisions and versions differ from the originals"
+            f"updated {count(len(changes.keys), 'key')} from the WAL, with revisions"
+            " and versions that differ from the originals"
         )
         if assumed:
             text += (

@@ -169,8 +169,7 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     known = plan.timeline.times([plan.later] if plan.later else [])
     taken = end.time or revision_times.time_of(end.revision, known)
     origin = executor.named.name if executor.named else run.config.cluster.name
-    # The recorded entry may be one write past the plan's revision, so use the saved
-    # one.
+    # The recorded entry may lie past the plan's revision, so use the saved revision.
     name = f"{origin} at revision {saved.info.revision}"
     snapshot = _build_snapshot(name, saved, source, taken)
     # The result has a SHA-256, but may have inherited damage from a database that had

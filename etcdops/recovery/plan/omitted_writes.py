@@ -52,7 +52,7 @@ def omitted_write_reasons(
 
 
 def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
-    """Yield the timelines whose writes a snapshot of unknown origin may be missing."""
+    """Report the timelines whose writes a snapshot of unknown origin may not have."""
     for timeline in map(catalog.timeline, catalog.history.chosen):
         if timeline.has_data:
             hint = _restore_hint(catalog, timeline, damage)
@@ -73,9 +73,8 @@ def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> st
     history = catalog.history
     before = other.until(catalog.timeline(id_).began).stored_revision
     fork = history.fork_of(id_)
-    if (
-        fork and fork.parent == other.id
-    ):  # holds even if the new hosts' clocks were slow
+    # The fork's revision is reliable even if the new hosts' clocks were behind.
+    if fork and fork.parent == other.id:
         before = max(before, fork.fork_revision)
     # A timeline that was never chosen did not start from the chosen timeline's data.
     was_never_chosen = all(record.cluster_id != id_ for record in history.switches)

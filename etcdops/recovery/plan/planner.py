@@ -300,7 +300,7 @@ def _plan_point(catalog: Catalog, coverage: Coverage, point: RecoveryPoint) -> P
 def backup_after(coverage: Coverage, revision: int) -> Manifest | None:
     """Return the first backup whose history contains ``revision``.
 
-    If there is none, return the first backup past that revision, or None.
+    If there is none, return the first backup at or past that revision, or None.
     """
     rolled_back = coverage.timeline.rolled_back
     later = [

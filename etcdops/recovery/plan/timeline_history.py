@@ -158,9 +158,8 @@ def _replay_records(
             history.has_data = True
         rivals = _rivals_of(record, history, stored)
         if rivals is not None:
-            if (
-                record.parent in history.chosen[:-1]
-            ):  # a fork shows it was the chosen one
+            # A fork from one of several candidates shows that it was the chosen one.
+            if record.parent in history.chosen[:-1]:
                 parent_fields = {"cluster_id": record.parent}
                 history.switches.append(record.model_copy(update=parent_fields))
             history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
