@@ -39,9 +39,9 @@ def scrub(repository: Repository) -> None:
     repository.remember_window(catalog)
     stored = catalog.own_files
     last = repository.scrub_record
-    whole = {name: time for name, time in last.whole.items() if name in stored}
+    intact = {name: time for name, time in last.whole.items() if name in stored}
     damaged = last.damaged_in(catalog)
-    ScrubRecord(store=last.store, whole=whole, damaged=damaged).try_write(run.config)
+    ScrubRecord(store=last.store, whole=intact, damaged=damaged).try_write(run.config)
     seen: set[str] = set()
     budget = RECHECK_BUDGET
     read = 0
@@ -50,11 +50,11 @@ def scrub(repository: Repository) -> None:
         names := {*_needed_files(catalog, repository.damage(catalog)), *damaged} - seen
     ):
         seen |= names
-        files = [stored[name] for name in sorted(names - whole.keys())]
-        for name in sorted(names & whole.keys(), key=whole.__getitem__):
+        files = [stored[name] for name in sorted(names - intact.keys())]
+        for name in sorted(names & intact.keys(), key=intact.__getitem__):
             # A large backup costs time and traffic, so it waits for longer.
             is_overdue = (
-                budget > 0 and run.now() - whole[name] > LARGE_FILE_RECHECK_INTERVAL
+                budget > 0 and run.now() - intact[name] > LARGE_FILE_RECHECK_INTERVAL
             )
             if stored[name].size <= budget or is_overdue:
                 files.append(stored[name])
@@ -85,7 +85,7 @@ def check_files(
     run = repository.run
     store = repository.store
     key_since = current_key_since(catalog) if catalog else {}
-    whole = {}
+    intact = {}
     damaged = {}
     key_error = ""
     denied = []
@@ -103,7 +103,7 @@ def check_files(
         except OpsError as error:
             damaged[file.name] = error.message
         else:
-            whole[file.name] = run.now()
+            intact[file.name] = run.now()
     if key_error:
         run.ui.warn(f"encrypted segments cannot be checked here: {key_error}")
     last = repository.scrub_record
@@ -111,13 +111,13 @@ def check_files(
         store=store.where,
         whole={
             name: time
-            for name, time in (last.whole | whole).items()
+            for name, time in (last.whole | intact).items()
             if name not in damaged
         },
         damaged={
             name: reason
             for name, reason in (last.damaged | damaged).items()
-            if name not in whole
+            if name not in intact
         },
     ).try_write(run.config)
     if denied:

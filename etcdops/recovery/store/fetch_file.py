@@ -61,22 +61,22 @@ def fetch_file(
         with file_errors(path):
             file.write(chunk)
         received = file.tell()
-        progress(host.name, received, max(received, unpacker.total))
+        progress(host.name, received, max(received, decompressor.total))
 
-    unpacker = BlockDecompressor(write)
-    limit = TimeoutPolicy(silent_seconds, is_transfer=True)
+    decompressor = BlockDecompressor(write)
+    timeout = TimeoutPolicy(silent_seconds, is_transfer=True)
     path.unlink(missing_ok=True)  # a run may need the same file again
     with file_errors(path), create_private(path) as file:
         sync_future = in_background(sync)
         try:
             result = script(
-                relay=(unpacker.feed, messages.append), timeout=limit, check=False
+                relay=(decompressor.feed, messages.append), timeout=timeout, check=False
             )
         finally:
             finished.set()
         sync_future.result()
     text = b"".join(messages).decode(errors="replace")
-    if result.rc == 0 and unpacker.is_complete:
+    if result.rc == 0 and decompressor.is_complete:
         return Report(text)
     # those with a tab are facts, which the script has reported before it failed
     lines = [line for line in text.splitlines() if line.strip() and "\t" not in line]

@@ -71,12 +71,12 @@ class S3Store(Store):
     def files(self, directory: str = "") -> dict[str, int]:
         prefix = f"{directory}/" if directory else ""
         objects = self._list(prefix)
-        if any(map(_is_archived, objects.values())):
+        if any(map(_is_in_cold_storage, objects.values())):
             # Not every server knows this option, so it is sent only where it matters.
             with suppress(OpsError):
                 objects = self._list(prefix, OptionalObjectAttributes=["RestoreStatus"])
         for path, entry in objects.items():
-            if _is_archived(entry):
+            if _is_in_cold_storage(entry):
                 self.archived[path] = self._restore_command(path)
             else:
                 self.archived.pop(path, None)
@@ -245,7 +245,7 @@ class S3Store(Store):
         return f"aws s3api restore-object {shlex.join(args)}"
 
 
-def _is_archived(entry: Mapping[str, Any]) -> bool:
+def _is_in_cold_storage(entry: Mapping[str, Any]) -> bool:
     """An object keeps its class while a restored copy of it can be read."""
     is_restored = "RestoreExpiryDate" in entry.get("RestoreStatus", {})
     return entry.get("StorageClass") in COLD_STORAGE_CLASSES and not is_restored
