@@ -308,8 +308,8 @@ class StoreComparison:
         pki = directory.config.pki.dir
         if directory.is_missing_pki:
             return None
-        if parts := " and ".join(directory.facts.outdated_parts(self.stored_facts)):
-            return Reason(f"{pki} is an old copy: it {parts}", self.update_hint)
+        if outdated := directory.facts.describe_outdated(self.stored_facts, "it"):
+            return Reason(f"{pki} is an old copy: {outdated}", self.update_hint)
         if names := directory.facts.missing_applications(self.stored_facts):
             return Reason(
                 f"{pki}/{CLIENTS} lacks {', '.join(names)}, so this may be an old copy",

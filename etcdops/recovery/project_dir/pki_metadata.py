@@ -82,6 +82,11 @@ class PkiMetadata(BaseModel):
         last = {name: serial for serial, name in self.applications.items()}
         return {name for name in last if last[name] not in revoked}
 
+    def describe_outdated(self, stored: PkiMetadata, subject: str) -> str:
+        """Return a clause that lists what ``subject`` is missing, or '' if nothing."""
+        parts = " and ".join(self.outdated_parts(stored))
+        return f"{subject} {parts}" if parts else ""
+
     def outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
         """Each continues the sentence 'This directory ...'."""
         if self.is_missing_cas_of(stored):
