@@ -1,6 +1,7 @@
-"""Compares a project directory with the store, and explains the result.
+"""Compare a project directory with the store, and explain the result.
 
-DESIGN.md has the table of states. Nothing here writes.
+This module only reads. See "Syncing the project directory" in DESIGN.md for the
+possible states and what a task does in each.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ USE_NEWEST_HINT = "use the newest copy: docs/certificates.md#several-copies-of-p
 
 @dataclass(frozen=True)
 class StoreComparison:
-    """A directory and the records that the store had when it was read."""
+    """A project directory, compared with the records that were read from the store."""
 
     directory: ProjectDir
     history: History
@@ -50,7 +51,7 @@ class StoreComparison:
         directory = ProjectDir(config)
         return cls(directory, History.read(directory, store))
 
-    # The copy
+    # The newest copy and how the directory relates to it
 
     @property
     def copy(self) -> StoredRecord | None:
@@ -59,13 +60,13 @@ class StoreComparison:
 
     @cached_property
     def newer_copy(self) -> StoredRecord | None:
-        """The newest copy, if this directory follows the copies and has not seen it."""
+        """The newest copy, if the directory uses copies and has yet to merge it."""
         copy = self.copy
         origin = self.directory.origin
         if not copy or copy.number < origin.number:
             return None
         is_included = self.directory.config.backup.include_folder
-        if is_included is None:  # a colleague may have turned it on
+        if is_included is None:  # not set here, but a colleague may have enabled it
             is_included = copy.record.parent is not None and not self.have_copies_ended
         is_unsettled = bool(origin.kept_config) and (
             origin.kept_config == digests(self.directory.files).get(CONFIG)
@@ -81,11 +82,12 @@ class StoreComparison:
 
     @property
     def have_copies_ended(self) -> bool:
+        """Whether backup.include_folder was disabled after the newest copy."""
         return any(stored.record.ends_copies for stored in self._records_after_copy)
 
     @property
     def update(self) -> Update | None:
-        """The plan that merges ``newer_copy``, or None if that cannot be read."""
+        """The plan for merging ``newer_copy``, or None if it is absent or unusable."""
         return self._plan if isinstance(self._plan, Update) else None
 
     @cached_property
@@ -102,10 +104,11 @@ class StoreComparison:
 
     @cached_property
     def state(self) -> Relation:
+        """How the directory relates to the newest copy."""
         directory = self.directory
         copy = self.copy
         if not self.newer_copy and not directory.is_included:
-            return Relation.SAME  # only the public facts are compared
+            return Relation.SAME  # only the PKI metadata is compared
         if self.update and directory.is_missing_pki:
             return Relation.DIVERGED if self.update.incoming_settings else Relation.SAME
         if self.update:
@@ -129,14 +132,15 @@ class StoreComparison:
 
     @property
     def is_authentic(self) -> bool:
-        """Whether a current recipient wrote the newest copy."""
+        """Whether the newest copy is our origin or was sealed by a trusted key."""
         return bool(self.copy and self.copy.path in self._authentic)
 
     @property
     def is_second_machine(self) -> bool:
-        """Whether we have the age key, and the machine that stores the copies does not.
+        """Whether this machine has a secret age key, but the copy's writer did not.
 
-        That machine cannot fetch a copy, so one from here would stop it.
+        That writer cannot decrypt copies. If this machine stored one, the writer's
+        directory would become stale and its tasks would be refused.
         """
         base = self.newer_copy or self.history.find(self.directory.origin.path)
         return bool(
@@ -152,9 +156,9 @@ class StoreComparison:
 
     @property
     def has_removed_recipient(self) -> bool:
-        """Whether our settings would let a key read backups that the copy excludes."""
+        """Whether our settings let a key read backups that the newer copy excludes."""
         theirs = self.newer_copy.record.recipients if self.newer_copy else None
-        if theirs is None and self.update:  # 0.2.0 noted them only inside the copy
+        if theirs is None and self.update:  # 0.2.0 recorded them only in the copy
             age = self.update.stored_config.backup.age
             theirs = tuple(age.recipients) if age else None
         base = self.history.find(self.directory.origin.path)
@@ -163,10 +167,14 @@ class StoreComparison:
         ours = self.directory.keys.public_keys
         return not ours or not {*ours} <= {*theirs}
 
-    # Why the directory must not act
+    # Reasons to refuse a task
 
     def stale_reason(self, *, is_attended: bool) -> Reason | None:
-        """Explain why the directory is out of date and cannot be fast-forwarded."""
+        """Return why the directory is out of date and cannot be fast-forwarded.
+
+        Return None if it is current or can be fast-forwarded. ``is_attended`` means
+        that a person is running the task at a terminal.
+        """
         if reason := self._interruption_reason:
             return reason
         try:
@@ -214,7 +222,7 @@ class StoreComparison:
         config = self.directory.config
         theirs = update.stored_config.peer_hosts
         if theirs.isdisjoint(config.peer_hosts):
-            # Following it could turn a task against the hosts of a rehearsal.
+            # Following the copy could point a task at the hosts of a rehearsal.
             addresses = " ".join(member.address for member in config.members)
             return Reason(
                 f"for different hosts ({', '.join(sorted(theirs))})",
@@ -242,7 +250,11 @@ class StoreComparison:
 
     @property
     def _interruption_reason(self) -> Reason | None:
-        """Why the newest copy in this store may not be the last word."""
+        """The reason, if any, that the newest intact copy may have been superseded.
+
+        A later record may be damaged, announce that the store has moved, or announce
+        that backup.include_folder was disabled.
+        """
         directory = self.directory
         origin = directory.origin
         if not directory.is_included:
@@ -272,9 +284,11 @@ class StoreComparison:
         return None
 
     def _has_followed(self, address: str) -> bool:
-        """Return whether this is the new store, or the directory has returned from it.
+        """Return whether a notice that the store moved to ``address`` is obsolete.
 
-        The notice of a move gets into the new store if the old files are copied there.
+        It is obsolete if this is the new store, which contains the notice if the old
+        store's files were copied there. It is also obsolete if the directory has
+        switched back from the new store, so that its origin is not in this one.
         """
         origin = self.directory.origin.path
         has_returned = bool(origin) and not self.history.find(origin)
@@ -282,9 +296,10 @@ class StoreComparison:
 
     @property
     def missing_pki_reason(self) -> Reason | None:
-        """Why a task must not create CAs here, as it would in a fresh clone.
+        """The reason to refuse a task if only the store's copy has the cluster's CAs.
 
-        The keys are not fetched unasked: pki.dir may be on a disk that is not mounted.
+        Otherwise a task in a fresh clone would generate new CAs. The keys are not
+        fetched automatically, because pki.dir may be on a disk that is not mounted.
         """
         update = self.update
         if not (
@@ -295,7 +310,7 @@ class StoreComparison:
         message = f"{pki} has no CAs, but the store has a copy with the cluster's CAs"
         return Reason(message, self.update_hint)
 
-    # The public facts, which the store has even without a copy
+    # PKI metadata, which the store has even without a copy
 
     @cached_property
     def stored_facts(self) -> PkiMetadata:
@@ -303,7 +318,7 @@ class StoreComparison:
 
     @property
     def outdated_reason(self) -> Reason | None:
-        """What the public facts show to be missing from pki.dir."""
+        """A warning if the stored PKI metadata shows that pki.dir is out of date."""
         directory = self.directory
         pki = directory.config.pki.dir
         if directory.is_missing_pki:
@@ -323,6 +338,7 @@ class StoreComparison:
 
     @property
     def update_hint(self) -> str:
+        """A hint on how to bring the directory up to date."""
         if not self.copy or (
             self.copy.path == self.directory.origin.path and not self.newer_copy
         ):
@@ -331,7 +347,7 @@ class StoreComparison:
 
     @property
     def warning(self) -> Reason | None:
-        """What is wrong between the directory and the store."""
+        """A warning if the directory and the store are out of sync."""
         if stale := self.stale_reason(is_attended=True):
             outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
@@ -361,7 +377,7 @@ class StoreComparison:
 
     @property
     def recovery_hint(self) -> str:
-        """The command that leads from an empty directory to the store."""
+        """The line in ``inv status`` that shows how to start over from the store."""
         command = f"`etcdops {init_command(self.directory.config)}`"
         if self.copy:
             return f"if this folder is lost, too: {command}"
@@ -369,7 +385,11 @@ class StoreComparison:
 
 
 def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:
-    """Return ``recovery_hint`` and ``warning``, for a task that changes nothing."""
+    """Return the recovery hint and any warning, for read-only tasks.
+
+    Read errors are not raised. They become the warning if backup.include_folder is set,
+    and are ignored otherwise.
+    """
     try:
         comparison = StoreComparison.read(config, store)
         return comparison.recovery_hint, comparison.warning
@@ -379,10 +399,10 @@ def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]
 
 
 def init_command(config: Config, address: str = "") -> str:
-    """Return the command that fetches the directory, without the program's name."""
+    """Return the ``init --from`` command for the store, without the program name."""
     command = f"init --from={shlex.quote(address or store_address(config))}"
     age = config.backup.age
     identity = config.display_path(age.identity) if age and age.identity else "FILE"
-    if identity.startswith("~"):  # no shell expands it after '='
+    if identity.startswith("~"):  # the shell would not expand "~" after "="
         identity = str(config.resolve(identity))
     return f"{command} --identity={shlex.quote(identity)}" if age else command

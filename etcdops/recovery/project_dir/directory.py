@@ -1,5 +1,4 @@
-"""The project directory on this machine: the files that the store keeps, and their
-origin."""
+"""Read the local project directory: its files, PKI metadata and origin."""
 
 from __future__ import annotations
 
@@ -24,7 +23,8 @@ from etcdops.recovery.project_dir.records import CONFIG, MAX_SIZE, NAME, PKI, Fi
 from etcdops.recovery.store.age_keys import AgeKeys
 
 ORIGIN = "stored.json"
-# A thief who has the age key and the store must not get further keys with them.
+# Files that contain these secrets are never stored, so that an attacker with the age
+# key and access to the store does not gain other credentials.
 OTHER_SECRETS = re.compile(
     rb"AGE-SECRET-KEY-|OPENSSH PRIVATE KEY|PuTTY-User-Key|(?i:aws_secret_access_key)"
 )
@@ -33,15 +33,15 @@ OTHER_SECRETS = re.compile(
 class Origin(BaseModel):
     """The copy that a directory last stored or fetched.
 
-    The file is in pki.dir, so it travels with the keys that it describes.
+    The origin is saved in pki.dir, so it moves with the keys that it describes.
 
     Attributes:
         path: The path of that copy in the store.
-        number: The directory has dealt with all records below this number.
-        files: The digest of each file when it matched the copy.
-        store: The settings that led to the store, or None if 0.2.0 wrote the file.
-        kept_config: Written by 0.2.0: the digest of a config.yaml that a fetch left in
-            place without knowing whether it is newer than the copy.
+        number: The directory has already processed all records below this number.
+        files: The digest of each file at the time that it matched the copy.
+        store: The settings that locate the store, or None if 0.2.0 wrote the origin.
+        kept_config: Written only by 0.2.0. The digest of a config.yaml that a fetch
+            left in place without knowing whether it was newer than the copy.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -54,6 +54,7 @@ class Origin(BaseModel):
 
     @classmethod
     def read(cls, pki: Path) -> Self:
+        """Read the origin from ``pki``, treating a missing or invalid file as empty."""
         try:
             return cls.model_validate_json((pki / ORIGIN).read_bytes())
         except (FileNotFoundError, ValidationError):
@@ -68,7 +69,7 @@ class Origin(BaseModel):
 
 @dataclass(frozen=True)
 class ProjectDir:
-    """A project directory. Each property is read once, when it is first needed."""
+    """A local project directory, whose contents are read lazily and then cached."""
 
     config: Config
 
@@ -90,7 +91,7 @@ class ProjectDir:
 
     @cached_property
     def origin(self) -> Origin:
-        """An origin does not count without the CAs, or for a renamed cluster."""
+        """The origin; empty if the CAs are missing or the cluster was renamed."""
         origin = Origin.read(self.pki)
         name = NAME.fullmatch(origin.path.rpartition("/")[2])
         is_ours = name and name["cluster"] == self.config.cluster.name
@@ -98,31 +99,36 @@ class ProjectDir:
 
     @property
     def is_missing_pki(self) -> bool:
-        """Whether it has no CAs but needs them, like a fresh clone of a repository."""
+        """Whether pki.dir has no CAs, as in a fresh Git clone.
+
+        A cluster without TLS needs no CAs, so it is exempt if backup.include_folder is
+        set.
+        """
         is_needed = self.config.cluster.tls or not self.config.backup.include_folder
         return is_needed and not self.facts.cas
 
     @property
     def is_included(self) -> bool:
-        """Whether the store is to keep a copy of it."""
+        """Whether the store should keep a copy of this directory."""
         return bool(self.config.backup.include_folder) and not self.is_missing_pki
 
     def path_of(self, name: str) -> Path:
-        """Return where a file of a copy belongs."""
+        """Return the local path for the file called ``name`` in a copy."""
         if name == CONFIG:
             return self.config.path.resolve()
         return self.pki / name.removeprefix(PKI)
 
 
 def store_settings(config: Config) -> dict[str, Any]:
-    """Return the keys of the section ``backup`` that name the store."""
+    """Return the settings in the ``backup`` section that locate the store."""
     return config.backup.model_dump(include={"dir", "s3", "sftp"}, exclude_unset=True)
 
 
 def read_files(config: Config) -> Files:
-    """Read config.yaml and pki.dir, except for the keys of age, SSH and S3."""
+    """Read config.yaml and the files in pki.dir, except age, SSH and S3 secrets."""
     pki = config.resolve(config.pki.dir)
     files = {}
+    # config.yaml may not exist yet, as during `init --from`.
     with file_errors(config.path, "read"), suppress(FileNotFoundError):
         files[CONFIG] = config.path.read_bytes()
     if not pki.is_dir():
@@ -131,7 +137,7 @@ def read_files(config: Config) -> Files:
     with file_errors(pki, "read"), atomic_file.locked(pki):
         for path in _paths_in(pki, config):
             size += path.stat().st_size
-            if size > MAX_SIZE // 2:  # it is encoded twice
+            if size > MAX_SIZE // 2:  # a record base64-encodes the files twice
                 raise OpsError(
                     f"{pki} is too large to be stored",
                     hint="move everything but certificates to another directory",
@@ -143,6 +149,7 @@ def read_files(config: Config) -> Files:
 
 
 def _paths_in(pki: Path, config: Config) -> Iterator[Path]:
+    """Yield the files in ``pki``, except hidden files and those that stay local."""
     identity = config.backup.age.identity if config.backup.age else ""
     names = filter(None, (identity, config.ssh.key, config.backup.dir))
     others = [*map(config.resolve, names), config.path, pki / ORIGIN]
@@ -162,5 +169,5 @@ def _paths_in(pki: Path, config: Config) -> Iterator[Path]:
 
 
 def _raise(error: OSError) -> None:
-    """Keep an unreadable directory from looking like an empty one."""
+    """Make ``os.walk`` fail instead of treating an unreadable directory as empty."""
     raise error

@@ -1,7 +1,7 @@
-"""Checks a project directory against what the hosts were last seen to enforce.
+"""Compare a project directory with the CAs and revocations last seen on the hosts.
 
-Backups and records both note that, so it is known even if the directory that changed
-the hosts never reached the store.
+Both backups and records include what the hosts enforced (``HostTrust``). A change is
+therefore detected even if the directory that made it was never stored.
 """
 
 from __future__ import annotations
@@ -17,18 +17,20 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import ProjectRecord
 from etcdops.recovery.store.host_trust import HostTrust
 
-# What one timeline's hosts enforced, newest first.
+# What the hosts of one timeline enforced, newest first.
 Observations = Sequence[HostTrust]
 
 
 @dataclass(frozen=True)
 class Enforced:
-    """How a directory falls short of the hosts. CAs are given by their fingerprints.
+    """What the hosts enforced, as it affects a project directory.
 
     Attributes:
-        revoked: Every serial number that the hosts have rejected.
-        missing_cas: The hosts trusted these, and the directory does not have them.
-        dropped_cas: The hosts stopped trusting these, and the directory still does.
+        revoked: The serial numbers of all certificates that the hosts have rejected.
+        missing_cas: The fingerprints of CAs that the hosts last trusted but the
+            directory does not have.
+        dropped_cas: The fingerprints of extra CAs that the hosts stopped trusting but
+            the directory still trusts.
     """
 
     revoked: frozenset[str] = frozenset()
@@ -47,10 +49,10 @@ def check(comparison: StoreComparison, catalog: Catalog) -> Enforced:
 def compare_trust(
     own: PkiMetadata, extra_cas: set[str], timelines: Sequence[Observations]
 ) -> Enforced:
-    """Compare a directory's CAs with the observations, newest timeline first.
+    """Compare a directory's CAs with the observations of each timeline, newest first.
 
-    A timeline that never had one of its CAs is from a restore without pki.dir, and
-    says nothing about it.
+    Ignore any timeline that never trusted one of the directory's CAs. It comes from a
+    restore without pki.dir and is unrelated to this directory.
     """
     known = {*own.cas, *own.former_cas}
     related = [

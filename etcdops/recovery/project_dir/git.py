@@ -1,4 +1,4 @@
-"""What git knows about config.yaml."""
+"""Query Git about config.yaml."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 TIMEOUT = 20  # seconds
-MAX_COMMITS = 50  # how far back to look
+MAX_COMMITS = 50  # how much history to search
 NOT_TRACKED = 1  # the exit code of `git ls-files --error-unmatch`
 
 
 def is_tracked(path: Path) -> bool:
-    """Return whether git tracks a file. If git cannot tell, assume that it does."""
+    """Return whether Git tracks a file; if Git fails in a work tree, assume so."""
     path = path.resolve()
     if not any((directory / ".git").exists() for directory in path.parents):
         return False
@@ -28,7 +28,7 @@ def earlier_versions(path: Path) -> Iterator[bytes]:
 
 
 def _git(path: Path, *args: str) -> tuple[int | None, bytes]:
-    """Return git's exit code and output; the code is None if git did not run."""
+    """Return Git's exit code and output; the code is None if Git did not complete."""
     try:
         result = subprocess.run(
             ["git", "-C", str(path.parent), *args],

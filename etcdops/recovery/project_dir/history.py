@@ -1,4 +1,4 @@
-"""The records that the store has for one cluster, and which of them are authentic."""
+"""Read a cluster's records from the store, and decide which are authentic."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NO_PKI_METADATA = PkiMetadata()
 
 @dataclass(frozen=True)
 class History:
-    """The newest records of a cluster, newest first."""
+    """The most recent records of a cluster, newest first."""
 
     intact: Sequence[StoredRecord] = ()
     broken: Sequence[BrokenRecord] = ()
@@ -37,7 +37,11 @@ class History:
 
     @classmethod
     def read(cls, directory: ProjectDir, store: Store) -> Self:
-        """Read back to the newest copy, the directory's origin, and its own facts."""
+        """Read records, newest first, until there are enough for a comparison.
+
+        A comparison needs the newest copy, the directory's origin, and the newest PKI
+        metadata that shares a CA with the directory.
+        """
         config = directory.config
         records = []
         has_facts = has_copy = False
@@ -49,7 +53,7 @@ class History:
             record = stored.record
             has_facts |= _is_related(record, directory.facts)
             has_origin |= stored.path == directory.origin.path
-            # Records of 0.2.0 do not tell whether there is a copy before them.
+            # A record written by 0.2.0 does not indicate whether a copy precedes it.
             may_follow_copy = (
                 config.backup.age if record.parent is None else record.parent
             )
@@ -60,7 +64,7 @@ class History:
 
     @property
     def number(self) -> int:
-        """The highest number in use."""
+        """The highest record number in use, including broken records."""
         numbers = [stored.number for stored in self.intact]
         return max([0, *numbers, *(stored.number for stored in self.broken)])
 
@@ -76,9 +80,10 @@ class History:
         return next((stored for stored in self.intact if stored.path == path), None)
 
     def facts_for(self, own: PkiMetadata) -> PkiMetadata:
-        """Return the newest facts that share a CA with ``own``.
+        """Return the newest PKI metadata that shares a CA with ``own``.
 
-        A directory with unrelated CAs, as after a rehearsal, says nothing about ours.
+        Records with unrelated CAs, such as those from a rehearsal, are irrelevant to
+        this directory. If ``own`` has no CAs, any record qualifies.
         """
         records = (stored.record for stored in self.intact)
         return next(
@@ -87,9 +92,10 @@ class History:
         )
 
     def descends_from(self, path: str) -> bool:
-        """Return whether the newest copy was built on the copy at ``path``.
+        """Return whether the newest copy is, or descends from, the copy at ``path``.
 
-        This is false if two directories stored a copy at the same time and ours lost.
+        It does not if two directories stored a copy concurrently and the other one is
+        listed as newer.
         """
         child = None
         for stored in self.copies:
@@ -102,8 +108,9 @@ class History:
     def authentic_since(self, origin: Origin, trusted: Collection[str]) -> set[str]:
         """Return the paths of the origin and of the authentic records after it.
 
-        ``trusted`` has the directory's recipients. Each later authentic copy replaces
-        them with its own, so a key is worthless after the copy that removes it.
+        ``trusted`` holds the directory's age recipients. Each later authentic copy
+        replaces that set with its own recipients, so a removed key cannot authenticate
+        records after the copy that removed it.
         """
         authentic = {origin.path}
         for stored in reversed(self.intact):
@@ -114,11 +121,12 @@ class History:
         return authentic
 
     def authentic_for_new_machine(self, own: set[str]) -> set[str]:
-        """Return the paths of the authentic records, knowing only our secret keys.
+        """Return the paths of the authentic records, for a machine without an origin.
 
-        Some of these keys may be retired, and nothing on this machine tells which. So
-        the first record must be sealed with all of them. After it, the keys count that
-        the copies list as recipients.
+        ``own`` holds the public keys of this machine's age identities. Some of them may
+        be retired, and the machine cannot know which, so a record must at first be
+        sealed with all of them. Once an authentic copy lists its recipients, the keys
+        in ``own`` that are on that list are trusted.
         """
         authentic = set()
         trusted = None
@@ -137,13 +145,17 @@ class History:
 
 
 def _is_parent(stored: StoredRecord, child: StoredRecord) -> bool:
-    if child.record.parent is None:  # 0.2.0 noted none, so the previous copy counts
+    if child.record.parent is None:  # 0.2.0 did not record it; use the previous copy
         return stored.number < child.number
     return stored.path == child.record.parent
 
 
 def _recipients_set_by(stored: StoredRecord) -> Collection[str]:
-    """Ignore a record without a copy, because a stale directory writes those too."""
+    """Return the recipients that a copy establishes.
+
+    A record without files establishes none, because stale directories can write such
+    records too.
+    """
     return (stored.record.encrypted and stored.record.recipients) or ()
 
 

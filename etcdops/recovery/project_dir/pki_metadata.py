@@ -1,4 +1,4 @@
-"""What everybody may know of pki.dir. It is enough to tell that a copy is old."""
+"""Summarize pki.dir without secrets, in enough detail to detect a stale directory."""
 
 from __future__ import annotations
 
@@ -16,11 +16,17 @@ from etcdops.recovery.store.host_trust import Serial, format_serials
 
 
 class PkiMetadata(BaseModel):
-    """``cas``: the fingerprints of the CAs in use; ``former_cas``: of those that they
-    have replaced. ``passwords``: how many each application has had. ``applications``:
-    their names, by the serial numbers of their certificates.
+    """The public metadata of a pki.dir, stored as ``facts`` in every record.
 
-    All of it only grows while a folder is used, so no date is needed to compare two.
+    This information only accumulates while a directory is in use, so two versions can
+    be compared without timestamps.
+
+    Attributes:
+        cas: The fingerprints of the CAs in use.
+        former_cas: The fingerprints of the CAs that they replaced.
+        revoked: The serial numbers of revoked certificates.
+        passwords: How many passwords each application has had.
+        applications: Application names, by certificate serial number.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -50,7 +56,7 @@ class PkiMetadata(BaseModel):
         )
 
     def is_related_to(self, other: PkiMetadata) -> bool:
-        """Whether both come from one folder. One that was made anew shares no CA."""
+        """Return whether both share a CA, and so descend from the same directory."""
         return bool({*self.cas, *self.former_cas} & {*other.cas, *other.former_cas})
 
     def trusts_retired_cas_of(self, stored: PkiMetadata) -> bool:
@@ -64,7 +70,7 @@ class PkiMetadata(BaseModel):
         return {int(serial, 16) for serial in {*stored.revoked} - {*self.revoked}}
 
     def outdated_passwords(self, stored: PkiMetadata) -> list[str]:
-        """The applications that have got a password which this folder does not have."""
+        """Return the applications for which ``stored`` records a newer password."""
         return [
             name
             for name, number in self.passwords.items()
@@ -72,13 +78,13 @@ class PkiMetadata(BaseModel):
         ]
 
     def missing_applications(self, stored: PkiMetadata) -> list[str]:
-        """Those that another copy has added, and that nobody has revoked."""
+        """Return the unrevoked applications that only ``stored`` knows about."""
         revoked = {*self.revoked, *stored.revoked}
         own = self._applications_without(revoked)
         return sorted(stored._applications_without(revoked) - own)
 
     def _applications_without(self, revoked: Container[str]) -> set[str]:
-        """The certificate that has come last decides."""
+        """Return the applications whose last recorded certificate is not revoked."""
         last = {name: serial for serial, name in self.applications.items()}
         return {name for name in last if last[name] not in revoked}
 
@@ -88,7 +94,7 @@ class PkiMetadata(BaseModel):
         return f"{subject} {parts}" if parts else ""
 
     def outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
-        """Each continues the sentence 'This directory ...'."""
+        """Yield a verb phrase, such as "is missing ...", for each outdated part."""
         if self.is_missing_cas_of(stored):
             yield "lacks the CAs that the cluster got last"
         if serials := self.missing_revocations(stored):
@@ -97,7 +103,7 @@ class PkiMetadata(BaseModel):
             yield f"has an old password of {name}"
 
     def merged_with(self, stored: PkiMetadata) -> PkiMetadata:
-        """What both know. An old copy takes nothing away."""
+        """Return the union of both, using the CAs of whichever is newer."""
         newer = stored if self.is_missing_cas_of(stored) else self
         return PkiMetadata(
             cas=newer.cas,
@@ -120,7 +126,10 @@ def _applications(pki: PkiDir) -> Iterator[tuple[str, str]]:
 
 
 def _is_valid_name(directory: str) -> bool:
-    """Not so for a folder that somebody has copied by hand, such as 'shop (old)'."""
+    """Return whether a directory name is a valid application name.
+
+    Manual copies such as 'shop (old)' are not.
+    """
     try:
         TypeAdapter(Name).validate_python(directory)
     except ValidationError:

@@ -1,4 +1,4 @@
-"""How a task takes part in syncing. Tasks declare this with ``@task(sync=...)``."""
+"""Sync policies, which tasks declare with ``@task(sync=...)``."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ from enum import Flag, auto
 
 
 class Sync(Flag):
-    """Exceptions to the default, which is to sync first and refuse if that fails.
+    """Exceptions to the default policy: sync first, and refuse if still stale.
 
     Attributes:
         NEVER_BLOCKED: The task restores or repairs, or does not depend on the
             directory. It warns about a stale directory and continues.
-        REPORTS_STALE: The task does what is safe in a stale directory, and reports
-            the rest itself.
-        OBSERVES: The task records what the hosts enforce even if it changes none.
-        LOCAL: The task uses no host, so a machine that only reads the store may run it.
+        REPORTS_STALE: The task does what is safe in a stale directory, and itself
+            reports what it skipped.
+        OBSERVES: The task records what the hosts enforce, even if it changes no host.
+        LOCAL: The task does not use the hosts, so a machine that only reads the store
+            may run it.
         DEPLOYS: On success, the hosts have the settings and CAs of this directory.
         NEW_CAS: The task replaces the CAs, so it may supersede an unrelated copy.
     """

@@ -1,4 +1,4 @@
-"""Syncs the project directory for the WAL archiver, which runs for months."""
+"""Sync the project directory periodically for the long-running WAL archiver."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PUSH_RETRY_INTERVAL = 300.0
 
 
 class Poller:
-    """Reads records only when their listing or the directory has changed."""
+    """A wrapper around ``Syncer`` that skips the sync while nothing has changed."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -28,13 +28,14 @@ class Poller:
         self._push_due = 0.0
 
     def pull(self, store: Store) -> None:
-        """Fast-forward the directory, or note in ``run.sync`` why it is stale."""
+        """Fast-forward the directory, or record in ``run.sync`` why it is stale."""
         sync = self._run.sync
         listing = None
-        with suppress(OpsError):  # the archiver may be able to continue without it
+        with suppress(OpsError):  # archiving may still work without the listing
             listing = store.files(RECORDS_DIR)
         current = listing, fingerprint_of(self._run.path)
-        # The obstacle may be outside the directory, such as a missing secret key.
+        # Retry even without a change, because the cause may be outside the directory,
+        # such as a missing secret key.
         is_retry = (
             sync.stale or sync.is_unverified
         ) and boot_time_seconds() >= self._pull_due
@@ -44,7 +45,7 @@ class Poller:
             self._pull_due = boot_time_seconds() + PULL_RETRY_INTERVAL
 
     def push(self) -> None:
-        """Store an edit by hand, or a change of a task that did not reach the store."""
+        """Store manual edits, and changes that a task failed to store."""
         current = fingerprint_of(self._run.path)
         if current == self._pushed or boot_time_seconds() < self._push_due:
             return

@@ -1,7 +1,8 @@
-"""The records of a project directory in the store; docs/store-format.md has the format.
+"""Read and write the store's records of a project directory.
 
-Records are numbered and only ever added, so they work in a bucket that refuses to
-overwrite.
+Records are numbered and append-only, so they work in a bucket that forbids overwriting.
+Each has two lines: a ``ProjectRecord`` and its seals. See docs/store-format.md for the
+format.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ RECORDS_DIR = "folder"
 NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
 MAX_SIZE = 32 << 20  # bytes
 CONFIG = "config.yaml"
-PKI = "pki/"  # the prefix of all other file names, whatever pki.dir is
-# No part is empty or starts with a dot, so no name leads out of the directory.
+PKI = "pki/"  # prefix of all other file names, regardless of pki.dir
+# No path component may be empty or start with a dot, which prevents path traversal.
 FILE_NAME = re.compile(r"config\.yaml|pki(/[^./\0][^/\0]*)+")
 STRING_MAP = TypeAdapter(dict[str, str])
 
@@ -41,16 +42,17 @@ class ProjectRecord(BaseModel):
     """The first line of a record.
 
     Attributes:
-        timers: The tasks whose timers the hosts have, or None if unknown.
+        facts: The public PKI metadata.
+        timers: The tasks whose timers are installed on the hosts, or None if unknown.
         digest: The digest of the files in the copy.
-        encrypted: The copy, or '' if the record has only facts.
-        parent: The copy that this one replaces or accompanies, or '' if there is none.
-            None in records of 0.2.0, as is ``recipients``.
-        recipients: The writer's backup.age.recipients.
+        encrypted: The encrypted files, or '' if the record is not a copy.
+        parent: The path of the copy that this record replaces or follows, or '' if
+            there is none. None if 0.2.0 wrote the record.
+        recipients: The writer's backup.age.recipients. None if 0.2.0 wrote the record.
         trust: What the hosts enforced when they were last inspected.
         trust_after: The name of the newest backup at that time.
         moved_to: The address of the store that replaces this one.
-        ends_copies: The writer has turned backup.include_folder off.
+        ends_copies: The writer has disabled backup.include_folder.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -76,7 +78,8 @@ class StoredRecord:
 
     Attributes:
         seals: The seals that this machine has verified.
-        is_keyless: The writer had no secret key, so there are no seals for anyone.
+        is_keyless: The record has no seals at all, because its writer had no secret
+            key.
     """
 
     path: str
@@ -91,7 +94,7 @@ class StoredRecord:
 
 @dataclass(frozen=True)
 class BrokenRecord:
-    """A file with the name of a record that is damaged or forged."""
+    """A file that is named like a record, but is damaged or forged."""
 
     path: str
     number: int
@@ -126,7 +129,7 @@ def _parse(path: str, content: bytes, keys: AgeKeys) -> StoredRecord | None:
     except ValidationError:
         return None
     verified = seals.verify(line, claimed_seals, keys)
-    # The name counts, too: an old record must not pass for a new one.
+    # Check the file name too, so that a renamed old record cannot pass for a new one.
     if verified is None or path != _path(record, line):
         return None
     return StoredRecord(path, record, verified, is_keyless=not claimed_seals)
@@ -137,7 +140,8 @@ def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> str:
     line = record.model_dump_json().encode()
     path = _path(record, line)
     store.put(path, b"%b\n%b\n" % (line, json.dumps(seals.create(line, keys)).encode()))
-    with suppress(OpsError):  # the login may not be allowed to delete
+    # The cleanup is optional, and the account may not be allowed to delete files.
+    with suppress(OpsError):
         for name in store.files(RECORDS_DIR):
             parts = NAME.match(name)
             is_own = parts and parts["cluster"] == record.cluster
@@ -147,7 +151,7 @@ def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> str:
 
 
 def _path(record: ProjectRecord, line: bytes) -> str:
-    """Name a record. Two machines may choose the same number, but not the same name."""
+    """Return a record's path, which is unique even if two writers pick one number."""
     digest = hashlib.sha256(line).hexdigest()[:8]
     return f"{RECORDS_DIR}/{record.cluster}-{record.number:06}-{digest}.jsonl"
 
@@ -166,7 +170,11 @@ def encrypt(files: Files, keys: AgeKeys) -> str:
 
 
 def decrypt(copy: StoredRecord, keys: AgeKeys) -> Files:
-    """Return the files of a copy. Raise ``DamagedData`` if their names are unsafe."""
+    """Return the files in a copy.
+
+    Raise ``DamagedData`` if the contents are malformed, a file name is unsafe, or
+    config.yaml is missing.
+    """
     path = copy.path
     try:
         content = keys.decrypt(path, base64.b64decode(copy.record.encrypted))

@@ -1,4 +1,4 @@
-"""Adds a record to the store if the directory or the hosts have anything new."""
+"""Add a record to the store when the project directory or the hosts have changed."""
 
 from __future__ import annotations
 
@@ -35,13 +35,16 @@ SIGNIFICANT_FIELDS = {"facts", "timers", "trust"}
 
 
 def has_backup(config: Config, store: Store) -> bool:
-    """Return whether the store exists. Before a backup, its disk may be unmounted."""
+    """Return whether the store has a backup of this cluster.
+
+    If it has none, it may be an empty mount point, where no record should be written.
+    """
     names = filter(None, map(FILE_NAME.fullmatch, store.files()))
     return any(name["cluster"] == config.cluster.name for name in names)
 
 
 def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
-    """Return the fields of a record that describe the hosts, as far as they respond."""
+    """Return the record fields that describe the hosts, using those that respond."""
     locked = run.operation.lock.hosts if run.operation else run.names
     names = [name for name in run.names if name in locked and name in config.names]
     observed: dict[str, Any] = {}
@@ -56,7 +59,7 @@ def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
             names,
         )
         existing = "".join(results.values()).split()
-        if any(path in existing for path in markers):  # not so after destroy
+        if any(path in existing for path in markers):  # destroy removes the markers
             observed["timers"] = tuple(
                 task for task in TIMERS if TIMERS[task] in existing
             )
@@ -71,12 +74,13 @@ def save(
     with_copy: bool,
     replaces_cas: bool = False,
 ) -> None:
-    """Store the public facts, and the files if ``with_copy``.
+    """Add a record if there is anything new to store.
 
     Args:
         observed: The result of ``observe_hosts``.
-        replaces_cas: The hosts have just received their CAs from this directory, so
-            these are the newest, whatever the store knows.
+        with_copy: Store the directory's files as well as its PKI metadata.
+        replaces_cas: The hosts have just received this directory's CAs, so treat them
+            as current even if the store has different ones.
     """
     directory = comparison.directory
     config = directory.config
@@ -92,7 +96,8 @@ def save(
     is_turned_off = _has_turned_copies_off(comparison)
     ends_copies = is_turned_off and not comparison.have_copies_ended
     if is_turned_off and directory.origin.number <= comparison.history.number:
-        # Skip the notice, which must not keep us from turning them on again.
+        # Advance the origin past our own ``ends_copies`` record. Otherwise that record
+        # would block this directory from enabling backup.include_folder again.
         number = record.number + 1 if ends_copies else record.number
         directory.origin.model_copy(update={"number": number}).write(directory.pki)
     has_changed = record.model_dump(include=SIGNIFICANT_FIELDS) != previous.model_dump(
@@ -121,7 +126,10 @@ def save(
 
 
 def record_store_settings(comparison: StoreComparison) -> None:
-    """Complete an origin of 0.2.0, so that a later move of the store is noticed."""
+    """Add the store settings to an origin written by 0.2.0.
+
+    They are needed to detect a later move of the store.
+    """
     directory = comparison.directory
     origin = directory.origin
     if origin.store is None and comparison.history.find(origin.path):
@@ -131,7 +139,7 @@ def record_store_settings(comparison: StoreComparison) -> None:
 
 
 def record_origin(comparison: StoreComparison, path: str, number: int) -> None:
-    """Record that the directory now matches the copy at ``path``."""
+    """Record that the directory matches the copy at ``path``."""
     directory = comparison.directory
     Origin(
         path=path,
@@ -158,7 +166,7 @@ def _successor(comparison: StoreComparison) -> ProjectRecord:
 
 
 def _parent(comparison: StoreComparison) -> str:
-    """Return the newest copy that the operator has not rejected."""
+    """Return the path of the newest copy that the operator has not rejected."""
     if comparison.newer_copy:
         return comparison.newer_copy.path
     newest = comparison.copy.path if comparison.copy else ""
@@ -174,7 +182,10 @@ def _has_turned_copies_off(comparison: StoreComparison) -> bool:
 
 
 def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
-    """Keep the directory of a rehearsal from replacing that of the real cluster."""
+    """Raise ``OpsError`` if the store's cluster shares no host with ``config``.
+
+    This keeps the directory of a rehearsal from replacing the real cluster's copy.
+    """
     chosen = catalog.history.chosen
     addresses = {address for id_ in chosen for address in catalog.addresses_of(id_)}
     addresses -= {*LOCAL_ADDRESSES}  # an adopted single member may have such a peer URL
@@ -189,9 +200,10 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
 def _warn_about_race(
     repository: Repository, comparison: StoreComparison, path: str
 ) -> None:
-    """Look for a copy that was stored since the comparison: not every run has the lock.
+    """Warn if a conflicting copy was stored since the comparison.
 
-    Of two such writers, at least the later one sees the other's copy.
+    This can happen because not every run holds the cluster lock. Of two concurrent
+    writers, at least the later one sees the other's copy.
     """
     directory = comparison.directory
     for copy in History.read(directory, repository.store).copies:
@@ -205,7 +217,7 @@ def _warn_about_race(
 
 
 def _announce_move(run: Run, comparison: StoreComparison, path: str) -> None:
-    """Tell the directories that still use the previous store about the new one."""
+    """If the store has moved, leave a notice in the old one for other directories."""
     directory = comparison.directory
     config = directory.config
     origin = directory.origin

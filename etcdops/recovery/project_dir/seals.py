@@ -1,9 +1,10 @@
-"""Authenticates records. age hides a file, but does not tell who wrote it.
+"""Authenticate records, since age encrypts a file but does not identify its author.
 
-A *seal* is an HMAC of a record, from a writer's key to a reader's key. A writer makes
-one for each of its own secret keys, and one for every other recipient. The HMAC key
-comes from the writer's secret key in the first case, and from an X25519 key agreement
-in the second. docs/store-format.md has the format.
+A *seal* is an HMAC of a record, addressed from a writer's key to a reader's key. For
+each of its secret keys, a writer creates one seal addressed to that key itself and one
+for every other recipient. The HMAC key is derived from the secret key in the first
+case, and from an X25519 key agreement in the second. See docs/store-format.md for the
+format.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ BECH32 = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 
 
 class Seal(NamedTuple):
-    """The public keys between which a seal was made."""
+    """The public keys of a seal's writer and reader."""
 
     writer: str
     reader: str
@@ -50,7 +51,7 @@ def create(line: bytes, keys: AgeKeys) -> dict[str, str]:
 def verify(
     line: bytes, seals: Mapping[str, str], keys: AgeKeys
 ) -> frozenset[Seal] | None:
-    """Return the seals that this machine can check, or None if one of them is wrong."""
+    """Return the seals that this machine can verify, or None if any is invalid."""
     secrets = dict(_secret_keys(keys))
     verified = set()
     for name, claimed in seals.items():
@@ -68,14 +69,15 @@ def verify(
 
 
 def has_trusted_seal(seals: Collection[Seal], trusted: Collection[str]) -> bool:
-    """Return whether only the holder of a trusted key can have made one of the seals.
+    """Return whether any seal must have been created with a trusted key.
 
-    Either end can compute a seal, so both keys must be trusted.
+    Both the writer and the reader can compute a seal, so both keys must be trusted.
     """
     return any(seal.writer in trusted and seal.reader in trusted for seal in seals)
 
 
 def _secret_keys(keys: AgeKeys) -> Iterator[tuple[str, str]]:
+    """Yield the public key and the secret key of each local age identity."""
     for identity in keys.identities("") if keys.identity_public_keys else ():
         yield str(identity.to_public()), str(identity)
 

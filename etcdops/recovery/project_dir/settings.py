@@ -1,4 +1,8 @@
-"""The settings of config.yaml as entries of a ``Version``, and which are shared."""
+"""Convert between config.yaml and the entries of a three-way comparison.
+
+Most settings are *shared* by all project directories of a cluster. The rest are
+*per-machine* settings, which are never synced.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ PER_MACHINE = (
     "backup.sftp",
     "backup.age.identity",
 )
-# These keys of a unit can put another program in the place of etcd.
+# These systemd unit settings can substitute a different binary for etcd.
 MOUNTS = re.compile("Bind.*|Root.*")
 RELEASE = (CONFIG, "release")
 IDENTITY = (CONFIG, "backup", "age", "identity")
@@ -41,20 +45,26 @@ def is_per_machine(setting: str) -> bool:
 
 
 def is_executable(key: Key) -> bool:
-    """Return whether an entry can name a command, a program or a download."""
+    """Return whether an entry can specify a command, a binary or a download."""
     if key[:3] == (CONFIG, "cluster", "unit"):
         return bool(MOUNTS.fullmatch(key[-1]) or not PLAIN_UNIT_KEYS.fullmatch(key[-1]))
     return key[:2] == RELEASE or key == (CONFIG, "notify", "command")
 
 
 def shared(content: bytes, path: Path) -> dict[Key, str]:
-    """Return the settings in a config.yaml that all directories have in common."""
+    """Return the shared settings in a config.yaml."""
     entries = _flatten(parse_values(file_encoding.decode(content), path))
     return {key: value for key, value in entries if not _is_per_machine_key(key)}
 
 
 def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> bytes:
-    """Edit ``template`` to have these shared settings and the other ones of ``own``.
+    """Return ``template`` edited to contain the merged settings.
+
+    Args:
+        template: The config.yaml whose layout and comments to keep.
+        settings: The shared settings.
+        own: The config.yaml that provides the per-machine settings.
+        path: The location of the local config.yaml.
 
     Raises:
         UsageError: The result would be invalid, or the text cannot be edited.
@@ -87,7 +97,7 @@ def _is_per_machine_key(key: Key) -> bool:
 
 def _flatten(values: Values, section: Key = (CONFIG,)) -> Iterator[tuple[Key, str]]:
     for name, value in values.items():
-        # release.sha256 is either one digest or a mapping, so it stays in one piece.
+        # release.sha256 can be a digest or a mapping, so treat it as a single entry.
         if isinstance(value, dict) and name != "sha256":
             yield from _flatten(value, (*section, name))
         elif value is not None:

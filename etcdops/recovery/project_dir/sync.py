@@ -1,8 +1,9 @@
-"""Syncs the project directory with the store before and after a task.
+"""Sync the project directory with the store before and after a task.
 
-Before the task, a directory that is only behind is fast-forwarded, and one that is
-stale in any other way stops the task. The comparison is repeated under the cluster
-lock. Afterwards the task's changes are stored, which never fails the task.
+Before the task, a directory that is merely behind the store is fast-forwarded. If that
+is not possible, the directory is stale and the task is refused, unless its policy (see
+policy.py) allows it to continue. The comparison is repeated under the cluster lock.
+Afterward, the task's changes are stored; a failure to store them is only a warning.
 """
 
 from __future__ import annotations
@@ -36,20 +37,21 @@ from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
-STORE_TIMEOUT = (
-    20.0  # seconds; an unresponsive store must not hold up a repair for long
-)
+# In seconds. An unresponsive store must not delay a repair for long.
+STORE_TIMEOUT = 20.0
 LOCAL = ".etcdops"
 
 
 class Fingerprint(NamedTuple):
+    """A summary of a project directory, used to detect local changes."""
+
     facts: PkiMetadata
     digest: str  # of the files, or '' if the store keeps no copy of them
 
 
 @contextmanager
 def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
-    """Run the block as a task with this policy. A dry run only compares and warns."""
+    """Sync before and after the block; in a dry run, only compare and warn."""
     syncer = Syncer(run, policy, is_attended=sys.stdin.isatty(), is_dry=is_dry)
     run.sync.refresh = syncer.pull
     run.sync.on_lock = syncer.check_under_lock
@@ -61,8 +63,9 @@ def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
     except BaseException as error:
         stale = run.sync.stale
         if stale and Sync.REPORTS_STALE in policy and stale.message not in str(error):
-            run.ui.warn(stale.text)  # it may be why the task failed
-        # Such a task fails whenever it has something to report.
+            run.ui.warn(stale.text)  # this may be why the task failed
+        # An observing task also fails just to report a finding, so its observations are
+        # still worth storing.
         has_observed = Sync.OBSERVES in policy and not isinstance(
             error, Refused | UsageError | KeyboardInterrupt
         )
@@ -76,7 +79,7 @@ def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
 
 @contextmanager
 def sync_lock(config: Path) -> Iterator[None]:
-    """Keep the archiver and a task from syncing the same directory at once."""
+    """Prevent the archiver and a task from syncing the same directory at once."""
     lock = config.absolute().parent / LOCAL / "sync.lock"
     with ExitStack() as stack:
         with suppress(OpsError, OSError):  # the directory may be read-only
@@ -86,7 +89,10 @@ def sync_lock(config: Path) -> Iterator[None]:
 
 
 def fingerprint_of(path: Path) -> Fingerprint | None:
-    """Summarize all that the store gets from a directory; None if it is invalid."""
+    """Return the fingerprint of the directory whose config.yaml is at ``path``.
+
+    Return None if the configuration or the PKI metadata cannot be read.
+    """
     with suppress(OpsError, OSError):
         directory = ProjectDir(load_config(path))
         if not (directory.config.backup.include_folder or directory.origin.path):
@@ -98,7 +104,7 @@ def fingerprint_of(path: Path) -> Fingerprint | None:
 
 
 class Syncer:
-    """Syncs the directory of one run, and keeps ``run.sync`` current."""
+    """The sync operations of one run, which also keep ``run.sync`` up to date."""
 
     def __init__(
         self, run: Run, policy: Sync, *, is_attended: bool, is_dry: bool = False
@@ -115,7 +121,7 @@ class Syncer:
 
     @property
     def is_worth_comparing(self) -> bool:
-        """Whether to use the store before the task has even checked its arguments."""
+        """Whether to contact the store before the task has validated its arguments."""
         if not self._synced:
             return False  # the task reports or repairs the error
         facts, digest = self._synced
@@ -130,7 +136,7 @@ class Syncer:
     # From the store
 
     def pull(self) -> None:
-        """Fast-forward the directory if it is behind, or else apply the policy."""
+        """Fast-forward the directory if possible, then apply the task's policy."""
         with self._sync_lock():
             comparison = self._compare()
             if not comparison:
@@ -154,7 +160,7 @@ class Syncer:
         self._apply_policy(comparison, stale)
 
     def check_under_lock(self) -> None:
-        """Compare again: another run may have stored a change since ``pull``."""
+        """Compare again, since another run may have stored a change after ``pull``."""
         has_copies = self._synced and self._synced.digest
         is_needed = has_copies or not self.has_compared
         if self._is_checked_under_lock or self._is_unreachable or not is_needed:
@@ -164,7 +170,8 @@ class Syncer:
         if comparison:
             stale = self._stale_reason(comparison)
             if not stale and comparison.state is Relation.BEHIND:
-                # The task has read the directory by now, so it is too late to update.
+                # The task has already read the directory, so it is too late to update
+                # it.
                 stale = self._run.sync.stale or Reason(
                     "the store received a newer copy of this directory while this run"
                     " waited for the lock",
@@ -213,7 +220,7 @@ class Syncer:
         return stale if stale or works_without_pki else comparison.missing_pki_reason
 
     def _fast_forward(self, comparison: StoreComparison) -> StoreComparison:
-        """Make the store's newer copy the origin, and return the new comparison."""
+        """Apply the store's newer copy if that is safe, and return the comparison."""
         run = self._run
         directory = comparison.directory
         copy = comparison.newer_copy
@@ -262,16 +269,16 @@ class Syncer:
     # To the store
 
     def checkpoint(self) -> None:
-        """Store the task's changes before they reach a host, in case it is killed."""
+        """Store changes before they reach a host, in case the run is killed."""
         if not self._is_unreachable and self.has_changed:
             self.push()
 
     def push(self, *, observes: bool = False, has_succeeded: bool = False) -> bool:
-        """Store what is new, and return False if that remains to be done.
+        """Store any changes, and return False if they could not be stored yet.
 
         Args:
             observes: Also record the hosts' timers, CAs and revocations.
-            has_succeeded: The task is complete.
+            has_succeeded: The task has completed successfully.
         """
         run = self._run
         if self._is_dry:
@@ -334,10 +341,12 @@ class Syncer:
         return comparison.state is Relation.AHEAD
 
     def _has_chosen_cas(self, comparison: StoreComparison) -> bool:
-        """Return whether the CAs that the task has put on the hosts are meant to stay.
+        """Return whether the CAs that the task deployed supersede those in the store.
 
-        The operator may have renewed a CA by hand before a deploy. But an old copy
-        stays one, and substitutes for lost CAs must not hide a copy of those.
+        After a deploy they normally do, since the operator may have renewed a CA
+        manually. There are two exceptions: the directory still uses retired CAs, or the
+        store has a newer copy. In the second case, CAs generated to replace lost ones
+        must not hide the copy that still has the originals.
         """
         if Sync.NEW_CAS in self._policy:
             return True
@@ -348,9 +357,10 @@ class Syncer:
         return Sync.DEPLOYS in self._policy and not is_old
 
     def _advance_password_counts(self, comparison: StoreComparison) -> bool:
-        """Make a password that the task has set count as newer than all in the store.
+        """Mark each password that the task set as newer than any the store knows of.
 
-        Without copies, another directory may have set passwords that we never had.
+        If the store keeps no copies, another directory may have set passwords that this
+        one never saw. Return whether the task set any password.
         """
         before = self._at_start.facts.passwords if self._at_start else {}
         current = comparison.directory.facts.passwords
@@ -372,7 +382,6 @@ class Syncer:
 def _read_comparison(config: Config) -> StoreComparison:
     with open_store(config) as store:
         comparison = StoreComparison.read(config, store)
-    comparison.stale_reason(
-        is_attended=True
-    )  # reads the local files, which may fail too
+    # Read the local files now, so that their errors reach the same handler.
+    comparison.stale_reason(is_attended=True)
     return comparison

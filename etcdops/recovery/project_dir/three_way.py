@@ -1,7 +1,9 @@
-"""Compares two versions of a project directory with their common ancestor.
+"""Compare and merge two versions of a project directory, given their common ancestor.
 
-A version is a flat mapping with one entry for each setting and each file. A missing
-entry counts as a value, so a deletion is a change like any other. No I/O happens here.
+A *version* is a flat mapping with one entry for each setting and each file. As in Git,
+*ours* is the local directory, *theirs* is the store's copy, and *base* is the ancestor.
+A missing entry counts as a value, so a deletion is a change like any other. This module
+performs no I/O.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ class Relation(Enum):
 
 
 class Merge(NamedTuple):
-    """Which entries to take from the copy, and where that overrides our changes."""
+    """The entries to take from the copy, and the groups where they override ours."""
 
     taken: set[Key]
     conflicts: set[Key]  # as ``group_of`` returns them
@@ -53,7 +55,7 @@ def compare(ours: Version, base: Version, theirs: Version) -> Relation:
 
 
 def changes(side: Version, base: Version, other: Version) -> set[Key]:
-    """Return the entries that one side has changed, unless the other did the same."""
+    """Return the entries that ``side`` changed, unless ``other`` has the same value."""
     return {
         key
         for key in {*side, *other}
@@ -72,7 +74,7 @@ def merge(ours: Version, base: Version, theirs: Version) -> Merge:
 
 
 def group_of(key: Key) -> Key:
-    """Return the unit that a merge must not mix, such as a certificate and its key."""
+    """Return the group that is merged as a unit, such as a certificate and its key."""
     if key[0] != "pki":
         return key
     if key[1] in (CLIENTS, MEMBERS):
@@ -85,7 +87,7 @@ def group_of(key: Key) -> Key:
 
 
 def describe(keys: set[Key]) -> str:
-    """List entries for a message: 'backup.compress, pki/clients/shop'."""
+    """Format entries for a message, such as 'backup.compress, pki/clients/shop'."""
     names = {
         "/".join(group_of(key)[:3]) if key[0] == "pki" else ".".join(key[1:])
         for key in keys

@@ -1,6 +1,7 @@
-"""Brings the changes of a stored copy into a project directory.
+"""Merge a copy from the store into the project directory.
 
-Every file that is replaced or deleted is copied to a ``replaced-TIME`` directory first.
+Before any file is replaced or deleted, the directory's files are copied to a
+``replaced-TIME`` directory.
 """
 
 from __future__ import annotations
@@ -53,14 +54,14 @@ CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
 
 @dataclass(frozen=True)
 class Update:
-    """The plan that merges a stored copy into a directory.
+    """A plan for merging a stored copy into a project directory.
 
     Attributes:
         own: The directory's files.
         stored: The copy's files.
-        base_config: The config.yaml that both descend from, or None if unknown.
-        base_digests: The digests of the files in pki.dir that both descend from, or
-            None if unknown. Without an ancestor, every difference is a conflict.
+        base_config: The common ancestor's config.yaml, or None if unknown.
+        base_digests: The digests of the common ancestor's files, or None if unknown.
+            Without an ancestor, every difference is a conflict.
     """
 
     directory: ProjectDir
@@ -86,13 +87,13 @@ class Update:
         if digest == origin.files.get(CONFIG):
             base_config = own[CONFIG]
         elif digest != origin.kept_config and (base := history.find(origin.path)):
-            with suppress(OpsError):  # its key may be gone
+            with suppress(OpsError):  # the key for that copy may no longer be here
                 base_config = records.decrypt(base, keys)[CONFIG]
         return cls(directory, copy, own, stored, base_config, origin.files)
 
     @cached_property
     def _versions(self) -> tuple[Version, Version, Version]:
-        """Ours, the ancestor and theirs."""
+        """The versions to compare: ours, base and theirs."""
         ours = self._settings(self.own[CONFIG]) | _file_entries(digests(self.own))
         theirs = self._settings(self.stored[CONFIG])
         theirs |= _file_entries(digests(self.stored))
@@ -130,14 +131,18 @@ class Update:
 
     @property
     def conflicts(self) -> set[Key]:
-        """The directory's changes that the copy overrides. Revocations never are."""
+        """The local changes that the copy overrides.
+
+        The revocation list never conflicts, because both versions are combined.
+        """
         return self._merge.conflicts - {key_of(REVOCATION_LIST)}
 
     @property
     def new_executables(self) -> set[Key]:
-        """The incoming settings that name a command, a program or a download.
+        """The incoming settings that specify a command, a binary or a download.
 
-        Deleting a key of ``release`` counts: it changes the source or drops a checksum.
+        This includes deleting a ``release`` setting, which changes the download source
+        or drops a checksum.
         """
         _, _, theirs = self._versions
         return {
@@ -157,7 +162,7 @@ class Update:
 
     @cached_property
     def files(self) -> Files:
-        """The files that the directory has after the update."""
+        """The directory's files after the update."""
         files = {CONFIG: self._merged_config()}
         for name in {*self.own, *self.stored} - {CONFIG}:
             source = self.stored if key_of(name) in self.incoming else self.own
@@ -170,7 +175,11 @@ class Update:
         return files
 
     def _merged_config(self) -> bytes:
-        """Start from the stored text to get its comments, unless ours has its own."""
+        """Return config.yaml with the incoming settings applied.
+
+        Start from the stored text, to pick up its comments, unless the local file has
+        been edited or is tracked by Git.
+        """
         own = self.own[CONFIG]
         is_edited = digests(self.own)[CONFIG] != self.directory.origin.files.get(CONFIG)
         keeps_text = is_edited or self.is_config_tracked
@@ -187,15 +196,15 @@ class Update:
     def apply(
         self, aside_parent: Path, config: bytes | None = None, number: int = 0
     ) -> Path | None:
-        """Write the result, and return the directory with the previous files, if any.
+        """Write the merged files, and return the directory with the old ones, if any.
 
-        The origin is written last. After a crash, each file equals either the ancestor
-        or the copy, so the next comparison finds the same update.
+        The origin is written last. After a crash, each file is either unchanged or
+        fully updated, so the next comparison finds the rest of the same update.
 
         Args:
-            aside_in: Where to create the directory for the previous files.
+            aside_parent: Where to create the directory for the old files.
             config: A config.yaml to write instead of the merged one.
-            number: The directory has dealt with all records below this number.
+            number: Mark all records below this number as processed.
         """
         directory = self.directory
         files = {**self.files, CONFIG: config or self.files[CONFIG]}
@@ -224,13 +233,16 @@ class Update:
         return aside
 
     def warnings(self, aside: Path | None) -> Iterator[str]:
-        """Report each CA key that is now only in the directory that was set aside."""
+        """Yield a warning for each CA key that the update removed from pki.dir."""
         for name in CA_KEYS:
             if aside and name in self.own and name not in self.files:
                 yield f"the store's copy has no {name}; yours is kept in {aside / name}"
 
     def _set_aside(self, files: Files, parent: Path) -> Path | None:
-        """Copy the whole directory: a certificate is useless without its key and CA."""
+        """Save the current files if any will be replaced or deleted, and return where.
+
+        All files are saved, because a certificate is useless without its key and CA.
+        """
         previous = dict(self.directory.files)
         for name in files.keys() - previous.keys():
             path = self.directory.path_of(name)
@@ -246,17 +258,17 @@ class Update:
         return aside
 
     def _overridden_serials(self) -> dict[Path, frozenset[int]]:
-        """Return the serial numbers of our certificates that lose a conflict."""
+        """Return the serial numbers of the local certificates that lose a conflict."""
         pki = self.directory.pki
         owners = [key for key in self.conflicts if key[1] in (CLIENTS, MEMBERS)]
         paths = (pki.joinpath(*key[1:]) for key in owners)
         return {path: revocation.serials_in(path) for path in paths}
 
     def _keep_revocable(self, overridden: Mapping[Path, frozenset[int]]) -> None:
-        """Keep track of the certificates on both sides of a conflict.
+        """Record the certificates that lost a conflict, so they can still be revoked.
 
-        They stay valid whichever files win. If one side revoked an application and the
-        other renewed it, the renewed certificate is revoked as well.
+        They remain valid even though their files were replaced. If one side revoked an
+        application and the other renewed it, revoke the renewed certificate too.
         """
         pki = self.directory.pki
         for path, ours in overridden.items():
@@ -271,7 +283,7 @@ class Update:
 
 
 def _file_entries(by_name: Mapping[str, str]) -> dict[Key, str]:
-    """Omit config.yaml, which is compared by its settings."""
+    """Return entries for all files except config.yaml, which is compared by setting."""
     return entries_of({name: by_name[name] for name in by_name if name != CONFIG})
 
 
@@ -286,7 +298,7 @@ def _write_pki(directory: ProjectDir, files: Files) -> None:
         for name in directory.files.keys() - files.keys():
             path = directory.path_of(name)
             atomic_file.remove(path)
-            with suppress(OSError):  # it has other files
+            with suppress(OSError):  # the directory is not empty
                 os.removedirs(path.parent)
 
 

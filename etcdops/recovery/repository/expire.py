@@ -1,4 +1,4 @@
-"""Deletes what retention does not keep."""
+"""Delete the backups and WAL segments that have expired (see retention.py)."""
 
 from __future__ import annotations
 
@@ -29,11 +29,13 @@ from etcdops.recovery.store.retention_settings import RetentionSettings
 def effective_retention(
     config: Config, health: StoreHealth, keep: KeepSection, is_explicit: bool = False
 ) -> Retention:
-    """With what this machine knows of damaged files and of lost writes.
+    """Plan retention, allowing for damage, lost writes and other machines' settings.
 
-    ``is_explicit``: a person has asked for ``keep``, whatever other machines keep.
+    Pass ``is_explicit`` if the operator specified ``keep`` on the command line. It then
+    applies even if other machines keep more backups.
     """
-    # Missing files may be put back, and then need those that look useless now.
+    # If the missing files are put back, they may depend on files that look unneeded
+    # without them.
     if health.shortfall:
         return Retention(blocker=health.shortfall.text)
     catalog = health.catalog
@@ -41,10 +43,12 @@ def effective_retention(
     own = RetentionSettings.of(config, keep)
     longest, pinned_by_others = longest_retention(own, catalog.own_backups, now)
     keep = keep if is_explicit else longest.keep
-    # If the clocks of the hosts jump ahead, that of the control machine counts.
+    # ``now`` comes from the hosts. If their clocks jump ahead, measure the window by
+    # the control machine's clock instead.
     clock_skew = max(now - datetime.now(UTC), timedelta())
     window = timedelta(seconds=longest.wal_s) + clock_skew if longest.wal_s else None
-    # Whole files that cannot be read here stop it until they have expired themselves.
+    # Intact files that this machine cannot read block deletion until they expire
+    # themselves.
     undecryptable = undecryptable_backups(catalog)
     damage = health.damage.without(undecryptable | in_cold_storage(catalog))
     retention = plan_retention(catalog, damage, keep, window, now)
@@ -68,7 +72,7 @@ def effective_retention(
 def backups_with_lost_writes(
     loss: HighWaterMark | None, backups: Iterable[Manifest]
 ) -> list[Manifest]:
-    """The backup that has most of them, if there is one."""
+    """Return a list of at most one backup: the one with the most lost writes."""
     candidates = [
         backup
         for backup in backups
@@ -82,10 +86,11 @@ def backups_with_lost_writes(
 def expire(
     repository: Repository, retention: Retention, just_stored: str = ""
 ) -> Iterator[str]:
-    """Delete the expired files, and yield the name of each backup among them.
+    """Delete the expired files, and yield the name of each expired backup.
 
-    First it reads the backups that a restore will need instead, except for the one that
-    this run has ``just_stored``.
+    First verify the backups that a restore will depend on afterward, except the one
+    named ``just_stored``, which this run has already verified. If anything blocks the
+    deletion, warn and delete nothing.
     """
     run = repository.run
     blockers = [retention.blocker] if retention.blocker else []

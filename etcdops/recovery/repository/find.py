@@ -1,5 +1,4 @@
-"""Finds the snapshot that a command names: a file, or a backup in the store or on a
-host."""
+"""Resolve a snapshot argument to a local file or a backup in the store or on a host."""
 
 from __future__ import annotations
 
@@ -36,11 +35,12 @@ from etcdops.remote.runs.run import Run
 
 @dataclass
 class Backups:
-    """The backups in the store and on the hosts. ``work`` is a private folder for the
-    snapshots that a run uses.
+    """The backups in the store and on the hosts.
 
-    ``live_snapshots``: by its id, the snapshot that this run took of a running cluster.
-    It serves again, because a new one means to copy the whole database.
+    Attributes:
+        work: A private directory for the snapshots that the run uses.
+        live_snapshots: The snapshots that this run took of running clusters, by cluster
+            ID. They are reused, because each one copies the entire database.
     """
 
     repository: Repository
@@ -57,12 +57,12 @@ class Backups:
 
     @cached_property
     def on_hosts(self) -> HostResults[list[Manifest]]:
-        """The backups that the members have made by themselves, by host."""
+        """The scheduled backups on each host."""
         return backups_on_hosts.manifests_by_host(self.run)
 
     @property
     def everywhere(self) -> list[Manifest]:
-        """Those in the store and those on the hosts."""
+        """All backups, both in the store and on the hosts."""
         return [*self.repository.manifests(), *chain(*self.on_hosts.values())]
 
     def find(self, stored: LocalFile | Backup) -> Snapshot:
@@ -104,7 +104,7 @@ class Backups:
         )
 
     def _from_host(self, name: str) -> Snapshot | None:
-        """The scheduled backup of this name, if the host of a member has it."""
+        """Fetch the scheduled backup called ``name``, if any host has it."""
         for host, manifests in self.on_hosts.items():
             for manifest in manifests:
                 if manifest.name == name:
@@ -147,8 +147,11 @@ class Backups:
 
 @contextmanager
 def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
-    """The backups in the store that config.yaml describes. A task whose source is the
-    store says so by ``Repository.require_store``."""
+    """Open the backups in the configured store and on the hosts.
+
+    An unavailable store is only a warning. A task that depends on the store must call
+    ``Repository.require_store``.
+    """
     with (
         closing(Repository(run, id_, is_optional=True)) as repository,
         workspace_with_fallback(run.config) as work,

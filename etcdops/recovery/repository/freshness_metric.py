@@ -1,4 +1,4 @@
-"""Tells the members how new the data in the store is, for the metrics they export."""
+"""Record the store's recovery point on the hosts, which export it as a metric."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from etcdops.remote.runs.run import Run
 
 
 def recovery_point_objective(config: Config) -> int:
-    """How many seconds old the newest data in the store may be."""
+    """Return the maximum acceptable age of the store's newest data, in seconds."""
     continuous = config.backup.continuous
     limit = max_archive_lag(continuous) if continuous else 2 * config.upkeep.backup
     return int(limit.total_seconds())
 
 
 def record_recovery_point(run: Run, time: datetime | None, names: list[str]) -> None:
-    """The store has all writes from before ``time``; None if it gives nothing back."""
+    """Record on the hosts in ``names`` that the store has all writes before ``time``.
+
+    Pass None if nothing can be restored from the store.
+    """
     record(
         run,
         "recovery-point",

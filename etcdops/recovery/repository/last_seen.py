@@ -1,8 +1,9 @@
-"""What this machine has seen of a store, in files beside config.yaml.
+"""Remember what this machine has seen in the store, in order to detect missing files.
 
-A store cannot say what it has lost. If the disk of ``backup.dir`` is not mounted, there
-is an empty folder in its place. If a lifecycle rule deletes old files, the WAL archive
-looks like a young one.
+A store cannot report what it has lost. If the disk for ``backup.dir`` is not mounted,
+the mount point looks like an empty store. If a lifecycle rule deletes old files, the
+WAL archive looks as if it was started recently. These records are therefore kept in the
+project directory, under .etcdops/.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ MOUNT_HINT = (
 
 
 class StoreRecord(LocalRecord):
-    """It holds only for the ``store``, in the words of ``Store.where``."""
+    """A local record that applies to only one store, identified by ``Store.where``."""
 
     store: str
 
@@ -39,16 +40,16 @@ class StoreRecord(LocalRecord):
 
 
 class LastBackup(StoreRecord):
-    """The last backup that this machine has stored."""
+    """The last backup that this machine stored."""
 
     kind: ClassVar = "backup"
     manifest: Manifest
 
     def missing_backup_reason(self, files: Iterable[str]) -> str:
-        """Why the store with these ``files`` seems to be another one, or ''.
+        """Return a message if this backup is missing from ``files``, or else ''.
 
-        A newer backup shows that somebody else uses the store as well, and may have
-        deleted this one.
+        A newer backup is also accepted. It shows that another machine uses the store,
+        and that machine may have deleted this backup.
         """
         taken = self.manifest.taken
         cluster = re.escape(self.manifest.cluster)
@@ -65,13 +66,13 @@ class LastBackup(StoreRecord):
 
 
 class KnownWindow(StoreRecord):
-    """The recovery window that the store has had."""
+    """The recovery window that this machine last saw in the store."""
 
     kind: ClassVar = "window"
     spans: list[Span] = []
 
     def within_retention(self, config: Config, now: datetime) -> KnownWindow:
-        """The part that ``backup.continuous.keep`` still promises."""
+        """Return the part of the window that ``backup.continuous.keep`` covers."""
         if not config.backup.continuous:
             return KnownWindow(store=self.store)
         since = now - config.backup.continuous.keep
@@ -79,6 +80,7 @@ class KnownWindow(StoreRecord):
         return KnownWindow(store=self.store, spans=spans)
 
     def shortfall(self, catalog: Catalog) -> Reason | None:
+        """Return a warning if the store no longer covers the start of this window."""
         if not self.spans:
             return None
         since, _ = min(self.spans)
@@ -92,28 +94,34 @@ class KnownWindow(StoreRecord):
 
 
 class ScrubRecord(StoreRecord):
-    """By the name of each backup and segment: when it was last found whole, or how it
-    is damaged."""
+    """The results of verifying backups and segments (see scrub.py), by name.
+
+    Attributes:
+        whole: When each file was last found intact.
+        damaged: A description of the damage to each damaged file.
+    """
 
     kind: ClassVar = "scrub"
     whole: dict[str, datetime] = {}
     damaged: dict[str, str] = {}
 
     def damaged_in(self, catalog: Catalog) -> dict[str, str]:
-        """Only the files that the store still has."""
+        """Return the ``damaged`` entries for the files that are still in the store."""
         files = catalog.own_files if self.damaged else {}
         return {name: reason for name, reason in self.damaged.items() if name in files}
 
 
 class FellBehind(LocalRecord):
-    """What the cluster was seen to have lost. Clients go on writing, so its revision
-    shows that only for a while."""
+    """A record that the cluster has lost writes.
+
+    The cluster's revision shows the loss only until new writes catch up with it.
+    """
 
     kind: ClassVar = "behind"
     furthest: HighWaterMark
 
 
 def known_loss(config: Config) -> HighWaterMark | None:
-    """How far the cluster had come when it was last found to have lost writes."""
+    """Return the cluster's high-water mark from when it last lost writes, if any."""
     seen = FellBehind.read(config)
     return seen.furthest if seen else None

@@ -1,4 +1,4 @@
-"""Reads what the store has: backups, the WAL archive and the timeline records."""
+"""List the contents of the store: backups, the WAL archive and timeline records."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import NO_MANIFEST, Store
 from etcdops.remote.runs.local_state import LocalRecord
 
-MAX_SIZE = 65536  # bytes of a timeline record
+MAX_SIZE = 65536  # of a timeline record, in bytes
 
 
 class UnsentRecords(LocalRecord):
-    """Timeline records that wait on this machine until the store takes them."""
+    """Timeline records queued on this machine until they can be stored."""
 
     kind: ClassVar = "timelines"
     records: tuple[TimelineRecord, ...] = ()
@@ -42,7 +42,7 @@ class UnsentRecords(LocalRecord):
 
 
 def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listing:
-    """``backups`` is what ``store.manifests`` has returned last."""
+    """List the store, given the result of the most recent ``store.manifests()``."""
     cluster = config.cluster.name
     stored = list(_read_records(store, cluster))
     unreadable = [error for error in store.damaged if _is_backup_of(cluster, error)]
@@ -70,7 +70,10 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
 
 
 def _is_missing(config: Config, store: Store) -> bool:
-    """The usual folder, beside config.yaml, only comes with the first backup."""
+    """Return whether the store's directory should exist but does not.
+
+    The default directory, next to config.yaml, is created only by the first backup.
+    """
     is_default = not config.backup.sftp and config.backup.dir == BackupSection().dir
     return not is_default and not store.exists()
 
@@ -78,8 +81,11 @@ def _is_missing(config: Config, store: Store) -> bool:
 def _missing_backup_reason(
     config: Config, store: Store, backups: list[Manifest]
 ) -> str:
-    """The store is asked again: the last backup may only be damaged, or another run may
-    have stored it after the ``backups`` were listed."""
+    """Return a message if this machine's last backup is gone from the store, or ''.
+
+    If it is not in ``backups``, list the files again: it may merely be damaged, or
+    another run may have stored it since ``backups`` was read.
+    """
     last = LastBackup.of(config, store.where)
     if not last or not last.missing_backup_reason(
         backup.document for backup in backups
@@ -89,7 +95,10 @@ def _missing_backup_reason(
 
 
 def _is_backup_of(cluster: str, error: str) -> bool:
-    """A snapshot without a manifest is no backup: a run may be storing it right now."""
+    """Return whether an error from the store may concern a backup of ``cluster``.
+
+    A snapshot without a manifest does not count, since a run may still be storing it.
+    """
     name = FILE_NAME.search(error)
     return NO_MANIFEST not in error and (not name or name["cluster"] == cluster)
 
@@ -102,12 +111,12 @@ def _read_records(store: Store, cluster: str) -> Iterator[TimelineRecord]:
         content = (
             b"".join(store.read(f"{TIMELINES_DIR}/{name}")) if size <= MAX_SIZE else b""
         )
-        with suppress(ValidationError):
+        with suppress(ValidationError):  # reported as UNREADABLE below
             record = TimelineRecord.model_validate_json(file_encoding.decode(content))
             if record.name == name and record.format == 1:
                 yield record
                 continue
-        with suppress(ValueError):  # somebody else's file, with a date that is none
+        with suppress(ValueError):  # an unrelated file whose name has an invalid date
             time = datetime.fromisoformat(parts["order"])
             yield TimelineRecord(
                 cluster=cluster,

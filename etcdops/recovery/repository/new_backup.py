@@ -1,4 +1,4 @@
-"""Adds a verified snapshot of the cluster, with its manifest, to the store."""
+"""Take a verified snapshot of the cluster, and add it to the store as a backup."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from etcdops.remote.runs.run import Run
 
 
 def backup_without_pruning(run: Run, views: Views, repository: Repository) -> Manifest:
-    """Store a snapshot of the cluster, for a task that is not `backup`."""
-    repository.refuse_other_store()  # lists the store; the snapshot must not be older
+    """Take and store a backup on behalf of another task, without deleting old ones."""
+    # This also lists the store, which must happen before the snapshot is taken: the
+    # manifest records the store's highest revision at that point.
+    repository.refuse_other_store()
     with workspace.workspace_for(run.config) as work:
         path = work / "snapshot.db"
         manifest = take_snapshot(run, views, path, repository.store.where)
@@ -26,7 +28,7 @@ def backup_without_pruning(run: Run, views: Views, repository: Repository) -> Ma
 
 
 def take_snapshot(run: Run, views: Views, path: Path, destination: str) -> Manifest:
-    """Save a verified snapshot to ``path``, for a backup to ``destination``."""
+    """Save a verified snapshot to ``path``; ``destination`` is only for display."""
     run.sync.require_recipients()
     warn_about_v2_keys(run)
     if mismatch := key_mismatch(run.config):
@@ -38,7 +40,10 @@ def take_snapshot(run: Run, views: Views, path: Path, destination: str) -> Manif
 def add_backup(
     repository: Repository, path: Path, manifest: Manifest, hosts: Sequence[str]
 ) -> Manifest:
-    """Store a verified snapshot as an ordinary backup, with what ``hosts`` enforce."""
+    """Store a verified snapshot as a regular backup.
+
+    The manifest also records the CAs and revocations that ``hosts`` enforce.
+    """
     run = repository.run
     catalog = repository.catalog(manifest.cluster_id)
     fields = {

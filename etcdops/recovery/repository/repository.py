@@ -1,4 +1,4 @@
-"""The store of a cluster, its catalog, and what this machine has seen in it."""
+"""Access a cluster's store, its catalog, and this machine's records of it."""
 
 from __future__ import annotations
 
@@ -39,19 +39,23 @@ from etcdops.remote.runs.run import Run
 
 T = TypeVar("T")
 
-RESCUE_DIR = ".etcdops/rescues"  # for backups that the store does not take
+RESCUE_DIR = ".etcdops/rescues"  # for rescues that could not be stored
 
 
 class Repository:
-    """It lists the store when that is first needed, and again only after it has been
-    written to. ``id_`` is the id of this cluster, if known.
+    """A cluster's store, with a cached listing.
 
-    ``is_optional``: the task may get its data elsewhere. Then a store that cannot be
-    listed costs a warning, and counts as an empty one that takes nothing. ``failure``
-    says why.
+    The store is listed on first use, and again after each write or ``forget_listing``.
+
+    Pass ``is_optional`` if the task can get its data elsewhere. A store that cannot be
+    listed then causes only a warning, and is treated as empty and unwritable.
+
+    Attributes:
+        id_: The cluster ID, or '' if unknown.
+        failure: The error that prevented listing an optional store, if any.
     """
 
-    is_own = True  # False: of another cluster, whose members are not our hosts
+    is_own = True  # False for the store of a different cluster
 
     def __init__(
         self,
@@ -69,8 +73,9 @@ class Repository:
 
     @property
     def store(self) -> Store:
-        """It is opened late, because that takes time, and needs optional packages."""
-        if self.failure and not self._store:  # nothing is listed, so nothing is read
+        """The store, opened lazily because that is slow and may need extra packages."""
+        # Return a placeholder. The listing is empty, so no file is read from it.
+        if self.failure and not self._store:
             return self._rescue_store
         self._store = self._store or create_store(self.run.config)
         return self._store
@@ -91,7 +96,7 @@ class Repository:
 
     @contextmanager
     def writing(self) -> Iterator[Store]:
-        """Every change of the store goes through here."""
+        """Yield the store for writing, and discard the cached listing afterward."""
         if not self.is_own:
             raise OpsError(f"{self.store.where} is only read: it is another cluster's")
         if self.failure:
@@ -101,11 +106,14 @@ class Repository:
         finally:
             self.forget_listing()
 
-    # What the store has
+    # The contents of the store
 
     def manifests(self) -> list[Manifest]:
-        """The backups of any cluster, the newest first. This is quicker than the whole
-        ``listing``, and also works if only the rest of that fails."""
+        """Return the backups of all clusters in the store, newest first.
+
+        This is faster than ``listing``, and works even if the rest of the store cannot
+        be listed.
+        """
         self._try_read(self._read_manifests)
         return self._manifests or []
 
@@ -122,14 +130,14 @@ class Repository:
         return listing
 
     def require_store(self) -> None:
-        """For a task whose source is the store: its error, if it cannot be listed."""
+        """Raise an error if the store cannot be listed, even if it is optional."""
         if self.failure:
             raise self.failure
         self._read_listing()
 
     @property
     def no_access(self) -> OpsError | None:
-        """Why the listing may lack backups that are whole."""
+        """The access error, if any, that may hide intact backups from the listing."""
         denial = self.listing().denial
         return self.failure or denial
 
@@ -145,7 +153,7 @@ class Repository:
         return self._listing
 
     def _try_read(self, read: Callable[[], T]) -> T | None:
-        if self.failure:  # each try may take a minute
+        if self.failure:  # do not retry: each attempt can take a minute
             return None
         try:
             return read()
@@ -157,9 +165,12 @@ class Repository:
             return None
 
     def _continue_without(self, what: str, reason: str, hint: str) -> None:
-        command = (
-            "`inv snapshot.list`"  # after a restore, plain `latest` means its result
-        )
+        """Warn that ``what`` is unavailable, and show how to check it for later writes.
+
+        The suggested command names the timeline, because after a restore a plain
+        ``latest`` refers to the restored cluster.
+        """
+        command = "`inv snapshot.list`"
         if self.id_:
             command = f"`inv restore {flags_of(Latest(self.id_))} --dry-run`"
         self.run.warn_and_continue(
@@ -169,7 +180,10 @@ class Repository:
         )
 
     def catalog(self, *ids: str) -> Catalog:
-        """That of the store alone. ``ids``: more timelines of this cluster."""
+        """Return the catalog of the store, without any data from the hosts.
+
+        ``ids`` are additional timelines that are known to belong to this cluster.
+        """
         config = self.run.config
         own = frozenset(filter(None, [self.id_, *ids]))
         unsent = UnsentRecords.of(config)
@@ -179,10 +193,10 @@ class Repository:
             self._catalogs[own, unsent] = catalog
         return self._catalogs[own, unsent]
 
-    # What this machine has seen in it
+    # This machine's records of the store
 
     def health(self, running: Mapping[str, str] = {}) -> StoreHealth:
-        """``running``: the timeline of each member that has answered."""
+        """Assess the store, given the timeline of each member that responded."""
         catalog = self.catalog(*running.values())
         return StoreHealth(
             catalog,
@@ -194,7 +208,7 @@ class Repository:
         )
 
     def damage(self, catalog: Catalog) -> Damage:
-        """The files that this machine is known not to be able to read."""
+        """Return the files known to be damaged or unreadable on this machine."""
         unreadable = undecryptable_backups(catalog) | in_cold_storage(catalog)
         return Damage(self.scrub_record.damaged_in(catalog) | unreadable)
 
@@ -208,8 +222,11 @@ class Repository:
         return LastBackup.of(self.run.config, self.store.where)
 
     def refuse_other_store(self) -> None:
-        """``Refused`` if the last backup is gone: a folder on a disk that is not
-        mounted would be made anew on the disk below it."""
+        """Raise ``Refused`` if this machine's last backup is missing from the store.
+
+        The store's disk may not be mounted, in which case a backup would recreate the
+        directory on the underlying file system.
+        """
         if reason := self.listing().missing_backup_reason:
             message = f"no backup was made: {reason}"
             raise Refused(message, hint=MOUNT_HINT, kind="other-store")
@@ -220,17 +237,17 @@ class Repository:
             return store.add(snapshot, manifest, progress)
 
     def add_rescue(self, snapshot: Path, manifest: Manifest) -> Manifest:
-        """Keep a snapshot of data that is about to be replaced. It is never deleted.
+        """Store a rescue: a snapshot of data that is about to be replaced.
 
-        What the store does not take stays on this machine. If that fails too, the hosts
-        still have the data, because a restore only sets it aside.
+        Retention never deletes a rescue. If it cannot be stored, keep it on this
+        machine instead. If that fails too, the hosts still have the data, because a
+        restore only sets it aside.
         """
         ui = self.run.ui
         rescue = manifest.model_copy(update={"purpose": "rescue"})
         try:
-            if (
-                reason := self.listing().missing_backup_reason
-            ):  # a mount would hide the file
+            # The disk may be unmounted, and mounting it would hide the new file.
+            if reason := self.listing().missing_backup_reason:
                 raise OpsError(reason)
             with ui.transfer("store") as progress:
                 rescue = self.add(snapshot, rescue, progress)
@@ -240,7 +257,7 @@ class Repository:
         return rescue
 
     def local_rescues(self) -> dict[str, Manifest]:
-        """The rescue backups that the store has not taken, by their paths."""
+        """Return the rescues that are kept on this machine, by path."""
         directory = self._rescue_store
         return {
             f"{directory.where}/{backup.file}": backup
@@ -280,19 +297,24 @@ class Repository:
         record.try_write(self.run.config)
 
     def remember_window(self, catalog: Catalog) -> None:
-        """Unless the store falls short: that must not be forgotten."""
+        """Record the recovery window, unless that would hide a loss of files."""
         if not self._shortfall(catalog):
             window = KnownWindow(store=self.store.where, spans=stored_window(catalog))
             self._within_retention(window).try_write(self.run.config)
 
     def forget_expired_window(self) -> None:
-        """Call it before old files are deleted: ``keep`` may be raised afterwards."""
+        """Trim the recorded window to ``backup.continuous.keep``.
+
+        Call this before deleting old files. Otherwise, raising ``keep`` later would
+        make them look lost.
+        """
         self._promised_window().try_write(self.run.config)
 
     def forget_window(self) -> None:
         KnownWindow(store=self.store.where).try_write(self.run.config)
 
     def _shortfall(self, catalog: Catalog) -> Reason | None:
+        """Return a warning if files that this machine saw in the store are missing."""
         if catalog.listing.missing_backup_reason:
             return Reason(catalog.listing.missing_backup_reason, MOUNT_HINT)
         return self._promised_window().shortfall(catalog)

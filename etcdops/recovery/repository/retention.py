@@ -1,5 +1,9 @@
-"""Decides which backups and segments are deleted, and when the archive needs a new
-backup."""
+"""Decide which backups and WAL segments have expired, and when a backup is due.
+
+A backup is kept if ``backup.keep`` selects it, if ``restore latest`` needs it, or if it
+is a base for the retained part of the WAL archive. This module only plans; expire.py
+deletes the files.
+"""
 
 from __future__ import annotations
 
@@ -24,25 +28,33 @@ from etcdops.recovery.store.key_check import WRONG_RECIPIENTS_MESSAGE
 from etcdops.recovery.store.manifest import Manifest, by_age, is_future_dated
 from etcdops.recovery.store.revision_times import by_revision
 
-# The backups under the archive are at most so far apart. That bounds the time of a
-# restore, and for how much longer than ``keep`` a segment stays.
-MAX_WAL_BETWEEN_BASES = 256_000_000  # bytes in the store
-MAX_TIME_BETWEEN_BASES = timedelta(hours=20)  # so that each daily backup counts
-MAX_BASE_AGE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
-# Refusals of `latest` that no further backup ends
+# The target spacing of the base backups that are kept for the WAL archive. It limits
+# both the duration of a restore and how long a segment outlives ``keep``.
+MAX_WAL_BETWEEN_BASES = 256_000_000  # bytes, as stored
+MAX_TIME_BETWEEN_BASES = timedelta(hours=20)  # so that every daily backup is kept
+MAX_BASE_AGE = timedelta(hours=30)  # upkeep's daily backup can be hours late
+# Refusals of `restore latest` that a new backup would not resolve.
 AMBIGUOUS_KINDS = ("timeline-unknown", "latest-unknown")
 
 
 @dataclass(frozen=True)
 class Retention:
-    """What is deleted comes oldest first, so that a killed run leaves no gap."""
+    """A plan for which files to keep and which to delete.
 
-    kept: dict[str, str] = field(default_factory=dict)  # why, by the backup's name
+    Expired files are listed oldest first, so that a killed run leaves no gap.
+
+    Attributes:
+        kept: The reason for keeping each backup, by name.
+        successors: The backups that a restore will depend on after the deletion. They
+            must be verified first.
+        blocker: The reason that nothing can be deleted, or ''.
+    """
+
+    kept: dict[str, str] = field(default_factory=dict)
     expired_backups: Sequence[Manifest] = ()
     expired_segments: Sequence[ArchiveFile] = ()
-    # The backups that take the place of what is deleted. They must be whole.
     successors: Sequence[Manifest] = ()
-    blocker: str = ""  # why nothing is deleted
+    blocker: str = ""
 
 
 def plan_retention(
@@ -52,8 +64,11 @@ def plan_retention(
     window: timedelta | None,
     now: datetime,
 ) -> Retention:
-    """``window`` is ``backup.continuous.keep``. Without it the whole archive stays,
-    with its backups: another machine may have that setting."""
+    """Decide which backups and segments to keep and which to delete.
+
+    ``window`` is ``backup.continuous.keep``. If it is None, keep the entire WAL archive
+    and its base backups, because another machine may be configured to archive.
+    """
     if not catalog.history.is_ours:
         return Retention()
     if unreadable := [*catalog.listing.unreadable, *damage.reasons]:
@@ -72,7 +87,8 @@ def plan_retention(
         for timeline in catalog.followed
         for wal in Coverage(timeline, damage).ranges
     ]
-    # After a disaster the archive does not grow any more, and must not run out.
+    # Measure the window from the end of the archive. After a disaster the archive stops
+    # growing, and it must not expire while it awaits a restore.
     end = max((wal.end.time for wal in ranges), default=now)
     since = min(now, end) - window if window else None
     segments: list[ArchiveFile] = []
@@ -85,7 +101,8 @@ def plan_retention(
         segments += [file for file in expired if file not in needed_by_latest]
         successors += bases[:1] if expired else []
     for timeline in catalog.followed:
-        # The mark of lost writes goes with the last segment before it.
+        # A STOP file, which marks lost writes, is deleted with the last segment before
+        # it.
         remaining = set(timeline.archive) - set(segments)
         segments += remaining if all(file.kind == STOP for file in remaining) else []
     old = [backup for backup in backups if backup.name not in kept]
@@ -93,7 +110,11 @@ def plan_retention(
 
 
 def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
-    """The last backup before the time that is kept, and some of those after it."""
+    """Yield the base backups that are needed to replay ``wal`` from ``since`` on.
+
+    These are the last base before ``since`` (or else the first base), and later bases
+    that are far enough apart in time or WAL size.
+    """
     if not wal.bases or (since and wal.end.time < since):
         return
     earlier = sum(since is not None and base.taken <= since for base in wal.bases)
@@ -112,7 +133,7 @@ def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
 def _expired(
     wal: WalRange, bases: Sequence[Manifest], since: datetime
 ) -> list[ArchiveFile]:
-    """The files from before ``since`` that have nothing after the first base."""
+    """Return the files before ``since`` that have no entries after the first base."""
     first = end_of(bases[0]) if bases else replace(wal.end, time=since)
 
     def is_old(file: ArchiveFile) -> bool:
@@ -124,11 +145,14 @@ def _expired(
 def kept_by_rule(
     backups: Iterable[Manifest], keep: KeepSection, now: datetime
 ) -> dict[str, str]:
-    """The names of the backups that ``keep`` keeps, each with the first reason.
+    """Return the first reason for keeping each backup that ``keep`` selects, by name.
 
-    Besides what it asks for, these are: the last one of each timeline; those that are
-    dated in the future, because either clock may be wrong; and the highest revision of
-    each timeline, which is the last one if it was dated too early.
+    Three kinds of backup are always kept:
+
+        - the newest backup of each timeline;
+        - backups dated in the future, because either clock may be wrong;
+        - the backup with the highest revision in each timeline, which is the true
+            newest if a slow clock misdated it.
     """
     newest_first = sorted(backups, key=by_age, reverse=True)
     if not keep.deletes_backups:
@@ -169,18 +193,21 @@ def _timeline(backup: Manifest) -> str:
 def backup_due_reason(
     catalog: Catalog, damage: Damage, id_: str, version: str = ""
 ) -> str:
-    """Why the newest writes of a timeline cannot be restored as config.yaml promises,
-    if a new backup would cure that.
+    """Return why timeline ``id_`` needs a new backup, or '' if it does not.
 
-    The archiver gives the ``version`` of the running etcd. Then it also counts that
-    the backup under the WAL is missing or outdated.
+    A backup is due if the newest writes cannot be restored as configured, and a new
+    backup would fix that.
+
+    The archiver passes the ``version`` of the running etcd. A backup is then also due
+    if the base for the WAL archive is missing or outdated.
     """
     keys = catalog.listing.keys
     if any(map(keys.is_outdated, catalog.timeline(id_).bases[-1:])):
         return WRONG_RECIPIENTS_MESSAGE
-    if keys.mismatch:  # this machine could not read a further backup either
+    if keys.mismatch:  # a new backup would be unreadable here too
         damage = damage.without(keys.undecryptable_backups)
-    # Plain `latest` also counts backups whose manifests cannot be read.
+    # Name the timeline only if necessary, because a plain `latest` also considers
+    # backups whose manifests are unreadable.
     needs_name = id_ in catalog.timelines and catalog.history.chosen != [id_]
     try:
         latest = plan(catalog, Latest(id_ if needs_name else ""), damage)

@@ -1,5 +1,7 @@
-"""Reads stored files to find damage before a restore needs them, and remembers the
-result on this machine."""
+"""Scrub the store: read its files to find damage before a restore needs them.
+
+The results are saved on this machine, in a ``ScrubRecord``.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +29,16 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import AccessDenied, Store, verified_chunks
 
 StoredFile = Manifest | ArchiveFile
-RECHECK_BUDGET = 256 * MIB  # bytes that one scrub reads of files that were whole before
+RECHECK_BUDGET = 256 * MIB  # bytes of already verified files to reread per scrub
 LARGE_FILE_RECHECK_INTERVAL = timedelta(days=7)
 
 
 def scrub(repository: Repository) -> None:
-    """Read all segments that are new or were damaged, and the backups under them. Then
-    read some of the others again, beginning with those that have waited longest."""
+    """Verify the files that a restore depends on.
+
+    Always read files that are new or were damaged. Then reread others within
+    ``RECHECK_BUDGET``, least recently verified first.
+    """
     run = repository.run
     catalog = repository.catalog()
     repository.remember_window(catalog)
@@ -45,14 +50,16 @@ def scrub(repository: Repository) -> None:
     seen: set[str] = set()
     budget = RECHECK_BUDGET
     read = 0
-    # Another backup takes the place of a damaged one, and is read in the next turn.
+    # If a backup is damaged, a restore would use a different one, which the next
+    # iteration reads.
     while (
         names := {*_needed_files(catalog, repository.damage(catalog)), *damaged} - seen
     ):
         seen |= names
         files = [stored[name] for name in sorted(names - intact.keys())]
         for name in sorted(names & intact.keys(), key=intact.__getitem__):
-            # A large backup costs time and traffic, so it waits for longer.
+            # A backup that exceeds the remaining budget is expensive to read, so it is
+            # rechecked less often.
             is_overdue = (
                 budget > 0 and run.now() - intact[name] > LARGE_FILE_RECHECK_INTERVAL
             )
@@ -65,7 +72,7 @@ def scrub(repository: Repository) -> None:
 
 
 def _needed_files(catalog: Catalog, damage: Damage) -> set[str]:
-    """The names of the files on which the recovery window and `latest` rest."""
+    """Return the names of the files that the recovery window and `latest` depend on."""
     latest = plan_or_none(catalog, Latest(), damage)
     files: list[StoredFile] = [latest.base] if latest and latest.base else []
     for timeline in catalog.followed:
@@ -78,9 +85,9 @@ def _needed_files(catalog: Catalog, damage: Damage) -> set[str]:
 def check_files(
     repository: Repository, files: Iterable[StoredFile], catalog: Catalog | None = None
 ) -> dict[str, str]:
-    """Read these files. Returns how each damaged one is damaged, by its name.
+    """Verify ``files``, record the results, and describe each damaged file by name.
 
-    The ``catalog`` tells which segments are from before a change of the key.
+    ``catalog`` identifies the segments that predate a change of the age key.
     """
     run = repository.run
     store = repository.store
@@ -91,11 +98,11 @@ def check_files(
     denied = []
     for file in files:
         if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
-            continue  # it is not damaged, and ``Repository.damage`` names it
+            continue  # in cold storage, which ``Repository.damage`` reports
         try:
             _verify_file(run.config, store, file, key_since.get(file.cluster_id, -1))
         except HostError:
-            raise  # the server failed, which says nothing about the file
+            raise  # a server failure does not mean that the file is damaged
         except AccessDenied as error:
             denied.append(error)
         except UsageError as error:
@@ -134,5 +141,5 @@ def _verify_file(
     try:
         ArchiveReader(config, store, [file], set()).check(file, key_since)
     except OpsError:
-        if file in archive_files(store):  # else it has gone into a bundle meanwhile
+        if file in archive_files(store):  # otherwise it was just moved into a bundle
             raise

@@ -1,5 +1,8 @@
-"""Several machines may use one store, with different settings. None of them deletes
-what another one still keeps."""
+"""Combine the retention settings of all project directories that share a store.
+
+Each backup records the settings of the directory that stored it, so that a directory
+can avoid deleting what another one wants to keep.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +12,14 @@ from datetime import datetime, timedelta
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.recovery.store.retention_settings import RetentionSettings
 
-ACTIVE_PERIOD = timedelta(days=7)  # for so long after its last backup, a folder counts
+# How long a directory's settings apply after its last backup.
+ACTIVE_PERIOD = timedelta(days=7)
 
 
 def longest_retention(
     own: RetentionSettings, backups: Iterable[Manifest], now: datetime
 ) -> tuple[RetentionSettings, list[Manifest]]:
-    """The settings to delete by, and the backups which say that another folder keeps
-    more than this one."""
+    """Return the combined settings, and the backups whose settings extended ``own``."""
     newest = {
         backup.retention.folder: (backup, backup.retention)
         for backup in sorted(backups, key=by_age)

@@ -1,5 +1,8 @@
-"""The backups of another cluster, of which this one becomes a copy. They are only
-read, and that cluster's hosts are never asked."""
+"""Read the backups of a different cluster, for ``restore --of-cluster``.
+
+The *source* is the cluster whose backups are restored, and this cluster becomes its
+*copy*. The source's store is only read, and its hosts are never contacted.
+"""
 
 from __future__ import annotations
 
@@ -20,17 +23,20 @@ OTHER_TASK = re.compile(r"\binv (?!restore )")
 
 
 class SourceRepository(Repository):
-    """Its ``run`` has the name and the store of the other cluster, and our hosts."""
+    """The source cluster's store, which is read-only.
+
+    Its ``run`` has the source's cluster name and store, but this cluster's hosts.
+    """
 
     is_own = False
 
     def catalog(self, *ids: str) -> Catalog:
-        """The addresses of our hosts say nothing about that cluster."""
+        """Return the catalog, ignoring our hosts' addresses, which are unrelated."""
         config = self.run.config.with_members([])
         return catalog_of(self.listing(), config, self.run.now(), ids)
 
     def require_store(self) -> None:
-        """Also ``UsageError`` if it has only backups of clusters with other names."""
+        """Also raise ``UsageError`` if the store has only other clusters' backups."""
         super().require_store()
         name = self.run.config.cluster.name
         names = sorted({backup.cluster for backup in self.manifests()})
@@ -42,7 +48,7 @@ class SourceRepository(Repository):
 
 
 class CopyReporter(Reporter):
-    """Prints through ``ui``, with commands that work in the folder of the copy."""
+    """A reporter that adapts the commands in messages for the copy's directory."""
 
     def __init__(self, ui: Reporter, cluster: str) -> None:
         super().__init__()
@@ -54,8 +60,13 @@ class CopyReporter(Reporter):
 
 
 def rewrite_hint_for_copy(text: str, cluster: str) -> str:
-    """Hints are written for the folder of ``cluster``. In that of a copy, a restore
-    needs its flag, and every other task would work on the copy."""
+    """Adapt the commands in ``text`` for the project directory of a copy.
+
+    Hints assume the project directory of the source, ``cluster``. In the copy's
+    directory, ``restore`` needs --of-cluster, and any other task would act on the copy,
+    so it must be run in the source's directory. Only commands are matched, so the
+    wording of a hint does not matter.
+    """
     parts = []
     for part in map(str, clauses(text)):
         if OTHER_TASK.search(part):
@@ -66,8 +77,10 @@ def rewrite_hint_for_copy(text: str, cluster: str) -> str:
 
 
 def source_config(config: Config, cluster: str) -> Config:
-    """``config`` with the name and the store of the other ``cluster``. Without
-    ``copy_of``, the two share a store."""
+    """Return ``config`` with the name and the store of the source ``cluster``.
+
+    Unless ``copy_of`` names that cluster, both clusters share the same store.
+    """
     backup = config.backup
     if config.copy_of and config.copy_of.cluster == cluster:
         location = {key: getattr(config.copy_of, key) for key in ("dir", "s3", "sftp")}
@@ -78,7 +91,7 @@ def source_config(config: Config, cluster: str) -> Config:
 
 @contextmanager
 def open_source_backups(cluster: str, own: Backups) -> Iterator[Backups]:
-    """The backups of ``cluster``; the ``own`` ones if that is '' or this cluster."""
+    """Open the backups of ``cluster``, or yield ``own`` if it is '' or this cluster."""
     if cluster in ("", own.run.config.cluster.name):
         yield own
         return

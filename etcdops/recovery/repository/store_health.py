@@ -1,5 +1,8 @@
-"""What the loss of all hosts would cost now, and what is wrong with the store. status,
-doctor and upkeep all say this."""
+"""Assess the store for status, doctor and upkeep.
+
+The assessment covers how much data would be lost if all hosts failed now, and any
+problems with the backups, the WAL archive or the choice of timeline.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,7 @@ REPAIR_HINT = (
 
 
 def max_archive_lag(settings: ContinuousSection) -> timedelta:
-    """How old the end of the archive may become before somebody is told."""
+    """Return how far the WAL archive may lag before that is reported as a problem."""
     return 3 * settings.every + timedelta(seconds=30)
 
 
@@ -61,7 +64,7 @@ def lost_writes_reason(end: WalPosition, member: str) -> Reason:
 
 
 def lost_cluster_reason(catalog: Catalog) -> Reason | None:
-    """What to say of empty hosts, if the store has data for them, or may have."""
+    """Return advice for empty hosts if the store has, or may have, their data."""
     if catalog.listing.is_missing:
         return Reason(
             f"these hosts are empty, and {catalog.listing.where} does not exist",
@@ -81,7 +84,7 @@ def lost_cluster_reason(catalog: Catalog) -> Reason | None:
 
 
 def unchosen_reason(catalog: Catalog, id_: str) -> Reason:
-    """Why the cluster that runs on this timeline is not backed up."""
+    """Explain that a cluster is not backed up because its timeline is not chosen."""
     history = catalog.history
     was_replaced = any(record.cluster_id == id_ for record in history.switches)
     state = "was replaced, and has come back" if was_replaced else "is new"
@@ -109,19 +112,26 @@ def unchosen_reason(catalog: Catalog, id_: str) -> Reason:
 
 @dataclass(frozen=True)
 class StoreHealth:
-    """``catalog`` is that of the store alone. ``running``: the timeline of each member
-    that has answered."""
+    """The state of the store at the time ``now``.
+
+    Attributes:
+        catalog: The catalog of the store, without any data from the hosts.
+        damage: The files that are damaged or unreadable on this machine.
+        running: The timeline of each member that responded, by member name.
+        shortfall: A warning if files that this machine saw in the store are missing.
+        last_try: The last attempt of the archiver on this machine.
+    """
 
     catalog: Catalog
     damage: Damage
     running: Mapping[str, str]
     now: datetime
-    shortfall: Reason | None = None  # what it has lost since this machine saw it
-    last_try: ArchiverRecord | None = None  # of the archiver on this machine
+    shortfall: Reason | None = None
+    last_try: ArchiverRecord | None = None
 
     @cached_property
     def latest(self) -> Plan | PlanRefused:
-        """What `inv restore latest` would do."""
+        """The plan for `inv restore latest`, or the reason it would be refused."""
         try:
             return plan(self.catalog, Latest(), self.damage)
         except PlanRefused as refusal:
@@ -129,7 +139,7 @@ class StoreHealth:
 
     @property
     def recovery_time(self) -> datetime | None:
-        """The store has all writes from before this time."""
+        """The time up to which the store has all writes, or None if there is none."""
         return self.latest.end.time if isinstance(self.latest, Plan) else None
 
     @cached_property
@@ -143,14 +153,14 @@ class StoreHealth:
 
     @property
     def timeline(self) -> Timeline | None:
-        """The one that is backed up now; None if only unchosen ones run."""
+        """The timeline being backed up, or None if only unchosen ones are running."""
         history = self.catalog.history
         ids = [*self.running.values()] or history.chosen[-1:] or [""]
         return next(map(self.catalog.timeline, filter(history.accepts, ids)), None)
 
     @property
     def switched_at(self) -> datetime | None:
-        """When the store last switched timelines, usually because of a restore."""
+        """The time of the last timeline switch, which is usually due to a restore."""
         switches = self.catalog.history.switches
         return switches[-1].began if switches else None
 
@@ -164,7 +174,7 @@ class StoreHealth:
 
     @property
     def cost(self) -> str:
-        """One line for status."""
+        """The line in ``inv status`` that shows what losing all hosts would cost."""
         start = "if all hosts were lost now"
         latest = self.latest
         if self.catalog.listing.is_missing:
@@ -183,7 +193,7 @@ class StoreHealth:
 
     @property
     def recovery_summary(self) -> str:
-        """In the place of ``cost``, if the hosts are lost already."""
+        """The line that replaces ``cost`` if the hosts have already lost their data."""
         latest = self.latest
         if isinstance(latest, PlanRefused) or not latest.end.time:
             return "restore latest would be refused"
@@ -194,6 +204,7 @@ class StoreHealth:
 
     @property
     def document(self) -> dict[str, Any] | None:
+        """The recovery point for --json output, or None if there is none."""
         latest = self.latest
         if isinstance(latest, PlanRefused) or not latest.end.time:
             return None
@@ -205,7 +216,7 @@ class StoreHealth:
         }
 
     def reasons(self, settings: ContinuousSection | None) -> Iterator[Reason]:
-        """What somebody has to look at."""
+        """Yield every problem that needs the operator's attention."""
         yield from self.timeline_reasons()
         if settings and self.timeline:
             archive_problems = [*self.archive_reasons(settings, self.timeline)]
@@ -217,8 +228,11 @@ class StoreHealth:
     def _archiver_reasons(
         self, settings: ContinuousSection, archive_problems: list[Reason]
     ) -> Iterator[Reason]:
-        """Its last error, if the archive is behind, or if it goes on failing while
-        upkeep archives in its place."""
+        """Yield the archiver's last error if it is still relevant.
+
+        It is relevant if the archive is behind, or if the archiver keeps failing while
+        upkeep keeps the archive current in its place.
+        """
         last = self.archiver_failure
         if not last:
             return
@@ -228,14 +242,14 @@ class StoreHealth:
             yield last.reason
 
     def settings_reasons(self) -> Iterator[Reason]:
-        """Where the store gives less than config.yaml promises."""
+        """Yield the ways in which the store falls short of config.yaml."""
         if mismatch := self.catalog.listing.keys.mismatch:
             yield mismatch
         if self.shortfall:
             yield self.shortfall
 
     def timeline_reasons(self) -> Iterator[Reason]:
-        """What only the operator can decide, with the command for each choice."""
+        """Yield the choices that only the operator can make, with their commands."""
         latest = self.latest
         member_of = {id_: name for name, id_ in reversed([*self.running.items()])}
         for id_, name in member_of.items():
@@ -261,7 +275,11 @@ class StoreHealth:
             yield Reason(f"restore latest is refused: {latest}", "; or ".join(hints))
 
     def _is_rolled_back(self, timeline: Timeline) -> bool:
-        """The catalog leaves out the backups from after a rollback."""
+        """Return whether the cluster has lost writes that are in the WAL archive.
+
+        The catalog omits backups taken after a rollback, so a timeline with fewer
+        backups than the store also indicates one.
+        """
         stored = sum(
             backup.cluster_id == timeline.id for backup in self.catalog.own_backups
         )
@@ -269,7 +287,7 @@ class StoreHealth:
 
     def damage_reasons(self) -> Iterator[Reason]:
         latest = self.latest
-        # If the key does not fit, that has to be corrected first.
+        # A mismatched age key must be fixed before a new backup is useful.
         if self.backup_due_reason and not self.catalog.listing.keys.mismatch:
             yield Reason(self.backup_due_reason, "`inv backup`")
         if isinstance(latest, PlanRefused) and latest.kind == "latest-unknown":

@@ -1,4 +1,9 @@
-"""Records a new timeline in the store, and keeps other runs to the chosen one."""
+"""Record timeline changes in the store, and keep unchosen timelines out of it.
+
+A first deploy, a restore and a recovery each give the cluster a new ID, which starts a
+new timeline. The store's timeline records determine which one is *chosen*, that is,
+backed up and restored. A record that cannot be stored yet is queued on this machine.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ _id_and_cause = attrgetter("cluster_id", "cause")
 
 
 class TimelineNotChosen(Refused):
-    """Only the operator can let this timeline into the store."""
+    """A refusal to store a timeline that the operator has not chosen."""
 
 
 def require_chosen(catalog: Catalog, id_: str) -> None:
@@ -49,10 +54,14 @@ def start_timeline(
     source: Manifest | None = None,
     last_entry: int = 0,
 ) -> None:
-    """Record that the task ``cause`` has just started a cluster with a new id.
+    """Record that a task has just started the cluster with a new cluster ID.
 
-    ``source`` describes the data with which it began. The cluster runs already, so an
-    error is only a warning.
+    The cluster is already running, so a failure is only a warning.
+
+    Args:
+        cause: The name of the task.
+        source: The manifest of the data that the cluster started with.
+        last_entry: The last WAL entry in that data, if a restore replayed it.
     """
     run = repository.run
     id_ = cluster_id_of(query_members(run.without_password(), queries="status"))
@@ -67,7 +76,7 @@ def start_timeline(
             "fork_entry": last_entry,
         }
         record = record.model_copy(update=fork)
-    repository.forget_listing()  # a store that was away may be back
+    repository.forget_listing()  # an unavailable store may have recovered
     try:
         catalog = _add_record(repository, record)
     except OpsError as error:
@@ -75,7 +84,7 @@ def start_timeline(
             f"the store has no record of the new timeline {id_} yet: {error}; the next"
             " backup or upkeep in this folder stores it"
         )
-        with suppress(OpsError):  # status asks the operator then
+        with suppress(OpsError):  # status will then ask the operator to choose
             _queue(run, record)
         return
     if not catalog.history.accepts(id_):
@@ -109,11 +118,11 @@ def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
 
 
 def _add_record(repository: Repository, record: TimelineRecord) -> Catalog:
-    """Store a record so that it comes after all others. Returns the catalog with it."""
+    """Store a record that sorts after all others, and return the updated catalog."""
     before = repository.catalog(record.cluster_id, record.parent)
     last = before.history.switches[-1:]
     if record.cause != "backup" and _id_and_cause(record) in map(_id_and_cause, last):
-        send_records(repository)  # a run that was killed has made it
+        send_records(repository)  # a killed run already created this record
         return repository.catalog(record.cluster_id)
     replaced = [*map(before.timeline, {*before.history.chosen} - {record.cluster_id})]
     later = [other.order + timedelta(seconds=1) for other in before.history.records]
@@ -137,10 +146,10 @@ def _queue(run: Run, record: TimelineRecord) -> None:
 
 
 def send_records(repository: Repository) -> None:
-    """Store the records that wait on this machine.
+    """Store the timeline records that are queued on this machine.
 
-    They go on waiting while the store has no backup: it may be an empty folder on which
-    the real store is not mounted.
+    They stay queued while the store has no backups, because it may be an empty mount
+    point.
     """
     config = repository.run.config
     records = UnsentRecords.of(config)
@@ -163,11 +172,12 @@ def _put_records(
     names = tuple(record.name for record in records)
     existing = store.files(TIMELINES_DIR)
     for record in records:
-        # A deploy is chosen if it replaces nothing, whatever is stored afterwards.
+        # The timeline of a deploy is chosen if it replaces no data. Save that decision,
+        # so that files stored later cannot change it.
         is_chosen = record.chosen or record in history.switches
         text = record.model_copy(update={"chosen": is_chosen}).model_dump_json(indent=2)
         if record.name not in existing:
             store.put(f"{TIMELINES_DIR}/{record.name}", f"{text}\n".encode())
-    for name in existing:  # of a run that was killed
+    for name in existing:  # delete partial files left by a killed run
         if name.endswith(".part") and name.startswith(names):
             store.delete(f"{TIMELINES_DIR}/{name}")

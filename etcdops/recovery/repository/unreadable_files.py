@@ -1,5 +1,7 @@
-"""Files of the store that are whole, but that a restore on this machine cannot read:
-they are encrypted for another key, or in cold storage."""
+"""Find files in the store that are not damaged, but that this machine cannot read.
+
+They are either encrypted for a different age key or in cold storage.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,10 @@ from etcdops.recovery.store.manifest import Manifest
 
 
 def undecryptable_backups(catalog: Catalog) -> dict[str, str]:
-    """Why each of these backups cannot be read, by its name; the newest first."""
+    """Return a message for each backup that cannot be decrypted here.
+
+    The result is keyed by backup name, newest first.
+    """
     names = catalog.listing.keys.undecryptable_backups
     return {
         backup.name: f"{backup.file} is encrypted for another key"
@@ -25,14 +30,17 @@ def undecryptable_backups(catalog: Catalog) -> dict[str, str]:
 
 
 def bases_for_current_key(catalog: Catalog, id_: str) -> list[Manifest]:
-    """The backups of a timeline since the last one for another key."""
+    """Return a timeline's base backups after the last one that cannot be decrypted."""
     undecryptable = catalog.listing.keys.undecryptable_backups
     newest_first = reversed(catalog.timeline(id_).bases)
     return [*takewhile(lambda base: base.name not in undecryptable, newest_first)][::-1]
 
 
 def current_key_since(catalog: Catalog) -> dict[str, float]:
-    """For each timeline, the entry after which the key here must fit its WAL."""
+    """Return the WAL entry after which each timeline must be decryptable here.
+
+    The value is infinity if no segment of the timeline is required to be.
+    """
     if catalog.listing.keys.mismatch:
         return dict.fromkeys(catalog.timelines, inf)
     return {
@@ -44,8 +52,11 @@ def current_key_since(catalog: Catalog) -> dict[str, float]:
 def in_cold_storage(
     catalog: Catalog, without: Container[ArchiveFile] = ()
 ) -> dict[str, str]:
-    """Like ``undecryptable_backups``, of the files that `latest` or the recovery window
-    needs, ``without`` some segments. Older backups may be there on purpose."""
+    """Return a message for each needed file that is in cold storage, by name.
+
+    A file is needed if `latest` or the recovery window depends on it, ignoring the
+    segments in ``without``. Older backups may be in cold storage intentionally.
+    """
     archived = catalog.listing.archived
     paths: dict[str, str] = {}
     for timeline in catalog.followed if archived else ():
@@ -68,7 +79,8 @@ def describe_cold_file(path: str, archived: Mapping[str, str]) -> str:
 
 def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
     keys = catalog.listing.keys
-    # A new colleague cannot read older backups, but the rest of the team can.
+    # Ignore backups that a current recipient can read: a new colleague cannot decrypt
+    # older backups, but the rest of the team can.
     names = [
         backup.name
         for backup in catalog.own_backups

@@ -1,8 +1,8 @@
-"""Reads the entries of one timeline from the WALs of several hosts, and of the store.
+"""Read one timeline's WAL entries from several hosts and the WAL archive.
 
-All members have the same committed entries. So where one WAL has a gap, is damaged or
-ends, another goes on. A host only sends its files, and the control machine has one at a
-time.
+All members have the same committed entries, so if one WAL has a gap, is damaged or
+ends, reading continues from another. Hosts only send their WAL files. The control
+machine parses them, and keeps only one on disk at a time.
 """
 
 from __future__ import annotations
@@ -27,14 +27,17 @@ from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-FILE_SIZE = 64_000_000  # bytes, after which etcd begins a new file
+FILE_SIZE = 64_000_000  # bytes; etcd starts a new WAL file at this size
 
 
 @dataclass
 class _Source:
-    """A WAL that is not read to its end yet. It has nothing before ``next_entry``.
+    """A WAL that has not been read to its end.
 
-    ``read`` gives its committed entries, from the one that is needed or an earlier one.
+    Attributes:
+        next_entry: The index of the first entry that this WAL can still provide.
+        read: Yields the committed entries, starting at or before the one that the
+            reader needs next.
     """
 
     name: str
@@ -51,9 +54,16 @@ def _source_name(host: str, member_wal: MemberWal) -> str:
 
 @dataclass
 class WalReader:
-    """``next_entry`` is the index of the entry that is read next. ``errors``: why a
-    WAL or a part of it was not read. ``needs_witnesses``: ``stored`` is read also
-    while a host has the entries, because only it has hashes and releases."""
+    """A reader that merges all WALs of a timeline into one sequence of entries.
+
+    Attributes:
+        work: The directory for fetched WAL files.
+        next_entry: The index of the next entry to read.
+        stored: The reader for the WAL archive, if any.
+        needs_witnesses: Read the archive even while a host provides the entries,
+            because only the archive records hashes and etcd versions.
+        errors: The errors that prevented reading all or part of a WAL.
+    """
 
     run: Run
     timeline: Timeline
@@ -63,21 +73,24 @@ class WalReader:
     needs_witnesses: bool = False
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
-    # WALs that have more after a record that cannot be read, and the entry there
+    # For each WAL with data after an unreadable record, the entry index of that record.
     _damaged_at: dict[str, int] = field(default_factory=dict)
-    _last: WalEntry | None = None  # the one before ``next_entry``
+    _last: WalEntry | None = None  # the entry before ``next_entry``
     _tails: list[Sequence[WalEntry]] = field(default_factory=list)
 
     def entries(self) -> Iterator[WalEntry]:
-        """All entries from ``next_entry`` on, as far as any WAL has them.
+        """Return all available entries, starting at ``next_entry``.
 
-        The last ones are those that the furthest WAL has not seen committed. Clients
-        may have been told that they are stored.
+        The sequence ends with any entries that the most advanced WAL has not marked as
+        committed, because they may already have been acknowledged to clients.
         """
         return filter(None, self.entries_with_pauses())
 
     def entries_with_pauses(self) -> Iterator[WalEntry | None]:
-        """With a None where one WAL ends, and the next one would be fetched."""
+        """Yield the same as ``entries``, plus None each time a source is left.
+
+        None lets the caller stop before the next WAL is fetched.
+        """
         self._sources = [
             _Source(
                 _source_name(host, member_wal),
@@ -105,8 +118,10 @@ class WalReader:
 
     @property
     def trouble(self) -> str:
-        """After ``entries``: why later writes may be missing; '' if every WAL has
-        ended."""
+        """The reasons that later writes may be missing, once ``entries`` is exhausted.
+
+        It is '' if every WAL was read to its end.
+        """
         damaged = [
             name for name, entry in self._damaged_at.items() if entry >= self.next_entry
         ]
@@ -117,7 +132,7 @@ class WalReader:
         return "; ".join([*gaps, *map(str, self.errors)])
 
     def gap_after(self, revision: int) -> Gap:
-        """After ``entries``, which have led to ``revision``: why they end there."""
+        """Describe why ``entries`` ended, given the ``revision`` that they produced."""
         known = self.timeline.times()
         times = [record.time for record in known if record.revision <= revision]
         end = WalPosition(
@@ -129,8 +144,11 @@ class WalReader:
     def _source_order(
         self, host_and_wal: tuple[str, MemberWal]
     ) -> tuple[bool, bool, float]:
-        """Members that serve come first, and of these the leader last: it has more to
-        do than the others."""
+        """Return a sort key that puts serving members first.
+
+        Among those, the leader comes last because it is the busiest. Otherwise, prefer
+        the most recently written WAL.
+        """
         host, member_wal = host_and_wal
         view = None if member_wal.aside else self.timeline.running.get(host)
         is_serving = view is not None and view.has_quorum
@@ -144,7 +162,7 @@ class WalReader:
         return next(usable, None)
 
     def _read_source(self, source: _Source) -> Iterator[WalEntry]:
-        """The entries of a WAL from ``next_entry`` on, until it ends or has a gap."""
+        """Yield a WAL's entries from ``next_entry`` until it ends or has a gap."""
         self.run.ui.line(f"read the WAL of {source}")
         for entry in source.read():
             if entry.index > self.next_entry:
@@ -154,13 +172,14 @@ class WalReader:
                 self._last = entry
                 yield entry
             elif self._last and entry.index == self._last.index and entry != self._last:
-                # VM snapshots were rolled back, and the cluster has gone on from there
+                # The WALs have diverged, as they do when a cluster keeps running after
+                # a rollback of VM snapshots.
                 self.errors.append(OpsError(f"{source}: its WAL has other writes"))
                 break
         self._sources.remove(source)
 
     def _archive_entries(self, archive: ArchiveReader) -> Iterator[WalEntry]:
-        # with the last one that was read, to compare it
+        # Start with the last entry already read, so that the two can be compared.
         try:
             yield from archive.entries_from(
                 self._last.index if self._last else self.next_entry
@@ -168,12 +187,15 @@ class WalReader:
         except OpsError as error:
             if not self.timeline.wals:
                 raise
-            self.errors.append(error)  # the hosts may have all that is needed
+            self.errors.append(error)  # the hosts may have all the needed entries
 
     def _host_entries_with_witnesses(
         self, host: str, member_wal: MemberWal
     ) -> Iterator[WalEntry]:
-        """The entries of a host. The archive is read one entry ahead of them."""
+        """Yield a host's entries, while collecting witnesses from the archive.
+
+        The archive is read one entry ahead of the host.
+        """
         entries = self._host_entries(host, member_wal)
         if self.stored and self.needs_witnesses:
             for index in _readable_indexes(self.stored, self.next_entry):
@@ -185,7 +207,7 @@ class WalReader:
 
     def _host_entries(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
         first = member_wal.file_with(self.next_entry)
-        assert first  # ``_next_source`` has seen to that
+        assert first  # guaranteed by ``_next_source``
         number = first.number
         reader = EntryReader()
         path = self.work / "log.wal"
@@ -201,22 +223,26 @@ class WalReader:
                     end = self.next_entry + len(reader.tail)
                     self._damaged_at[_source_name(host, member_wal)] = end
             number += 1
-        # A WAL says late what is committed. But its member has said what is applied.
+        # The commit index in a WAL lags behind, but any entry that the member reports
+        # as applied must be committed.
         view = None if member_wal.aside else self.timeline.running.get(host)
         applied = view.status.applied if view and view.status else 0
         while reader.tail and reader.tail[0].index <= applied:
             yield reader.tail.popleft()
         if reader.tail:
             self._tails.append(reader.tail)
-            # After a damaged record, the entries that are left may be too late.
+            # After a damaged record, the remaining entries may start past the one
+            # needed. Yield the first, so that the caller sees the gap.
             if reader.tail[0].index > self.next_entry:
                 yield reader.tail[0]
 
     def _fetch(
         self, name: str, member_wal: MemberWal, number: int, path: Path
     ) -> bool | None:
-        """Copy a file of the WAL to ``path``. Returns whether another one follows it;
-        None if the host has failed."""
+        """Fetch a WAL file from the host ``name`` to ``path``.
+
+        Return whether another file follows it, or None if the host failed.
+        """
         require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
         results = self.run.fleet.try_all(
@@ -229,7 +255,7 @@ class WalReader:
 
 
 def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
-    with suppress(OpsError):  # the replay says how far its proof reaches
+    with suppress(OpsError):  # the replay reports how far it was verified
         for entry in archive.entries_from(first):
             yield entry.index
 
@@ -237,7 +263,7 @@ def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
 def fetch_wal_file(
     ui: Reporter, host: Host, member_wal: MemberWal, number: int, path: Path
 ) -> bool:
-    """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
+    """Fetch a WAL file to ``path``, and return whether another file follows it."""
     send = partial(
         host.run, host_scripts.SEND_WAL_FILE, member_wal.directory, str(number)
     )
@@ -247,11 +273,11 @@ def fetch_wal_file(
 
 
 def has_trailing_data(stream: BinaryIO) -> bool:
-    """Whether the rest of a file has more than the zeros that follow a WAL."""
+    """Return whether the rest of a WAL file contains anything but zero padding."""
     chunks = iter(partial(stream.read, MIB), b"")
     return any(chunk != bytes(len(chunk)) for chunk in chunks)
 
 
 def _tail_position(tail: Sequence[WalEntry]) -> tuple[int, int]:
-    """As in raft, the WAL with the higher term at its end is the newer one."""
+    """Return a sort key by which, as in Raft, the most up-to-date log comes last."""
     return tail[-1].term, tail[-1].index

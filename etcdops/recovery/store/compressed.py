@@ -1,7 +1,7 @@
-"""Compresses the snapshots in any store with gzip, before they are encrypted.
+"""Compress the snapshots in any store with gzip, before they are encrypted.
 
-An older release does not know NAME.db.gz, and misses NAME.db. So it reports such a
-backup as damaged, and neither restores nor deletes it.
+Older etcdops releases do not recognize NAME.db.gz and find NAME.db missing. They report
+such a backup as damaged, and neither restore nor delete it.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store, describe_stored_file
 from etcdops.recovery.store.unpack import DECOMPRESSION_ERRORS
 
-GZIP_LEVEL = 6  # as the program gzip
+GZIP_LEVEL = 6  # the default of the gzip command
 
 
 class CompressedStore(EncryptedStore):
-    """Compresses and encrypts what is added to ``store``, as far as ``section`` asks
-    for that. What is fetched is decompressed as its manifest says."""
+    """A wrapper that compresses and encrypts new backups as ``section`` specifies.
+
+    When a backup is fetched, its manifest determines whether it is decompressed.
+    """
 
     def __init__(
         self, store: Store, section: BackupSection, resolve: Callable[[str], Path]
@@ -59,7 +61,7 @@ class CompressedStore(EncryptedStore):
             super().fetch(manifest, compressed, progress)
             with file_errors(target):
                 _decompress(compressed, target, manifest)
-        except BaseException:  # also after Ctrl-C, no part of a database may stay
+        except BaseException:  # leave no partial database, even after Ctrl-C
             target.unlink(missing_ok=True)
             raise
         finally:
@@ -67,7 +69,7 @@ class CompressedStore(EncryptedStore):
 
 
 def _decompress(compressed: Path, target: Path, manifest: Manifest) -> None:
-    """Write no more bytes than ``manifest`` names: free space was checked for these."""
+    """Decompress at most ``manifest.size`` bytes, the size checked for free space."""
     try:
         with gzip.open(compressed) as stream, create_private(target) as file:
             while chunk := stream.read(CHUNK_SIZE):

@@ -1,4 +1,4 @@
-"""Encrypts the snapshots in any store with age (https://age-encryption.org).
+"""Encrypt the snapshots in any store with age (https://age-encryption.org).
 
 Manifests are not encrypted, so listing and pruning need no key.
 """
@@ -17,17 +17,16 @@ from etcdops.recovery.store.store import Store, describe_stored_file
 
 
 class EncryptedStore(Store):
-    """Encrypts what is added to ``store``, unless ``section`` is None, and decrypts
-    what is fetched from it.
+    """A wrapper that encrypts backups when adding and decrypts them when fetching.
 
-    A store may contain both kinds of backups: encryption may have been set up later, or
-    removed.
+    If ``section`` is None, new backups are not encrypted. A store can contain both
+    kinds, because encryption can be enabled or disabled at any time.
     """
 
     def __init__(
         self, store: Store, section: AgeSection | None, resolve: Callable[[str], Path]
     ) -> None:
-        """``UsageError`` if pyrage is not installed."""
+        """Raise ``UsageError`` if encryption is configured but pyrage is missing."""
         super().__init__(store.where)
         self.archived = store.archived
         self._store = store
@@ -46,16 +45,16 @@ class EncryptedStore(Store):
         return self._store.prefetch(files)
 
     def put(self, name: str, content: bytes) -> None:
-        """As it is: the WAL encrypts each of its segments by itself."""
+        """Write a file unchanged; the WAL archive encrypts its own segments."""
         self._store.put(name, content)
 
     def delete(self, name: str) -> None:
         self._store.delete(name)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
-        """Encrypt ``source`` to a file beside it, and store that.
+        """Encrypt ``source`` to a temporary file next to it, and store that file.
 
-        The stored manifest describes the encrypted file.
+        The ``stored_*`` fields of the returned manifest describe the encrypted file.
         """
         if not self._keys.recipients:
             return self._store.add(source, manifest, progress)
@@ -66,7 +65,7 @@ class EncryptedStore(Store):
                 create_private(target).close()
                 try:
                     pyrage.encrypt_file(str(source), str(target), self._keys.recipients)
-                except pyrage.EncryptError as error:  # also for a full disk
+                except pyrage.EncryptError as error:  # also raised if the disk is full
                     raise OSError(str(error)) from None
             manifest = describe_stored_file(
                 target, manifest, encrypted=True, recipients=self._keys.public_keys
@@ -79,7 +78,7 @@ class EncryptedStore(Store):
         if not manifest.encrypted:
             super().fetch(manifest, target, progress)
             return
-        # before the download, which may take long
+        # Load the key first, so that a missing one fails before a long download.
         identities = self._keys.identities(manifest.name)
         pyrage = load_pyrage()
         encrypted = target.with_name(f".{target.name}.age")

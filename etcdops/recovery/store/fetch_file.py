@@ -1,5 +1,4 @@
-"""Copies a file from a host to the control machine: a snapshot, or the WAL of a
-member."""
+"""Copy a snapshot or a WAL file from a host to the control machine."""
 
 from __future__ import annotations
 
@@ -21,8 +20,7 @@ MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine
 
 
 def require_free_space(directory: Path, size: int) -> None:
-    """``OpsError`` if a snapshot of ``size`` bytes would fill the disk of this
-    machine."""
+    """Raise ``DiskFull`` unless ``directory`` has room for ``size`` more bytes."""
     free = shutil.disk_usage(directory).free
     if free < size + MIN_FREE:
         raise DiskFull(
@@ -42,22 +40,27 @@ def fetch_file(
     progress: Progress,
     silent_seconds: float = 0,
 ) -> dict[str, str]:
-    """Run a script that sends a file with pack.sh, and write that to ``path`` in a
-    workspace.
+    """Run a host script that sends a file with pack.sh, and write it to ``path``.
 
-    ``silent_seconds``: how long the script may work without sending anything. Returns
-    what the script reports; ``HostError`` with its last lines if it failed.
+    Return the facts that the script reports. If the script fails, raise ``HostError``
+    with its last lines of output.
+
+    Args:
+        script: Runs the script, given keyword arguments for ``Host.run``.
+        path: The destination, in a workspace. An existing file is replaced.
+        silent_seconds: How long the script may work without sending anything.
     """
     messages: list[bytes] = []
     finished = threading.Event()
 
     def sync() -> None:
-        """Sync what has arrived, so that little is left to sync at the end."""
+        """Flush to disk during the transfer, so that the final sync is quick."""
         while not finished.wait(SYNC_INTERVAL):
             sync_file(file)
 
     def write(chunk: bytes) -> None:
-        # else the connection would take an error of the disk for one of its own
+        # Translate the error here, or a disk error would be mistaken for a connection
+        # error.
         with file_errors(path):
             file.write(chunk)
         received = file.tell()
@@ -78,7 +81,7 @@ def fetch_file(
     text = b"".join(messages).decode(errors="replace")
     if result.rc == 0 and decompressor.is_complete:
         return Report(text)
-    # those with a tab are facts, which the script has reported before it failed
+    # Lines with a tab are facts that the script reported before it failed.
     lines = [line for line in text.splitlines() if line.strip() and "\t" not in line]
     fallback_message = (
         f"exit status {result.rc} without an error message"

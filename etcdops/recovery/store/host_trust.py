@@ -1,4 +1,4 @@
-"""Whom the hosts of a cluster let in, as backups and directory records note it."""
+"""The certificates that the hosts accept, as saved in manifests and records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether the keys of age on this machine fit each other, and the stored backups."""
+"""Check that this machine's age keys match each other and the stored backups."""
 
 from __future__ import annotations
 
@@ -19,15 +19,21 @@ WRONG_RECIPIENTS_MESSAGE = (
 
 @dataclass(frozen=True)
 class KeyCheck:
-    """``undecryptable_backups``: the names of the backups that backup.age.identity cannot
-    read. A machine without a secret key knows none."""
+    """The result of checking the age keys.
+
+    Attributes:
+        recipients: The public keys for which new backups are encrypted.
+        mismatch: A warning if backup.age.identity could not decrypt new backups.
+        undecryptable_backups: The names of the backups that backup.age.identity cannot
+            decrypt. Empty on a machine without a secret key.
+    """
 
     recipients: tuple[str, ...] = ()
-    mismatch: Reason | None = None  # why the identity can read no new backup
+    mismatch: Reason | None = None
     undecryptable_backups: Collection[str] = ()
 
     def is_outdated(self, backup: Manifest) -> bool:
-        """Whether it is known not to be encrypted for the present recipients."""
+        """Return whether a backup is known not to be encrypted for ``recipients``."""
         is_same = backup.encrypted and backup.recipients in ((), self.recipients)
         return bool(self.recipients) and not is_same
 

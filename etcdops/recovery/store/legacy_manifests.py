@@ -1,4 +1,4 @@
-"""Rules for backups of older versions of etcdops, whose manifests say less."""
+"""Infer what the manifests written by older etcdops releases do not record."""
 
 from __future__ import annotations
 
@@ -12,15 +12,22 @@ from etcdops.recovery.store.store import Store
 
 
 def is_scheduled_backup(backup: Manifest) -> bool:
-    """Before manifests said ``scheduled``, these had neither digits nor a hash."""
+    """Return whether a manifest without ``scheduled`` is from a scheduled backup.
+
+    Such manifests have neither ``digits`` nor ``hash``.
+    """
     return not backup.digits and backup.hash is None
 
 
 def undecryptable_backups(
     store: Store, keys: AgeKeys, oldest_first: list[Manifest]
 ) -> list[Manifest]:
-    """Those that ``keys`` cannot read, among backups that note no recipients. Keys
-    change seldom, so it tries both ends, and searches in between."""
+    """Return the backups that ``keys`` cannot decrypt, by trying to decrypt some.
+
+    This is for manifests that do not list their recipients. Keys rarely change, so
+    assume at most one change: test the oldest and the newest backup, and bisect if the
+    results differ.
+    """
     if not oldest_first:
         return []
     may_decrypt = partial(_may_decrypt, store, keys)
@@ -34,10 +41,14 @@ def undecryptable_backups(
 
 
 def _may_decrypt(store: Store, keys: AgeKeys, backup: Manifest) -> bool:
+    """Return False only if none of ``keys`` matches the backup's age header.
+
+    Other errors are expected, because only the first chunk of the file is read.
+    """
     try:
         keys.decrypt(backup.file, next(store.read(backup.file), b""))
     except HostError:
         raise
-    except OpsError as error:  # also because that is only the beginning of the file
+    except OpsError as error:
         return not isinstance(error, NoMatchingKey)
     return True

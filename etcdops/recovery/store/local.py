@@ -1,4 +1,4 @@
-"""A store in a folder of the control machine."""
+"""A store in a directory on the control machine."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ from etcdops.recovery.store.store import (
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
 from etcdops.remote.ssh.timeouts import timeout_for_size
 
-# vfat; CIFS; exFAT on macOS, where this is another number; sshfs; one mount in another
+# The errors that indicate that a hard link is impossible, in order: vfat, CIFS, exFAT
+# on macOS (where ENOTSUP differs from EOPNOTSUPP), sshfs, and a link across mounts.
 NO_HARD_LINK_ERRNOS = (
     errno.EPERM,
     errno.EOPNOTSUPP,
@@ -37,7 +38,7 @@ NO_HARD_LINK_ERRNOS = (
     errno.EXDEV,
 )
 PERMISSION_ERRNOS = (errno.EACCES, errno.EPERM)
-# A share has lost its server, or the control machine is short of something.
+# A network share has lost its server, or the control machine is short of resources.
 TRANSIENT_ERRNOS = (
     errno.EAGAIN,
     errno.ECONNABORTED,
@@ -54,11 +55,11 @@ TRANSIENT_ERRNOS = (
 
 
 def pin_in_workspace(path: Path, store: Path, work: Path) -> Path:
-    """Where the file ``path`` stays as long as the workspace ``work``.
+    """Return a path to the file that stays valid while the workspace ``work`` exists.
 
-    `inv backup` may delete a backup while another run uses it. So the backup gets a
-    second name in ``work``, or is copied there if that is another disk or has no hard
-    links. No run deletes files outside the folder ``store``.
+    `inv backup` may delete a backup that another run is using. A file in the directory
+    ``store`` is therefore hard-linked into ``work``, or copied if that is not possible.
+    Any other path is returned unchanged, since no run deletes it.
     """
     if path.parent.resolve() != store.resolve():
         return path
@@ -71,11 +72,11 @@ def pin_in_workspace(path: Path, store: Path, work: Path) -> Path:
 
 
 class LocalStore(Store):
-    """A folder of the control machine. If the store creates it, only its owner can read
-    it. One run at a time writes there.
+    """A store in a local directory, which is created readable only by its owner.
 
-    Until a backup is complete, both of its files have names with ``.part``. The
-    snapshot is renamed first.
+    A lock allows only one run at a time to add or remove a backup. Until a backup is
+    complete, both of its files have temporary names that end in ``.part``. The snapshot
+    is renamed first, and then the manifest.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -84,13 +85,14 @@ class LocalStore(Store):
 
     def files(self, directory: str = "") -> dict[str, int]:
         files: dict[str, int] = {}
+        # A missing directory counts as empty.
         with (
             file_errors(self._directory / directory, "read"),
             suppress(FileNotFoundError),
             os.scandir(self._directory / directory) as entries,
         ):
             for entry in entries:
-                with suppress(FileNotFoundError):  # another run has renamed it since
+                with suppress(FileNotFoundError):  # another run has just renamed it
                     if entry.is_file():
                         files[entry.name] = entry.stat().st_size
         return files
@@ -145,13 +147,13 @@ class LocalStore(Store):
                     part_path(target).replace(target)
                     part_path(document).replace(document)
                     atomic_file.sync(self._directory)
-                except BaseException:  # also after Ctrl-C, no half backup may stay
+                except BaseException:  # leave no partial backup, even after Ctrl-C
                     self._delete_unfinished()
                     raise
         return manifest
 
     def _locked(self, manifest: Manifest) -> AbstractContextManager[None]:
-        """Another run may be copying a backup of about this size."""
+        """Lock the directory, allowing another run time to copy a similar backup."""
         timeout = LOCK_TIMEOUT + timeout_for_size(manifest.stored_size)
         return atomic_file.locked(self._directory, timeout)
 
@@ -170,8 +172,10 @@ class LocalStore(Store):
     def _copy(
         self, source: Path, manifest: Manifest, part: Path, progress: Progress
     ) -> None:
-        """Copy ``source`` to ``part``, or link it there if it is in a workspace of this
-        folder."""
+        """Copy ``source`` to ``part``, and verify the copy.
+
+        If ``source`` is in a workspace inside the store, try a hard link instead.
+        """
         if self._directory in source.parents and _try_hard_link(source, part):
             part.chmod(0o600)
             if part.stat().st_size != manifest.stored_size:
@@ -186,7 +190,8 @@ class LocalStore(Store):
         with create_private(part) as copy:
             copy.writelines(verified_chunks(read_chunks(source), manifest, progress))
             atomic_file.sync_file(copy)
-            # so that the next read comes from the disk; macOS has no function for that
+            # Drop the cached pages, so that the verification reads from the disk. macOS
+            # has no posix_fadvise().
             if sys.platform != "darwin":
                 os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         if sha256(read_chunks(part)) != manifest.stored_sha256:
@@ -197,11 +202,10 @@ class LocalStore(Store):
             )
 
     def _delete_unfinished(self) -> None:
-        """Delete the files of a backup that was not completed or not removed
-        completely, and no others.
+        """Delete the files left behind by an interrupted ``add`` or ``remove``.
 
-        If the manifest still has its name with ``.part``, the snapshot may have been
-        renamed already.
+        A manifest that has its ``.part`` name marks the whole backup as unfinished,
+        even if the snapshot has its final name.
         """
         for part in self._directory.glob(".*.part"):
             final = self._directory / part.name.removeprefix(".").removesuffix(".part")
@@ -211,8 +215,8 @@ class LocalStore(Store):
             if name["kind"] == "json" and not final.exists():
                 final.with_suffix(".db").unlink(missing_ok=True)
                 final.with_suffix(".db.age").unlink(missing_ok=True)
-                # NAME.db.gz may be a copy that somebody has compressed: ask the
-                # manifest
+                # NAME.db.gz may be a copy that an operator compressed, so delete it
+                # only if the manifest is readable and refers to it.
                 with suppress(OpsError):
                     manifest = Manifest.read(part)
                     if manifest.document == final.name:
@@ -224,7 +228,7 @@ class LocalStore(Store):
 def _translate_errnos(
     error_type: type[OpsError], errnos: Container[int]
 ) -> Iterator[None]:
-    """Give the errors of ``file_errors`` another class if they have these numbers."""
+    """Convert errors from ``file_errors`` to ``error_type`` for the given errnos."""
     try:
         yield
     except OpsError as error:
@@ -234,8 +238,7 @@ def _translate_errnos(
 
 
 def _try_hard_link(source: Path, target: Path) -> bool:
-    """Make ``target`` a hard link to ``source``; False if the file system has no hard
-    links."""
+    """Hard-link ``source`` to ``target``, and return False if that is unsupported."""
     try:
         os.link(source, target)
     except OSError as error:

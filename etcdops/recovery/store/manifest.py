@@ -1,4 +1,4 @@
-"""The manifest of a backup: a small JSON file beside the snapshot that describes it."""
+"""The manifest of a backup: a small JSON file that describes its snapshot."""
 
 from __future__ import annotations
 
@@ -29,8 +29,9 @@ from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.remote.cluster.compare_data import DataByMember, compare
 
-MAX_SIZE = 1 << 20  # bytes of a manifest; one with the times of three days has 200 KB
-# a tolerated difference between the clocks of two machines
+# In bytes. A manifest with three days of ``times`` is about 200 KB.
+MAX_SIZE = 1 << 20
+# The tolerated difference between the clocks of two machines.
 CLOCK_SKEW = timedelta(minutes=5)
 NAME = (
     r"(?P<cluster>[A-Za-z0-9][A-Za-z0-9._-]*)-(?P<taken>\d{8}T\d{6}Z)"
@@ -53,22 +54,24 @@ UtcTime = Annotated[AwareDatetime, AfterValidator(_to_utc)]
 
 
 class InvalidManifest(OpsError):
-    """A file has the name of a manifest, but is none."""
+    """A file is named like a manifest, but its content is not valid."""
 
 
 class Manifest(BaseModel):
-    """Describes one backup. ``stored_*`` describe the file in the store, ``size`` and
-    ``sha256`` the same, decrypted and decompressed.
+    """The description of one backup.
 
-    Keys from a newer release are ignored. A value is ``None`` if it was unknown when
-    the backup was made.
+    ``stored_size`` and ``stored_sha256`` describe the file in the store. ``size`` and
+    ``sha256`` describe the snapshot after decryption and decompression.
+
+    Unknown keys, such as those from a newer release, are ignored. A value is None if it
+    was unknown when the backup was taken.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
     format: int = 1
-    # A rescue is a snapshot of data that a restore or a recovery replaced: never the
-    # latest backup, and never pruned.
+    # A rescue is a snapshot of data that a restore or recovery replaced. It never
+    # counts as the latest backup and is never pruned.
     purpose: Literal["backup", "rescue"] = "backup"
     cluster: Name
     cluster_id: Hex = ""
@@ -78,22 +81,24 @@ class Manifest(BaseModel):
     etcd_version: str
     taken: UtcTime
     revision: int = Field(ge=0)
-    # Random, so that no two runs write the same files. Scheduled backups have none, and
-    # earlier releases had none.
+    # A random suffix, so that concurrent runs use different file names. Empty for
+    # scheduled backups and for backups from older releases.
     digits: str = Field("", pattern=r"^(\d{4})?$")
-    entry: int | None = None  # the last entry of the WAL whose effect it has
+    entry: int | None = None  # the last WAL entry that the snapshot includes
     keys: int | None = None  # number of live keys at that revision
-    hash: int | None = None  # etcd's hashkv at that revision
-    # where the hash begins: only hashes with the same one can be compared
+    hash: int | None = None  # etcd's HashKV at that revision
+    # The hash covers the history after this revision. Two hashes are comparable only if
+    # this value is the same.
     compact_revision: int | None = None
     members: tuple[RecordedMember, ...] = ()
-    # when the cluster was at which revision: '2026-12-20T14:31:02Z 81240', one a minute
+    # The cluster's revision once a minute, such as '2026-12-20T14:31:02Z 81240'.
     times: tuple[str, ...] = ()
-    scheduled: bool = False  # the member's host made backups by itself then
-    retention: RetentionSettings | None = None  # of the folder that stored it
+    scheduled: bool = False  # scheduled backups were enabled on the member's host
+    retention: RetentionSettings | None = None  # the writer's settings
     trust: HostTrust | None = None  # what the hosts enforced; None without TLS
-    # What the store had said of its timeline right before: whether that may be backed
-    # up, and its highest revision. No clock is needed to compare with that.
+    # The state of this timeline in the store just before the backup: whether it was
+    # accepted for backups, and its highest stored revision. These allow ordering the
+    # backup without relying on clocks.
     accepted: bool | None = None
     stored_revision: int | None = None
     size: int = Field(ge=0)
@@ -101,14 +106,14 @@ class Manifest(BaseModel):
     tool_version: str
     compressed: bool = False
     encrypted: bool = False
-    # the public keys of age for which it is encrypted; earlier releases noted none
+    # The age public keys for which it is encrypted. Older releases did not record them.
     recipients: tuple[str, ...] = ()
     stored_size: int = Field(ge=0)
     stored_sha256: HexDigest
 
     @property
     def name(self) -> str:
-        """The name of the backup, and of its files."""
+        """The name of the backup, which is also the stem of its file names."""
         name = f"{self.cluster}-{self.taken:%Y%m%dT%H%M%SZ}-r{self.revision}"
         if self.digits:
             name += f"-{self.digits}"
@@ -124,29 +129,27 @@ class Manifest(BaseModel):
 
     @property
     def document(self) -> str:
-        """The name of the manifest's own file."""
+        """The name of the manifest file in the store."""
         return f"{self.name}.json"
 
     @property
     def since(self) -> datetime | None:
-        """The earliest time to which a restore can go back with it; None if no times
-        were recorded."""
-        with suppress(ValueError, IndexError):
+        """The earliest recorded time to which this backup can be restored, if any."""
+        with suppress(ValueError, IndexError):  # ``times`` is malformed or empty
             return datetime.fromisoformat(self.times[0].split()[0])
         return None
 
     @property
     def addresses(self) -> set[str]:
-        """At which the members reached each other."""
+        """The host names or IP addresses in the members' peer URLs."""
         addresses = set()
         for url in (url for member in self.members for url in member.peer_urls):
-            with suppress(ValueError):  # such as http://[
+            with suppress(ValueError):  # a malformed URL, such as http://[
                 addresses.add(urlsplit(url).hostname or "")
         return addresses
 
     def fields(self) -> dict[str, Any]:
-        """For --json: its names and all that it says, but for the list of times, which
-        is long."""
+        """Return the manifest for --json output, without the long ``times`` list."""
         since = self.since and self.since.isoformat()
         return {
             "name": self.name,
@@ -157,9 +160,9 @@ class Manifest(BaseModel):
 
     @classmethod
     def load(cls, data: bytes, where: object) -> Manifest:
-        """Parse a manifest; ``InvalidManifest`` names ``where`` it came from."""
+        """Parse a manifest, or raise an ``InvalidManifest`` that names ``where``."""
         try:
-            # Editors and PowerShell put a byte-order mark before the text.
+            # Some editors and PowerShell add a byte order mark.
             return cls.model_validate_json(
                 data if data.startswith(b"{") else file_encoding.decode(data)
             )
@@ -178,7 +181,8 @@ class Manifest(BaseModel):
             return cls.load(stream.read(MAX_SIZE), path)
 
     def dump(self) -> bytes:
-        # where these are not used, the file stays as it was before they came
+        # Omit unused optional fields, so that the file is the same as from releases
+        # without those features.
         omitted = {
             key for key in ("compressed", "recipients") if not getattr(self, key)
         }
@@ -188,8 +192,10 @@ class Manifest(BaseModel):
         return json.dumps(values, indent=2).encode() + b"\n"
 
     def check_file(self, info: SnapshotInfo, where: object) -> None:
-        """``OpsError`` if ``info`` is not of the snapshot that this manifest describes;
-        ``where`` names the file."""
+        """Raise ``OpsError`` unless ``info`` matches this manifest's SHA-256.
+
+        ``where`` identifies the file in the error message.
+        """
         if info.sha256 != self.sha256:
             raise OpsError(
                 f"{where}: is not the file that {self.document} describes: its SHA-256"
@@ -199,17 +205,17 @@ class Manifest(BaseModel):
 
 
 def by_age(manifest: Manifest) -> tuple[datetime, int, str]:
-    """Sorts manifests, the oldest first."""
+    """Return a sort key that orders manifests oldest first."""
     return manifest.taken, manifest.revision, manifest.name
 
 
 def is_future_dated(manifest: Manifest, now: datetime) -> bool:
-    """Whether a backup is dated in the future, so that one of two clocks is wrong."""
+    """Return whether a backup is dated in the future, which means a clock is wrong."""
     return manifest.taken > now + CLOCK_SKEW
 
 
 def describe_age(age: timedelta) -> str:
-    """The age of a backup, which is negative if it is dated in the future."""
+    """Format the age of a backup, which is negative if it is dated in the future."""
     return (
         f"dated {format_duration(-age)} ahead"
         if age < -CLOCK_SKEW
@@ -237,11 +243,14 @@ def check_restored_data(
     *,
     bumped: bool = False,
 ) -> bool:
-    """``OpsError`` unless all members have reached ``revision`` and hold what the
-    manifest describes. Returns whether their hash is that of the manifest.
+    """Verify restored members against each other and against the manifest.
 
-    ``bumped``: the restore has raised the revisions. That changes the hash, so only
-    members can be compared by it.
+    Raise ``OpsError`` if a member has not reached ``revision`` or has different data.
+    Return True if the members' hash matches the manifest, and False if the two cannot
+    be compared.
+
+    Pass ``bumped`` if the restore bumped the revision. That changes the hash, so the
+    members' hashes can be compared only with each other.
     """
     for name, data in by_member.items():
         if data.revision is None or data.revision < revision:

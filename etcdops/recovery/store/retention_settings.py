@@ -1,4 +1,4 @@
-"""What a folder's config.yaml keeps in the store, as its backups record it."""
+"""The retention settings of a project directory, as recorded in its backups."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from etcdops.config.settings import Config, KeepSection
 
 
 class RetentionSettings(BaseModel):
-    """``folder`` is such as 'admin1:/srv/prod'. 0 means that a key is not set."""
+    """The values of backup.keep and backup.continuous.keep, where 0 means not set.
+
+    ``folder`` identifies the project directory, such as 'admin1:/srv/prod'.
+    """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -18,7 +21,7 @@ class RetentionSettings(BaseModel):
     last: int = 0
     daily: int = 0
     weekly: int = 0
-    wal_s: int = 0  # backup.continuous.keep
+    wal_s: int = 0  # backup.continuous.keep, in seconds
 
     @classmethod
     def of(cls, config: Config, keep: KeepSection | None = None) -> RetentionSettings:
@@ -34,7 +37,10 @@ class RetentionSettings(BaseModel):
         return KeepSection(last=self.last, daily=self.daily, weekly=self.weekly)
 
     def at_least(self, other: RetentionSettings) -> RetentionSettings:
-        """What deletes nothing stays so."""
+        """Return these settings, raised to at least the values in ``other``.
+
+        If these settings never delete backups, or never delete WAL, that is preserved.
+        """
         names = ["last", "daily", "weekly"] if self.keep.deletes_backups else []
         names += ["wal_s"] if self.wal_s else []
         larger = {

@@ -1,8 +1,12 @@
-"""What is known of the revisions that a cluster had at earlier times.
+"""Map between times and the revisions that a cluster had at those times.
 
-etcd's data has no times. So each member records its revision once a minute, and every
-backup takes these records along in its manifest. Where there are none, only the times
-of the backups themselves are known.
+etcd does not store timestamps. Each member therefore records its revision once a
+minute, and every backup includes these *records* in its manifest. The WAL archive
+provides more frequent records. For periods without any, only the times of the backups
+themselves are known.
+
+Lists of records are ordered by revision, and this module merges those from different
+sources.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.revision_times import PERIOD
 from etcdops.remote.runs.time_args import show
 
-# a record counts for this long; then nobody knows what was written after it
+# How long a record stays meaningful. After that, the cluster's revision is unknown.
 MAX_GAP = 5 * PERIOD
 
 by_revision = attrgetter("revision")
@@ -27,8 +31,10 @@ by_revision_and_time = attrgetter("revision", "time")
 
 @dataclass(frozen=True)
 class RevisionTime:
-    """The cluster was at ``revision`` at this ``time``, and at least at ``entry`` of
-    its WAL, if that is known."""
+    """A record that the cluster was at ``revision`` at ``time``.
+
+    ``entry`` is a WAL index that the cluster had reached by then, or 0 if unknown.
+    """
 
     time: datetime
     revision: int
@@ -44,11 +50,11 @@ EARLIEST = RevisionTime(datetime.min.replace(tzinfo=UTC), 0)
 def from_backup(
     manifest: Manifest | None, others: Iterable[Manifest] = ()
 ) -> list[RevisionTime]:
-    """The known times of the revisions in a backup, in the order of the revisions; none
-    without a ``manifest``.
+    """Return the records for the revisions in a backup, or [] without a manifest.
 
-    ``others`` are further backups. What they know fills the gaps, also before the first
-    record in ``manifest``: its member may have been down, or new.
+    Records from ``others`` with the same cluster ID fill any gaps, including the time
+    before the first record in ``manifest``. Gaps occur if the member that provided the
+    backup was down or new.
     """
     if manifest is None:
         return []
@@ -57,7 +63,7 @@ def from_backup(
         for record in parse_records(manifest.times)
         if record.revision <= manifest.revision
     ]
-    # equal ones keep their order
+    # The sort is stable, so records with the same revision stay in time order.
     known = sorted(
         [*own, RevisionTime(manifest.taken, manifest.revision)], key=by_revision
     )
@@ -70,12 +76,14 @@ def from_backup(
 def fill_from_backups(
     known: list[RevisionTime], backups: Iterable[Manifest]
 ) -> list[RevisionTime]:
-    """``known``, with what backups of the same cluster know of the times before it and
-    in its gaps."""
+    """Return ``known``, with earlier records and gaps filled in from ``backups``.
+
+    The backups must be from the same cluster.
+    """
     known = list(known)
     for backup in sorted(backups, key=by_revision, reverse=True):
         extra = _records_in_backup(backup)
-        # Only the part around its records is looked at, or this would be quadratic.
+        # Process only the slice around this backup's records, to avoid quadratic time.
         start = bisect_left(
             known, min(map(by_revision_and_time, extra)), key=by_revision_and_time
         )
@@ -91,26 +99,25 @@ def fill_from_backups(
 
 
 def oldest_revision_in(backup: Manifest) -> int:
-    """The revision at which the history in a backup begins.
+    """Return the revision at which the history in a backup starts.
 
-    A scheduled backup does not say that, but its first record does.
+    A scheduled backup has no ``compact_revision``, so use its first record instead.
     """
     first = map(by_revision, parse_records(backup.times[:1]))
     return backup.compact_revision or min([backup.revision, *first])
 
 
 def merge_member_records(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
-    """``manifest.times``, with the gaps filled from the ``records`` of other
-    members."""
+    """Return ``manifest.times``, with its gaps filled from other members' records."""
     known = from_backup(manifest)
     for text in records:
         known = _fill_gaps(known, parse_records(text.splitlines()))
-    known.pop()  # the time of the backup itself is no record
+    known.pop()  # drop the entry for the backup itself
     return format_records(known)
 
 
 def format_records(known: Iterable[RevisionTime]) -> tuple[str, ...]:
-    """For ``Manifest.times``."""
+    """Format records for ``Manifest.times``."""
     return tuple(
         f"{record.time:%Y-%m-%dT%H:%M:%SZ} {record.revision}" for record in known
     )
@@ -119,10 +126,14 @@ def format_records(known: Iterable[RevisionTime]) -> tuple[str, ...]:
 def merge_archived(
     known: Sequence[RevisionTime], stored: Iterable[RevisionTime]
 ) -> list[RevisionTime]:
-    """The times of the WAL archive, which are closer to each other than those that are
-    ``known`` of members and backups; and of these, what it lacks."""
+    """Merge the WAL archive's records (``stored``) with the ``known`` ones.
+
+    The archive's records take precedence because they are more frequent. Records from
+    members and backups only fill the periods that the archive does not cover.
+    """
     ordered = sorted(stored, key=attrgetter("revision", "time", "entry"))
-    # The name of a file tells a record, and its content the same one with its entry.
+    # A segment's file name and its content yield the same record, but only the content
+    # includes the WAL entry. Keep the version with the entry.
     stored = list(
         {(record.revision, record.time): record for record in ordered}.values()
     )
@@ -138,7 +149,7 @@ def merge_archived(
 
 
 def from_member_records(records: Iterable[str]) -> list[RevisionTime]:
-    """What several members have recorded, which may have been down at times."""
+    """Merge the records of several members, each of which may have gaps."""
     known: list[RevisionTime] = []
     for text in sorted(records, key=len, reverse=True):
         extra = parse_records(text.splitlines())
@@ -151,10 +162,10 @@ def _fill_gaps(
     extra: Sequence[RevisionTime],
     before: RevisionTime = EARLIEST,
 ) -> list[RevisionTime]:
-    """``known``, with those of ``extra`` that lie in its gaps, or between ``before`` and
-    its beginning.
+    """Return ``known``, with its gaps filled from ``extra``.
 
-    Clocks differ, so where minute follows minute, the other's records do not count.
+    The period between ``before`` and the first known record can also be a gap. Where
+    ``known`` is continuous, ignore ``extra``, which comes from a different clock.
     """
     filled: list[RevisionTime] = []
     extra = sorted(extra, key=by_revision_and_time)
@@ -177,10 +188,10 @@ def _fill_gaps(
 
 
 def _records_in_backup(backup: Manifest) -> list[RevisionTime]:
-    """The records of another backup, and when its own revision had been reached.
+    """Return a backup's records, extended to include its own revision.
 
-    That is a moment after its own time: it also has what was written until the snapshot
-    was taken.
+    That revision is dated slightly after ``taken``, because the snapshot also includes
+    writes made between that time and the moment it was actually created.
     """
     records = parse_records(backup.times)
     if records and records[-1].revision >= backup.revision:
@@ -190,10 +201,10 @@ def _records_in_backup(backup: Manifest) -> list[RevisionTime]:
 
 
 def parse_records(lines: Iterable[str]) -> list[RevisionTime]:
-    """Such as '2026-12-20T14:31:02Z 81240', perhaps with an entry behind it."""
+    """Parse lines such as '2026-12-20T14:31:02Z 81240', with an optional WAL entry."""
     records = []
     for line in lines:
-        # a host may have been switched off while it wrote the line
+        # Skip malformed lines: a host may have lost power while writing one.
         with suppress(ValueError, OverflowError):
             when, revision, entry, *_ = [*line.split(), "0"]
             utc = datetime.fromisoformat(when).astimezone(UTC)
@@ -202,6 +213,8 @@ def parse_records(lines: Iterable[str]) -> list[RevisionTime]:
 
 
 def time_of(revision: int, known: Sequence[RevisionTime]) -> datetime | None:
-    """When the cluster had reached ``revision``: the first recorded time, which is up
-    to a minute later."""
+    """Return the first recorded time at which the cluster had reached ``revision``.
+
+    With a record every minute, this is up to a minute after the actual write.
+    """
     return next((record.time for record in known if record.revision >= revision), None)

@@ -1,4 +1,4 @@
-"""A store in a bucket of Amazon S3, or of another server with the same API."""
+"""A store in a bucket on Amazon S3 or an S3-compatible server."""
 
 from __future__ import annotations
 
@@ -37,30 +37,32 @@ from etcdops.recovery.store.store import (
 )
 from etcdops.remote.ssh.background import in_background
 
-# bytes: boto3 sends a file in such parts, or in larger ones if there were more than
-# 10,000
+# boto3's part size for multipart uploads, in bytes. It uses larger parts if there would
+# be more than 10,000.
 PART_SIZE = 8 << 20
-MAX_BUFFERED_PARTS = 3  # in memory; boto3 would take 10
+MAX_BUFFERED_PARTS = 3  # boto3's default is 10
 CONNECT_TIMEOUT = 10  # seconds
-READ_TIMEOUT = 60  # seconds without a byte
-ATTEMPTS = 3  # for each request, with growing pauses between them
-# Objects of these classes must be ordered hours before they can be read.
+READ_TIMEOUT = 60  # seconds without receiving data
+ATTEMPTS = 3  # per request, with exponential backoff
+# Objects in these storage classes must be restored, which takes hours, before they can
+# be read.
 COLD_STORAGE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
-# Each listing has one of these. boto3 takes the web page of a proxy for an empty one.
+# A valid listing has at least one of these fields. Without this check, boto3 would
+# treat a proxy's web page as an empty listing.
 LISTING_FIELDS = {"Name", "IsTruncated", "KeyCount", "Contents"}
 
 
 class S3Store(Store):
-    """A bucket, or what is below a prefix in it. Only boto3 reads the credentials.
+    """A store in an S3 bucket, optionally under a prefix.
 
-    Objects get no access rights of their own: they are as private as the bucket. New
-    buckets of AWS are private.
+    Credentials are handled entirely by boto3. Objects are written without ACLs, so they
+    are as private as the bucket. New AWS buckets are private by default.
     """
 
     def __init__(self, section: S3Section) -> None:
-        """Does not connect.
+        """Create the client without connecting.
 
-        ``UsageError`` if boto3 is not installed or its own configuration is wrong.
+        Raise ``UsageError`` if boto3 is not installed or its configuration is invalid.
         """
         super().__init__(f"s3://{section.bucket}/{section.prefix}".rstrip("/"))
         self._bucket = section.bucket
@@ -72,7 +74,8 @@ class S3Store(Store):
         prefix = f"{directory}/" if directory else ""
         objects = self._list(prefix)
         if any(map(_is_in_cold_storage, objects.values())):
-            # Not every server knows this option, so it is sent only where it matters.
+            # Not every server supports this option, so send it only when needed, and
+            # keep the first listing if it is rejected.
             with suppress(OpsError):
                 objects = self._list(prefix, OptionalObjectAttributes=["RestoreStatus"])
         for path, entry in objects.items():
@@ -91,7 +94,8 @@ class S3Store(Store):
                 with body:
                     yield from body.iter_chunks(CHUNK_SIZE)
         except InColdStorage as error:
-            # in the message, because a restore that tries other files keeps only that
+            # Put the command in the message, because a restore that falls back to other
+            # files discards the hint.
             command = self._restore_command(name)
             raise InColdStorage(
                 f"{error}; to read it in some hours: `{command}`"
@@ -108,12 +112,13 @@ class S3Store(Store):
         }
 
     def put(self, name: str, content: bytes) -> None:
-        with self._writing(name, len(content)):  # the server compares the MD5
+        with self._writing(name, len(content)):  # the server verifies the MD5
             self._client.put_object(**self._object_params(name), Body=content)
 
     def delete(self, name: str) -> None:
         try:
-            # Google answers 404 where Amazon says that it is done.
+            # For a missing object, Google Cloud Storage returns 404, whereas Amazon
+            # reports success.
             with suppress(NoSuchObject), translated_errors(self.where):
                 self._client.delete_object(**self._object_params(name))
         except (HostError, UsageError):
@@ -148,8 +153,8 @@ class S3Store(Store):
                 expected_etag([document]),
                 sha256([document]),
             )
-        except BaseException:  # also after Ctrl-C, no half backup may stay
-            with suppress(OpsError):
+        except BaseException:  # leave no partial backup, even after Ctrl-C
+            with suppress(OpsError):  # report the original error
                 self.remove(manifest)
             raise
         return manifest
@@ -169,9 +174,10 @@ class S3Store(Store):
         expected: str,
         on_progress: Callable[[int], None] | None = None,
     ) -> None:
-        """Upload a file.
+        """Upload a file, and verify that the server received it intact.
 
-        It is read back if its ETag does not prove that the server has the right bytes.
+        If the server's ETag differs from ``etag``, read the object back and compare its
+        SHA-256 with ``expected``.
         """
         from boto3.s3.transfer import TransferConfig
 
@@ -194,9 +200,10 @@ class S3Store(Store):
 
     @contextmanager
     def _writing(self, name: str, size: int) -> Iterator[None]:
-        """A refusal does not count if the object is there with this ``size``.
+        """Ignore a rejected write if the object already exists with the given size.
 
-        After a lost answer boto3 sends it again, which a bucket with locks refuses.
+        If a response is lost, boto3 repeats the request, and a locked bucket rejects
+        the repetition.
         """
         try:
             with translated_errors(self.where):
@@ -204,7 +211,7 @@ class S3Store(Store):
         except (HostError, UsageError):
             raise
         except OpsError:
-            with suppress(OpsError):
+            with suppress(OpsError):  # report the original error
                 if self._head(name)["ContentLength"] == size:
                     return
             raise
@@ -214,7 +221,7 @@ class S3Store(Store):
             return self._client.head_object(**self._object_params(name))
 
     def _list(self, prefix: str, **options: object) -> dict[str, Any]:
-        """What the server says of each object in a folder such as 'log/', by path."""
+        """Return the metadata of each object directly under ``prefix``, by path."""
         objects = {}
         with translated_errors(self.where):
             pages = self._client.get_paginator("list_objects_v2").paginate(
@@ -234,6 +241,7 @@ class S3Store(Store):
         return {"Bucket": self._bucket, "Key": self._prefix + name}
 
     def _restore_command(self, name: str) -> str:
+        """Return the AWS CLI command that restores an object from cold storage."""
         options = {
             "bucket": self._bucket,
             "key": self._prefix + name,
@@ -246,14 +254,19 @@ class S3Store(Store):
 
 
 def _is_in_cold_storage(entry: Mapping[str, Any]) -> bool:
-    """An object keeps its class while a restored copy of it can be read."""
+    """Return whether an object must be restored before it can be read.
+
+    A restored object keeps its storage class, so check the restore status too.
+    """
     is_restored = "RestoreExpiryDate" in entry.get("RestoreStatus", {})
     return entry.get("StorageClass") in COLD_STORAGE_CLASSES and not is_restored
 
 
 def expected_etag(parts: Iterable[bytes]) -> str:
-    """The ETag that most servers give an object which they got in these parts, unless
-    they encrypt it with KMS."""
+    """Return the ETag that most servers assign to an object uploaded in ``parts``.
+
+    The ETag is different if the server encrypts the object with KMS.
+    """
     digests = [hashlib.md5(part, usedforsecurity=False) for part in parts]
     if len(digests) == 1:
         return digests[0].hexdigest()
@@ -284,7 +297,7 @@ def _client(section: S3Section) -> Any:
     )
     try:
         session = Session()
-        # A signature contains a region, even for a server that has none.
+        # Request signatures include a region, even if the server has no regions.
         region = (
             section.region
             or session.region_name
@@ -307,15 +320,15 @@ def _client(section: S3Section) -> Any:
         raise UsageError(
             f"s3://{section.bucket}: {one_line(error)}", hint=hint
         ) from None
-    # A bucket with Object Lock wants a checksum, and MD5 is the one that all servers
-    # know. Only Amazon's directory buckets do not, and get none.
+    # A bucket with Object Lock requires a checksum, and MD5 is the most widely
+    # supported. The exception is Amazon's directory buckets, which get no checksum.
     for request in ("PutObject", "UploadPart"):
         client.meta.events.register(f"before-call.s3.{request}", _add_md5)
     return client
 
 
 def _add_md5(params: dict[str, Any], context: dict[str, Any], **_: object) -> None:
-    """Give a request the header Content-MD5."""
+    """Add the Content-MD5 header to a request."""
     if context.get("endpoint_properties", {}).get("backend") == "S3Express":
         return
     body = params["body"]

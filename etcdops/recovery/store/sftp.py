@@ -1,4 +1,4 @@
-"""A store in a folder of another host, over SSH. The login needs no right but SFTP."""
+"""A store in a directory on a remote host, which needs only SFTP access."""
 
 from __future__ import annotations
 
@@ -24,15 +24,16 @@ from etcdops.recovery.store.store import (
 if TYPE_CHECKING:
     from etcdops.remote.ssh.sftp import Sftp
 
-# seconds until an unfinished file counts as a killed run's, even if the two clocks
-# differ
+# The age in seconds at which a partial file is assumed to be from a killed run. It is
+# long enough to allow for clock skew.
 ABANDONED_AFTER = 24 * 3600.0
 
 
 class SftpStore(Store):
-    """A folder on an SFTP server. If the store creates it, only its owner can read it.
+    """A store on an SFTP server, in a directory created readable only by its owner.
 
-    A file is written as NAME.part, verified, and renamed; the manifest last.
+    Each file of a backup is written as NAME.part, verified, and then renamed. The
+    manifest is written last.
     """
 
     def __init__(
@@ -107,8 +108,8 @@ class SftpStore(Store):
                 and FILE_NAME.fullmatch(name.removesuffix(".part"))
                 and file.written < time.time() - ABANDONED_AFTER
             ]
-            # Of a run that was killed: a backup that a member has made keeps its name
-            # when it is sent again.
+            # A scheduled backup keeps its name when it is uploaded again, so remove any
+            # files that a killed run left under that name.
             if manifest.document not in files:
                 unfinished += own_paths
             for path in unfinished:
@@ -123,8 +124,8 @@ class SftpStore(Store):
                 self._write(
                     sftp, document, [manifest.dump()], sha256([manifest.dump()])
                 )
-            except BaseException:  # also after Ctrl-C, no half backup may stay
-                with suppress(OpsError):
+            except BaseException:  # leave no partial backup, even after Ctrl-C
+                with suppress(OpsError):  # report the original error
                     for path in own_paths:
                         sftp.remove(path)
                 raise
@@ -141,9 +142,10 @@ class SftpStore(Store):
 
     @contextmanager
     def _open(self) -> Iterator[Sftp]:
-        """The connection, opened if there is none or if it was lost.
+        """Yield the connection, connecting or reconnecting if necessary.
 
-        Errors name the host and backup.sftp.
+        A ``HostError`` that names no host gets the host name and a hint about
+        backup.sftp.
         """
         from etcdops.remote.ssh.sftp import Sftp
 
@@ -165,8 +167,7 @@ class SftpStore(Store):
     def _write(
         self, sftp: Sftp, path: str, chunks: Iterable[bytes], expected: str
     ) -> None:
-        """Write ``path``.part, and give it its final name if its SHA-256 is
-        ``expected``."""
+        """Write ``path``.part, and rename it if its SHA-256 is ``expected``."""
         sftp.write(f"{path}.part", chunks)
         if not sftp.has_sha256(f"{path}.part", expected):
             raise HostError(

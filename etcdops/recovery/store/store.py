@@ -1,9 +1,10 @@
-"""What all stores of backups have in common.
+"""The interface and shared logic of all stores.
 
-A backup is two files: NAME.db (with .gz if it is compressed, then .age if it is
-encrypted) and NAME.json, its manifest. A store writes the manifest last and removes it
-first, so a file without a manifest is no backup. The WAL archive and the timeline
-records are plain files in folders of the store.
+A backup consists of two files: the snapshot, NAME.db, and its manifest, NAME.json. The
+snapshot's name gains .gz if it is compressed, and then .age if it is encrypted. A store
+writes the manifest last and removes it first, so a snapshot without a manifest is not a
+backup. The WAL archive and the timeline records are ordinary files in subdirectories of
+the store.
 """
 
 from __future__ import annotations
@@ -19,104 +20,119 @@ from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import Progress
 from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
 
-MAX_LISTING_ATTEMPTS = 3  # how often a store is read that changes all the time
+MAX_LISTING_ATTEMPTS = 3  # for a store that changes while it is being listed
 NO_MANIFEST = "has no manifest, so it is not a complete backup"
-PREFETCH_BATCH_SIZE = (
-    32  # manifests that are read together, because each takes a round trip
-)
+# How many manifests to read at once, since each read costs a round trip.
+PREFETCH_BATCH_SIZE = 32
 
 
 class NoAccess(HostError):
-    """The store does not let this machine in, which says nothing about its files."""
+    """The store is inaccessible, which does not mean that its files are damaged."""
 
     exit_code = 1
 
 
 class AccessDenied(OpsError):
-    """The store refuses one request, for example because of the permissions of a file.
-    That file may be whole, and others may be readable."""
+    """The store denied one request, for example because of a file's permissions.
+
+    That file may be intact, and other files may be readable.
+    """
 
 
 class InColdStorage(OpsError):
-    """A file is in cold storage, such as Glacier, and has to be ordered first."""
+    """A file is in cold storage, such as Glacier, and must be restored to be read."""
 
 
 class DeletionRefused(OpsError):
-    """The store works, but keeps a file: it is locked, or the login may not delete."""
+    """A file is locked against deletion, or the account may not delete it."""
 
 
 class Store(ABC):
-    """Keeps backups.
+    """A location that holds backups.
 
-    Errors are an ``OpsError`` that names ``where``. A ``HostError`` may pass, and never
-    means that a file is damaged or missing. An unfinished backup is never listed.
+    Methods raise ``OpsError`` on failure. A ``HostError`` may be transient, and never
+    means that a file is damaged or missing. Unfinished backups are never listed.
+
+    Attributes:
+        where: The location for display: a directory, s3://bucket/prefix or
+            sftp://host/path.
+        damaged: A message for each file that the last ``manifests`` call skipped.
+        denied: The errors for the manifests among those that could not be read because
+            access was denied, by file name.
+        archived: For each path that ``files`` found in cold storage, the command that
+            makes it readable.
     """
 
     def __init__(self, where: str) -> None:
-        self.where = where  # for people: a folder, s3://bucket/prefix, sftp://host/path
-        # what the last call of ``manifests`` left out, each with the reason
+        self.where = where
         self.damaged: list[str] = []
-        # the manifests among these that it may not read
         self.denied: dict[str, AccessDenied] = {}
-        # the paths that ``files`` has found in cold storage, each with the command that
-        # makes it readable
         self.archived: dict[str, str] = {}
-        # A manifest never changes, so a run that lists twice downloads it once.
+        # Manifests are immutable, so cache them across listings.
         self._downloaded: dict[str, bytes] = {}
 
     @abstractmethod
     def files(self, directory: str = "") -> dict[str, int]:
-        """The files in the store or in one of its folders, with their size in bytes."""
+        """Return the size in bytes of each file in the store or a subdirectory."""
 
     def exists(self) -> bool:
-        """False if its folder is not there. ``files`` then shows an empty store."""
+        """Return whether the store's directory exists.
+
+        ``files`` does not distinguish a missing directory from an empty one.
+        """
         return True
 
     @abstractmethod
     def read(self, name: str) -> Iterator[bytes]:
-        """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in chunks."""
+        """Read a file, such as 'NAME.db' or 'log/NAME.gz', in chunks."""
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
-        """The content of small ``files``, whose sizes are given, if this store reads
-        them faster together. Those that fail are left out: ``read`` says why."""
+        """Read several small files at once, if that is faster for this store.
+
+        ``files`` maps names to sizes. Return the contents by name, omitting any file
+        that was not read; the caller falls back to ``read``, which reports the error.
+        """
         return {}
 
     @abstractmethod
     def put(self, name: str, content: bytes) -> None:
-        """Write a small file into a folder of the store, whole or not at all.
+        """Write a small file atomically to a subdirectory of the store.
 
-        Where the store refuses to overwrite, a file of this name and size counts as
-        written: the answer to an earlier try may have been lost.
+        If the store forbids overwriting, an existing file with the same name and size
+        counts as success, since the response to an earlier attempt may have been lost.
         """
 
     def _require_backup(self) -> None:
-        """Call it before a folder is made in the store: a disk that is mounted later
-        would hide that."""
+        """Raise ``OpsError`` if the store has no backups.
+
+        Call this before creating a subdirectory. An empty store may be a mount point,
+        and mounting the disk later would hide the new files.
+        """
         if not any(name.endswith(".json") for name in self.files()):
             raise OpsError(f"{self.where}: has no backup", hint="mount its disk")
 
     @abstractmethod
     def delete(self, name: str) -> None:
-        """Delete a file that ``put`` has written, if it exists."""
+        """Delete a file written by ``put``, if it exists."""
 
     @abstractmethod
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
-        """Store the verified file ``source`` and check that it arrived complete.
+        """Store the verified file ``source`` as a backup, and check that it is intact.
 
-        ``manifest.stored_size`` and ``stored_sha256`` describe that file. Returns the
-        manifest as it was stored.
+        The manifest's ``stored_size`` and ``stored_sha256`` must describe ``source``.
+        Return the manifest as it was stored.
         """
 
     @abstractmethod
     def remove(self, manifest: Manifest) -> None:
-        """Delete a backup. It is no error if it does not exist any more."""
+        """Delete a backup, if it exists."""
 
     def manifests(self) -> list[Manifest]:
-        """Every backup in the store, of any cluster, newest first. Files that no store
-        wrote are ignored.
+        """Return the backups of all clusters in the store, newest first.
 
-        Another run may add or delete a backup meanwhile, and then it looks damaged. So
-        the store is read again if there are other files now.
+        Unrelated files are ignored. A backup that another run is adding or deleting
+        looks damaged, so list the store again if anything looks damaged and the set of
+        files has changed.
         """
         for _ in range(MAX_LISTING_ATTEMPTS):
             files = self.files()
@@ -143,7 +159,7 @@ class Store(ABC):
             try:
                 manifests.append(self._read_manifest(name, content, files))
             except (HostError, UsageError):
-                raise  # the server failed, which says nothing about the file
+                raise  # a server failure does not mean that the file is damaged
             except AccessDenied as error:
                 self.denied[name] = error
                 self.damaged.append(error.message)
@@ -155,7 +171,7 @@ class Store(ABC):
     def _prefetched(
         self, names: Sequence[str], sizes: Mapping[str, int]
     ) -> Iterator[tuple[str, bytes]]:
-        """Each of ``names`` with its content; with b'' if that is still to be read."""
+        """Yield each name with its content, or with b'' if it has yet to be read."""
         for start in range(0, len(names), PREFETCH_BATCH_SIZE):
             batch = names[start : start + PREFETCH_BATCH_SIZE]
             new = [name for name in batch if name not in self._downloaded]
@@ -183,9 +199,9 @@ class Store(ABC):
         return manifest
 
     def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
-        """Write the snapshot to the new file ``target`` (mode 0600).
+        """Write the snapshot to the new file ``target``, with mode 0600.
 
-        It is deleted if it is incomplete or damaged.
+        The file is deleted if the snapshot turns out to be incomplete or damaged.
         """
         with file_errors(target):
             try:
@@ -193,19 +209,21 @@ class Store(ABC):
                     stream.writelines(
                         verified_chunks(self.read(manifest.file), manifest, progress)
                     )
-            except BaseException:  # also after Ctrl-C, no half file may stay
+            except BaseException:  # leave no partial file, even after Ctrl-C
                 target.unlink(missing_ok=True)
                 raise
 
-    def close(self) -> None:  # noqa: B027  # a folder has nothing to close
-        """Close the connections, if there are any."""
+    def close(self) -> None:  # noqa: B027  # a local store has nothing to close
+        """Close any open connections."""
 
 
 def verified_chunks(
     chunks: Iterable[bytes], manifest: Manifest, progress: Progress
 ) -> Iterator[bytes]:
-    """Pass ``chunks`` on; ``OpsError`` after the last one if size or SHA-256 are not
-    those in ``manifest``."""
+    """Yield ``chunks``, then raise ``OpsError`` if they do not match ``manifest``.
+
+    Their total size and SHA-256 are compared with the ``stored_*`` fields.
+    """
     digest = hashlib.sha256()
     transferred = 0
     for chunk in chunks:
@@ -231,18 +249,20 @@ def sha256(chunks: Iterable[bytes]) -> str:
 
 
 def part_path(path: Path) -> Path:
-    """The name that the local file ``path`` has until it is complete."""
+    """Return the temporary path of a local file that is still being written."""
     return path.with_name(f".{path.name}.part")
 
 
 def unique_part_name(name: str) -> str:
-    """The name of a file until ``put`` has written it. Two runs may write the same."""
+    """Return a temporary name for ``put`` that concurrent runs will not share."""
     return f"{name}.{secrets.token_hex(4)}.part"
 
 
 def describe_stored_file(path: Path, manifest: Manifest, **fields: object) -> Manifest:
-    """``manifest`` for the file ``path``, which was made of its snapshot. ``fields`` is
-    such as ``compressed=True``."""
+    """Return ``manifest`` with its ``stored_*`` fields describing the file ``path``.
+
+    ``fields`` are additional updates, such as ``compressed=True``.
+    """
     size = path.stat().st_size
     digest = sha256(read_chunks(path))
     return manifest.model_copy(

@@ -1,8 +1,8 @@
-"""Takes the snapshot out of a compressed file: gzip, tar, tar.gz or zip.
+"""Extract a snapshot from a gzip, tar, tar.gz or zip file.
 
-k3s and RKE2 put the snapshot alone into a zip file. RKE adds its state file, and stores
-both with their folders. So the snapshot is known by its content, and no name from an
-archive is used as a path.
+k3s and RKE2 create zip files that contain only the snapshot. RKE adds its state file,
+and stores both with directory paths. The snapshot is therefore recognized by its
+content, and names in an archive are never used as paths.
 """
 
 from __future__ import annotations
@@ -26,16 +26,18 @@ from etcdops.output import KIB, format_size
 GZIP_MAGIC = b"\x1f\x8b"
 ZIP_MAGIC = b"PK\x03\x04"
 TAR_MAGIC = b"ustar"
-TAR_MAGIC_OFFSET = 257  # the byte at which it stands
+TAR_MAGIC_OFFSET = 257  # bytes
 BBOLT_MAGIC = bytes.fromhex("edda0ced")
 BBOLT_MAGIC_OFFSET = 16
-USABLE_SPACE_FRACTION = 0.9  # of the free space: other programs write to this disk, too
-# bytes; a library drops the piece in which it finds a wrong checksum
+USABLE_SPACE_FRACTION = 0.9  # leave some free space for other programs
+# In bytes. Keep this small, because the libraries discard the chunk in which they
+# detect a checksum error.
 CHUNK = 64 * KIB
-MAX_HEADER = 256 * KIB  # of a file in a tar archive, with its name
-# Python cannot limit the memory for the others, bzip2 and LZMA.
+MAX_HEADER = 256 * KIB  # for the long name or extended header of a tar member
+# bzip2 and LZMA are excluded because zipfile cannot limit their memory use.
 ZIP_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
-# what the libraries raise for damage; RuntimeError for a password or an unknown method
+# What the libraries raise for damaged input. RuntimeError indicates a password or an
+# unknown compression method.
 DECOMPRESSION_ERRORS = (
     EOFError,
     LookupError,
@@ -51,25 +53,25 @@ DECOMPRESSION_ERRORS = (
 
 class _LimitedHeader(tarfile.TarInfo):
     def _proc_member(self, archive: tarfile.TarFile) -> Any:
-        """tarfile reads a long name or an extended header into memory."""
+        """Reject huge names and extended headers, which tarfile reads into memory."""
         if self.type in b"KLXgx" and self.size > MAX_HEADER:
             raise tarfile.ReadError(f"a header in it has {format_size(self.size)}")
         return super()._proc_member(archive)  # type: ignore[misc]
 
 
 def is_compressed(path: Path) -> bool:
-    """A plain tar archive counts, too."""
+    """Return whether ``path`` is a gzip, zip or tar file, even an uncompressed tar."""
     header = _first_bytes(path)
     return header.startswith((GZIP_MAGIC, ZIP_MAGIC)) or _is_tar(header)
 
 
 def may_be_snapshot(path: Path) -> bool:
-    """Whether ``path`` is a database, or is compressed and may have one."""
+    """Return whether ``path`` is a database or an archive that may contain one."""
     return is_compressed(path) or _is_database(_first_bytes(path))
 
 
 def unpack(compressed: Path, target: Path) -> None:
-    """Write the one database that ``compressed`` has to the new file ``target``."""
+    """Extract the only database in ``compressed`` to the new file ``target``."""
     names = []
 
     def target_of(name: str, header: bytes) -> Path | None:
@@ -99,8 +101,11 @@ def names_in(compressed: Path) -> Iterator[str]:
 def extract(
     compressed: Path, directory: Path, target_of: Callable[[str, bytes], Path | None]
 ) -> None:
-    """Write each file in ``compressed`` to the new file in ``directory`` that
-    ``target_of`` gives for its name and its first bytes."""
+    """Extract selected files from ``compressed``.
+
+    ``target_of`` receives the name and the first bytes of each file. It returns the new
+    path in ``directory`` to write the file to, or None to skip it.
+    """
     with _decompression_errors(compressed, f"decompressed into {directory}"):
         for name, stream in _files_in(compressed):
             header = stream.read(BBOLT_MAGIC_OFFSET + len(BBOLT_MAGIC))
@@ -121,7 +126,7 @@ def _decompression_errors(compressed: Path, action: str) -> Iterator[None]:
 
 
 def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
-    """The name and the content of each file in ``compressed``."""
+    """Yield the name and a stream for each file in ``compressed``."""
     header = _first_bytes(compressed)
     if header.startswith(ZIP_MAGIC):
         yield from _files_in_zip(compressed)
@@ -135,10 +140,10 @@ def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
             return
         with tarfile.open(fileobj=stream, mode="r|", tarinfo=_LimitedHeader) as tar:
             while member := tar.next():
-                tar.members.clear()  # type: ignore[attr-defined]  # it would keep all
+                tar.members.clear()  # type: ignore[attr-defined]  # bound memory use
                 if member.isfile() and (file := tar.extractfile(member)):
                     yield member.name, cast(BufferedIOBase, file)
-        # The checksum of gzip is at its very end, and may be the only one.
+        # Read to the end, where gzip stores what may be the only checksum.
         while stream.read(CHUNK):
             pass
 
@@ -153,9 +158,9 @@ def _files_in_zip(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
 
 
 def _copy(header: bytes, rest: BufferedIOBase, compressed: Path, target: Path) -> None:
-    """Write ``header`` and ``rest`` to ``target``, but do not fill its disk.
+    """Write ``header`` and ``rest`` to ``target``, without filling the disk.
 
-    The bytes are counted, because the size that a compressed file states may be false.
+    Count the bytes as they are written, since an archive can misstate a file's size.
     """
     space = int(shutil.disk_usage(target.parent).free * USABLE_SPACE_FRACTION)
     with create_private(target) as file:

@@ -1,7 +1,8 @@
-"""Compares a replay with what the cluster has said of itself while it ran.
+"""Check a WAL replay against observations of the cluster while it was running.
 
-A revision at an entry can prove a replay wrong. Only etcd's HashKV, or the keys of a
-later snapshot, can prove it right.
+Each observation is a *witness*. One that pairs a revision with a WAL entry can show
+that a replay is wrong, but not that it is right. Only etcd's HashKV or the keys of a
+later snapshot can verify the data.
 """
 
 from __future__ import annotations
@@ -16,19 +17,23 @@ from etcdops.errors import Refused
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.remote.runs.time_args import show
 
-# Two looks that lie this far apart were not made during the same write.
+# Two samples this far apart cannot both have raced with the same write.
 MIN_SAMPLE_SPACING = timedelta(seconds=2)
-# Under load, about one look in 700 names an entry that came after its revision.
+# Under load, about one sample in 700 is late: its entry is newer than its revision.
+# More consecutive late samples than this indicate a real mismatch.
 MAX_CONSECUTIVE_LATE = 3
 
 
 @dataclass(frozen=True)
 class Witness:
-    """At ``time`` the cluster had ``revision``, after ``entry`` if that is not 0.
+    """An observation that the cluster was at ``revision`` at ``time``.
 
-    etcd tells these two one after the other, so a write may have come in between,
-    unless it ``is_exact``. ``hash`` is the HashKV at that revision, of the history
-    after the revision ``compacted``.
+    Attributes:
+        entry: The index of the last applied WAL entry, or 0 if unknown.
+        is_exact: ``entry`` and ``revision`` are known to correspond. etcd reads them
+            one after the other, so normally a write can come in between.
+        hash: The HashKV at ``revision``, if known.
+        compacted: The compaction revision; ``hash`` covers the history after it.
     """
 
     time: datetime | None
@@ -48,15 +53,17 @@ class Witness:
 
 
 class AuthWitness(NamedTuple):
-    """After ``entry`` the cluster had exactly this auth ``revision``, which counts the
-    changes of users and roles."""
+    """An observation of the exact auth revision after the WAL entry ``entry``.
+
+    The auth revision counts changes to users and roles.
+    """
 
     entry: int
     revision: int
 
 
 class ReplayMismatch(Refused):
-    """The replay is not what the cluster was. It was at the point ``last_good``."""
+    """The replay contradicts a witness; it last agreed at ``last_good``."""
 
     def __init__(self, message: str, last_good: Witness) -> None:
         super().__init__(
@@ -67,10 +74,13 @@ class ReplayMismatch(Refused):
 
 
 class Witnesses:
-    """Those that a replay has yet to pass, and how far the others have agreed.
+    """The witnesses that a replay has yet to reach, and the results so far.
 
-    ``agreed`` is the last one whose revision the replay had. ``verified`` is the last
-    one whose keys it had, and ``evidence`` says how that is known; '' for the ``start``.
+    Attributes:
+        agreed: The last witness whose revision the replay matched.
+        verified: The last witness at which the replay's keys are known to be correct.
+        evidence: What verified those keys, or '' if only the starting point vouches for
+            them.
     """
 
     def __init__(self, start: Witness) -> None:
@@ -98,18 +108,23 @@ class Witnesses:
 
     @property
     def next_entry(self) -> int | None:
-        """After which the replay must be checked next."""
+        """The next WAL entry after which the replay must be checked, if any."""
         auth_entries = [witness.entry for witness in self._auth[:1]]
         return min(self._entries[:1] + auth_entries, default=None)
 
     def next_hashed_revision(self, after: int) -> int | None:
-        """The next revision whose hash is known."""
+        """Return the first revision greater than ``after`` whose hash is known."""
         return next(
             (witness.revision for witness in self._hashes if witness.revision > after),
             None,
         )
 
     def exact_at(self, entry: int) -> Witness | None:
+        """Return a witness whose revision at ``entry`` is reliable, if there is one.
+
+        It must be marked as exact, or be confirmed by two samples that are at least
+        ``MIN_SAMPLE_SPACING`` apart.
+        """
         samples = self._samples.get(entry, [])
         for sample in samples:
             same = [
@@ -123,7 +138,11 @@ class Witnesses:
         return None
 
     def check_revision(self, entry: int, revision: int) -> None:
-        """The replay has ``revision`` after ``entry``."""
+        """Check the ``revision`` that the replay reached after ``entry``.
+
+        Raise ``ReplayMismatch`` if an exact witness disagrees, or if too many
+        consecutive samples have a lower revision.
+        """
         exact = self.exact_at(entry)
         samples = self._samples.get(entry, [])
         while self._entries and self._entries[0] <= entry:
@@ -144,7 +163,10 @@ class Witnesses:
     def check_hash(
         self, revision: int, compacted: int, compute_hash: Callable[[], int | None]
     ) -> None:
-        """``compute_hash`` gives that of the replay, or None if it cannot be compared."""
+        """Check the replay's HashKV, if a witness recorded one at this point.
+
+        ``compute_hash`` returns the replay's hash, or None if it is not comparable.
+        """
         point = revision, compacted
         due = []
         while self._hashes and _point(self._hashes[0]) <= point:
@@ -153,7 +175,8 @@ class Witnesses:
         actual = compute_hash() if due else None
         if actual is None:
             return
-        # If members have said different things, one of them is damaged, not the WAL.
+        # One match is enough. If members reported different hashes, the fault is in one
+        # of the members, not in the WAL.
         agreeing = [witness for witness in due if witness.hash == actual]
         if not agreeing:
             raise ReplayMismatch(
@@ -164,10 +187,12 @@ class Witnesses:
         self.mark_verified(_latest(agreeing), "the cluster's own HashKV")
 
     def check_auth_revision(self, entry: int, actual: int, in_requests: int) -> None:
-        """The replay has the auth revision ``actual`` after ``entry``; 0 if not known.
+        """Check the auth revision that the replay reached after ``entry``.
 
-        ``in_requests``: the highest one in a request so far. A lower one proves
-        nothing, because a request may have been on its way while a user was changed.
+        Args:
+            actual: The replay's auth revision, or 0 if unknown.
+            in_requests: The highest auth revision in any request so far. It is only a
+                lower bound, because a request can be in flight while a user is changed.
         """
         recorded = []
         while self._auth and self._auth[0].entry <= entry:
@@ -187,7 +212,7 @@ class Witnesses:
         self.evidence = evidence
 
     def verdict(self, revision: int, time_of: Callable[[int], datetime | None]) -> str:
-        """What has confirmed the cluster at ``revision``, in one line."""
+        """Summarize in one line how well a replay to ``revision`` is verified."""
         last = self.verified
         verified = Witness(last.time or time_of(last.revision), last.revision)
         confirmed = f"confirmed by {self.evidence or 'the backup'} up to {verified}"

@@ -1,4 +1,8 @@
-"""The private folder in which each run prepares its snapshots."""
+"""Manage workspaces: private temporary directories in which runs prepare snapshots.
+
+A run holds a lock on its workspace. An unlocked workspace was left by a killed run, and
+the next run deletes it.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +26,16 @@ _in_use: set[Path] = set()  # the workspaces of this process
 
 
 def workspace_for(config: Config) -> AbstractContextManager[Path]:
-    """The workspace of a run: on the disk of the backups, because it may need as much
-    space as they do.
+    """Return a context manager that creates a workspace in the configured location.
 
-    If backups are encrypted, others may read that disk, or it is a synced folder. Then
-    it is beside config.yaml.
+    It is normally in backup.dir, since it may need as much space as a backup. If
+    backups are encrypted, that directory may be shared or synced, so unencrypted
+    snapshots are kept in the project directory instead.
     """
     directory = config.resolve(config.backup.dir)
     if config.backup.age:
-        # a plain snapshot of a run that was killed before backup.age was set
+        # A run that was killed before backup.age was set may have left an unencrypted
+        # snapshot. The cleanup is best-effort.
         with suppress(OSError):
             _delete_unused(directory)
         directory = config.resolve(PROJECT_WORK_DIR)
@@ -39,8 +44,11 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
 
 @contextmanager
 def workspace_with_fallback(config: Config) -> Iterator[Path]:
-    """``workspace_for``, or one beside config.yaml if the disk of the backups is away,
-    read-only or fuller. None of that may stop a restore."""
+    """Create a workspace like ``workspace_for``, or else in the project directory.
+
+    Fall back if backup.dir is unavailable, is read-only, or has less free space,
+    because none of that should prevent a restore.
+    """
     project_work_dir = config.resolve(PROJECT_WORK_DIR)
     with ExitStack() as stack:
         try:
@@ -48,7 +56,7 @@ def workspace_with_fallback(config: Config) -> Iterator[Path]:
             work = stack.enter_context(workspace_for(config))
         except (OpsError, OSError):
             work = stack.enter_context(workspace(project_work_dir))
-        with suppress(OpsError, OSError):
+        with suppress(OpsError, OSError):  # keep the first workspace if this fails
             if _has_more_space(config.resolve("."), work):
                 work = stack.enter_context(workspace(project_work_dir))
         yield work
@@ -63,9 +71,9 @@ def _has_more_space(directory: Path, other: Path) -> bool:
 
 @contextmanager
 def workspace(directory: Path) -> Iterator[Path]:
-    """A private folder in ``directory`` for one run, deleted afterwards.
+    """Create a workspace in ``directory``, and delete it on exit.
 
-    Those of killed runs are deleted now.
+    First delete any workspaces that killed runs left there.
     """
     atomic_file.create_secret_dir(directory)
     _delete_unused(directory)
@@ -80,23 +88,23 @@ def workspace(directory: Path) -> Iterator[Path]:
 
 
 def delete_own_workspaces() -> None:
-    """For a process that ends while another of its threads is making a backup."""
+    """Delete this process's workspaces, before exiting with a backup still running."""
     for path in list(_in_use):
         shutil.rmtree(path, ignore_errors=True)
 
 
 def _delete_unused(directory: Path) -> None:
     for old in directory.glob(f"{WORKSPACE_PREFIX}*"):
-        # a run that is alive holds the lock
+        # Skip any workspace that is locked, since its run is still alive.
         with suppress(OpsError), atomic_file.locked(old, 0):
             shutil.rmtree(old, ignore_errors=True)
 
 
 def _create_locked_dir(directory: Path, lock: ExitStack) -> Path:
-    """A new private folder in ``directory``, locked until ``lock`` is closed.
+    """Create a private directory in ``directory``, locked until ``lock`` is closed.
 
-    Until it is locked, another run may take it for one of a killed run and delete it.
-    Then the next one is tried.
+    Before it is locked, another run may mistake it for an abandoned workspace and
+    delete it. In that case, retry with a new one.
     """
     while True:
         with file_errors(directory):
