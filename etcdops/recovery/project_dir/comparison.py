@@ -197,8 +197,9 @@ class StoreComparison:
         if not update and not isinstance(self._plan, ConfigError):
             return Reason(
                 f"{newer}, which cannot be read with the age keys on this machine",
-                "copy the directory from the machine that changed it; or get a current"
-                f" secret key, then: `inv {init_command(self.directory.config)}`",
+                "copy the directory from the machine that changed it; or obtain a"
+                " current secret key, then:"
+                f" `inv {init_command(self.directory.config)}`",
             )
         if not self.is_authentic:
             return Reason(
@@ -244,7 +245,7 @@ class StoreComparison:
         if update.new_executables and not is_attended:
             return Reason(
                 f"which sets {describe(update.new_executables)}, and an unattended run"
-                " accepts no new command, program or download"
+                " does not accept new commands, binaries or downloads"
             )
         return None
 
@@ -278,7 +279,7 @@ class StoreComparison:
                 )
             if stored.record.ends_copies and not self.newer_copy:
                 return Reason(
-                    "another directory has turned backup.include_folder off",
+                    "backup.include_folder was disabled in another project directory",
                     "to do the same: `inv config backup.include_folder false`",
                 )
         return None
@@ -324,13 +325,14 @@ class StoreComparison:
         if directory.is_missing_pki:
             return None
         if outdated := directory.facts.describe_outdated(self.stored_facts, "it"):
-            return Reason(f"{pki} is an old copy: {outdated}", self.update_hint)
+            return Reason(f"{pki} is out of date: {outdated}", self.update_hint)
         if names := directory.facts.missing_applications(self.stored_facts):
             return Reason(
-                f"{pki}/{CLIENTS} lacks {', '.join(names)}, so this may be an old copy",
-                "if you have moved the files, copy them back; else"
-                f" {self.update_hint}; if they are lost, create new ones, with a"
-                " different password: `inv client.add NAME --prefix=PREFIX`",
+                f"{pki}/{CLIENTS} is missing {', '.join(names)}, so this directory may"
+                " be out of date",
+                "if you moved the files, copy them back; otherwise,"
+                f" {self.update_hint}; if they are lost, recreate them with a new"
+                " password: `inv client.add NAME --prefix=PREFIX`",
             )
         return None
 
@@ -380,8 +382,11 @@ class StoreComparison:
         """The line in ``inv status`` that shows how to start over from the store."""
         command = f"`etcdops {init_command(self.directory.config)}`"
         if self.copy:
-            return f"if this folder is lost, too: {command}"
-        return f"the store has no copy of this folder; to use it elsewhere: {command}"
+            return f"if this directory is also lost: {command}"
+        return (
+            "the store has no copy of this directory; to use the store from another"
+            f" machine: {command}"
+        )
 
 
 def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:

@@ -140,7 +140,10 @@ def read_files(config: Config) -> Files:
             if size > MAX_SIZE // 2:  # a record base64-encodes the files twice
                 raise OpsError(
                     f"{pki} is too large to be stored",
-                    hint="move everything but certificates to another directory",
+                    hint=(
+                        "move everything except certificates and their keys to another"
+                        " directory"
+                    ),
                 )
             content = path.read_bytes()
             if not OTHER_SECRETS.search(content):

@@ -96,11 +96,11 @@ class PkiMetadata(BaseModel):
     def outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
         """Yield a verb phrase, such as "is missing ...", for each outdated part."""
         if self.is_missing_cas_of(stored):
-            yield "lacks the CAs that the cluster got last"
+            yield "is missing the cluster's latest CAs"
         if serials := self.missing_revocations(stored):
-            yield f"lacks the revocation of {count(len(serials), 'certificate')}"
+            yield f"is missing the revocation of {count(len(serials), 'certificate')}"
         for name in self.outdated_passwords(stored):
-            yield f"has an old password of {name}"
+            yield f"has an outdated password for {name}"
 
     def merged_with(self, stored: PkiMetadata) -> PkiMetadata:
         """Return the union of both, using the CAs of whichever is newer."""

@@ -181,11 +181,13 @@ def decrypt(copy: StoredRecord, keys: AgeKeys) -> Files:
         texts = STRING_MAP.validate_json(content)
         files = {name: base64.b64decode(text) for name, text in texts.items()}
     except ValueError:
-        raise DamagedData(f"{path}: its files cannot be read") from None
+        raise DamagedData(f"{path}: could not read the files in this record") from None
     for name in files:
         is_also_directory = any(other.startswith(f"{name}/") for other in files)
         if is_also_directory or not FILE_NAME.fullmatch(name):
-            raise DamagedData(f"{path}: {name!r} is not a file of a project directory")
+            raise DamagedData(
+                f"{path}: {name!r} is not a valid file name in a project directory"
+            )
     if CONFIG not in files:
-        raise DamagedData(f"{path}: has no {CONFIG}")
+        raise DamagedData(f"{path}: {CONFIG} is missing")
     return files

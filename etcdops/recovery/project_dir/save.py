@@ -191,9 +191,9 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
     addresses -= {*LOCAL_ADDRESSES}  # an adopted single member may have such a peer URL
     if addresses and addresses.isdisjoint(config.peer_hosts):
         raise OpsError(
-            f"it has {config.cluster.name} at {', '.join(sorted(addresses))}, and takes"
-            " a directory with different hosts only after a restore there, or a backup"
-            " from there"
+            f"the store's cluster {config.cluster.name} is at"
+            f" {', '.join(sorted(addresses))}, and a directory with different hosts is"
+            " accepted only after a restore to those hosts or a backup from them"
         )
 
 

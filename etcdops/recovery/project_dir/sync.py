@@ -308,8 +308,8 @@ class Syncer:
         except (OpsError, OSError) as error:
             self._is_unreachable = True
             self._warn(
-                f"the store does not know this directory as it is now: {error}; try"
-                " again: `inv backup`"
+                "could not record this directory's current state in the store:"
+                f" {error}; retry: `inv backup`"
             )
             return False
         self._synced = fingerprint_of(run.path)
@@ -330,8 +330,8 @@ class Syncer:
             if not (has_changed_cluster or Sync.DEPLOYS in self._policy):
                 if has_changed:
                     self._run.ui.line(
-                        "this change stays on this machine, because the one that stores"
-                        " the directory has no age key to fetch it with"
+                        "this change is not stored, because the machine that stores"
+                        " the directory has no secret age key and could not fetch it"
                     )
                 return False
         if stale := comparison.stale_reason(is_attended=True):

@@ -60,9 +60,11 @@ def effective_retention(
     if unreadable:
         return Retention(blocker=next(iter(unreadable.values())))
     lost = backups_with_lost_writes(known_loss(config), catalog.own_backups)
-    kept = {backup.name: "it has writes that the cluster has lost" for backup in lost}
+    kept = {
+        backup.name: "it contains writes that the cluster has lost" for backup in lost
+    }
     kept |= {
-        backup.name: "its folder keeps more than this one"
+        backup.name: "it records the longer retention of another project directory"
         for backup in pinned_by_others
     }
     old = [backup for backup in retention.expired_backups if backup.name not in kept]
@@ -104,7 +106,7 @@ def expire(
         ]
         blockers += check_files(repository, unread).values()
     if blockers:
-        run.ui.warn(f"nothing old is deleted from the store: {blockers[0]}")
+        run.ui.warn(f"not deleting old files from the store: {blockers[0]}")
         return
     if segments and not run.dry_run:
         repository.forget_expired_window()
@@ -113,7 +115,7 @@ def expire(
                 store.delete(file.path)
     if segments:
         outcome = "would be deleted" if run.dry_run else "deleted"
-        run.ui.line(f"{count(len(segments), 'old file')} of the WAL archive {outcome}")
+        run.ui.line(f"{count(len(segments), 'old WAL archive file')} {outcome}")
     for backup in retention.expired_backups:
         if not run.dry_run:
             with repository.writing() as store:

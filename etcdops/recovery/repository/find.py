@@ -95,11 +95,11 @@ class Backups:
         self.repository.require_store()
         if is_backup:
             self.on_hosts.raise_errors(
-                f"{backup} is not in {self.store.where}, and may be on a host that"
-                " does not answer; `inv snapshot.list`"
+                f"{backup} is not in {self.store.where}, but may be on a host that did"
+                " not respond; `inv snapshot.list`"
             )
         raise UsageError(
-            f"there is no file {name} here and no such backup in {self.store.where}",
+            f"{name} is neither a local file nor a backup in {self.store.where}",
             hint="`inv snapshot.list`",
         )
 

@@ -60,8 +60,8 @@ class LastBackup(StoreRecord):
             if name and name[1] >= f"{taken:%Y%m%dT%H%M%S}":
                 return ""
         return (
-            f"the last backup, of {taken.astimezone():%Y-%m-%d %H:%M}, is no longer in"
-            f" {self.store}"
+            f"the last backup, taken {taken.astimezone():%Y-%m-%d %H:%M}, is no longer"
+            f" in {self.store}"
         )
 
 
@@ -87,9 +87,10 @@ class KnownWindow(StoreRecord):
         if any(start <= since for start, _ in stored_window(catalog)):
             return None
         return Reason(
-            f"the store no longer goes back to {show(since)}, as backup.continuous.keep"
-            " says: a lifecycle rule, a person or another machine has deleted files",
-            "put them back; or to go on without them: `inv backup --new-store`",
+            f"the store no longer goes back to {show(since)}, although"
+            " backup.continuous.keep requires it: files were deleted by a lifecycle"
+            " rule, a person or another machine",
+            "put them back; or, to continue without them: `inv backup --new-store`",
         )
 
 

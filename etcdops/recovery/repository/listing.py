@@ -47,7 +47,7 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
     stored = list(_read_records(store, cluster))
     unreadable = [error for error in store.damaged if _is_backup_of(cluster, error)]
     unreadable += [
-        f"{TIMELINES_DIR}/{record.name}: is not a timeline record"
+        f"{TIMELINES_DIR}/{record.name}: not a valid timeline record"
         for record in stored
         if record.cause == UNREADABLE
     ]

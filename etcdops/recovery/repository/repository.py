@@ -98,7 +98,9 @@ class Repository:
     def writing(self) -> Iterator[Store]:
         """Yield the store for writing, and discard the cached listing afterward."""
         if not self.is_own:
-            raise OpsError(f"{self.store.where} is only read: it is another cluster's")
+            raise OpsError(
+                f"cannot write to {self.store.where}: it is another cluster's store"
+            )
         if self.failure:
             raise self.failure
         try:
@@ -124,9 +126,9 @@ class Repository:
             return Listing(self.store.where, missing_backup_reason=str(self.failure))
         if is_new and self._is_optional:
             if denial := listing.denial:
-                self._continue_without("a part of the store", str(denial), denial.hint)
+                self._continue_without("part of the store", str(denial), denial.hint)
             elif reason := listing.missing_backup_reason:
-                self._continue_without("what the store has lost", reason, MOUNT_HINT)
+                self._continue_without("the store's missing files", reason, MOUNT_HINT)
         return listing
 
     def require_store(self) -> None:
@@ -174,8 +176,8 @@ class Repository:
         if self.id_:
             command = f"`inv restore {flags_of(Latest(self.id_))} --dry-run`"
         self.run.warn_and_continue(
-            f"going on without {what}, which may have later writes: {reason}; when it is"
-            f" back, this shows them: {command}",
+            f"continuing without {what}, which may contain later writes: {reason};"
+            f" once that is fixed, check for later writes: {command}",
             Reason(f"the store cannot be used ({reason})", hint),
         )
 
@@ -270,14 +272,14 @@ class Repository:
     ) -> Manifest:
         run = self.run
         directory = run.config.resolve(RESCUE_DIR)
-        warning = f"the store has not taken {rescue.name}: {reason}"
+        warning = f"could not add {rescue.name} to the store: {reason}"
         try:
             rescue = add_locally(run, directory, snapshot, rescue)
         except OpsError as error:
             run.warn_and_continue(
-                f"{warning}; nor has this machine: {error}",
+                f"{warning}; could not save it on this machine either: {error}",
                 Reason(
-                    f"{rescue.name} is not kept, so only the hosts have that data",
+                    f"{rescue.name} was not saved, so that data is only on the hosts",
                     "`inv snapshot.list --set-aside`",
                 ),
             )
@@ -286,7 +288,7 @@ class Repository:
         run.warn_and_continue(
             f"{warning}; it is kept in {directory}",
             Reason(
-                f"{path} has the data from before, and is only on this machine",
+                f"{path} contains the previous data, and exists only on this machine",
                 f"move it and {rescue.document} to the store, or delete both",
             ),
         )

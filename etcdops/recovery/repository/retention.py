@@ -96,7 +96,7 @@ def plan_retention(
     for wal in ranges:
         bases = list(_needed_bases(wal, since))
         for backup in bases:
-            kept.setdefault(backup.name, "the WAL archive leads on from it")
+            kept.setdefault(backup.name, "WAL replay starts from it")
         expired = _expired(wal, bases, since) if since else []
         segments += [file for file in expired if file not in needed_by_latest]
         successors += bases[:1] if expired else []
@@ -215,20 +215,20 @@ def backup_due_reason(
         is_unused = refusal.kind == "no-backup" and not catalog.history.has_data
         if refusal.kind in AMBIGUOUS_KINDS or (is_unused and not version):
             return ""
-        return f"restore latest is refused: {refusal}"
+        return f"restore latest would be refused: {refusal}"
     return _outdated_base_reason(latest, id_, version) if version else ""
 
 
 def _outdated_base_reason(latest: Plan, id_: str, version: str) -> str:
     base = latest.base
     if not base or base.cluster_id != id_ or base.entry is None:
-        return "no backup leads into the WAL archive"
+        return "the WAL archive has no base backup"
     if minor(base.etcd_version) != minor(version):
-        return f"the newest backup is of etcd {base.etcd_version}"
+        return f"the newest backup is from etcd {base.etcd_version}"
     size = sum(file.size for file in latest.segments)
     if (
         size >= MAX_WAL_BETWEEN_BASES
         or latest.timeline.ended - base.taken > MAX_BASE_AGE
     ):
-        return "the WAL since the newest backup is long"
+        return "the WAL since the newest backup is too large or spans too much time"
     return ""

@@ -68,7 +68,7 @@ def scrub(repository: Repository) -> None:
                 budget -= stored[name].size
         check_files(repository, files, catalog)
         read += len(files)
-    run.ui.line(f"{count(read, 'file')} of the store read")
+    run.ui.line(f"read {count(read, 'file')} from the store")
 
 
 def _needed_files(catalog: Catalog, damage: Damage) -> set[str]:

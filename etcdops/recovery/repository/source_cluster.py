@@ -70,7 +70,7 @@ def rewrite_hint_for_copy(text: str, cluster: str) -> str:
     parts = []
     for part in map(str, clauses(text)):
         if OTHER_TASK.search(part):
-            parts.append(f"in the folder of {cluster}: {part}")
+            parts.append(f"in the project directory of {cluster}: {part}")
         else:
             parts.append(RESTORE.sub(f"inv restore --of-cluster={cluster} ", part))
     return "; ".join(parts)

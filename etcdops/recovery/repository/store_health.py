@@ -39,13 +39,13 @@ from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.time_args import show
 
 FOLLOW_HINT = (
-    "to store it, or to see why that fails: `inv backup --follow`; to install or"
-    " restart the archiver's service: `inv upkeep.schedule`"
+    "to archive the WAL, or to see why that fails: `inv backup --follow`; to install"
+    " or restart the archiver's service: `inv upkeep.schedule`"
 )
-NEW_TIMELINE_HINT = "to go on with the running cluster: `inv backup --new-timeline`"
+NEW_TIMELINE_HINT = "to continue with the running cluster: `inv backup --new-timeline`"
 REPAIR_HINT = (
-    "nothing old is deleted until you put a good copy in its place, or delete it from"
-    " the store; then `inv upkeep`"
+    "old files are not deleted until you replace the file with an intact copy or"
+    " delete it from the store; then `inv upkeep`"
 )
 
 
@@ -56,10 +56,10 @@ def max_archive_lag(settings: ContinuousSection) -> timedelta:
 
 def lost_writes_reason(end: WalPosition, member: str) -> Reason:
     return Reason(
-        f"the cluster has lost writes that the store has, up to {end.record}:"
-        " VM snapshots may have been rolled back; no more WAL is archived",
-        "to bring those writes back, in place of all writes since the rollback:"
-        f" `inv restore latest`; to go on without them: `inv restore {member}`",
+        f"the cluster has lost writes that are in the store, up to {end.record}: VM"
+        " snapshots may have been rolled back; WAL archiving has stopped",
+        "to restore those writes, discarding all writes since the rollback:"
+        f" `inv restore latest`; to continue without them: `inv restore {member}`",
     )
 
 
@@ -69,8 +69,8 @@ def lost_cluster_reason(catalog: Catalog) -> Reason | None:
         return Reason(
             f"these hosts are empty, and {catalog.listing.where} does not exist",
             (
-                f"{MISSING_STORE_HINT}, then `inv restore latest`; to make a new cluster:"
-                " `inv deploy`"
+                f"{MISSING_STORE_HINT}, then `inv restore latest`; to create a new"
+                " cluster: `inv deploy`"
             ),
         )
     if not catalog.history.has_data:
@@ -78,8 +78,8 @@ def lost_cluster_reason(catalog: Catalog) -> Reason | None:
     return Reason(
         f"these hosts are empty, and {catalog.listing.where} has backups of"
         f" {catalog.cluster}",
-        "to bring the cluster back, without any writes that the store lacks:"
-        " `inv restore latest`; to make an empty one: `inv deploy`",
+        "to restore the cluster, losing any writes that are not in the store:"
+        " `inv restore latest`; to create an empty cluster: `inv deploy`",
     )
 
 
@@ -87,25 +87,25 @@ def unchosen_reason(catalog: Catalog, id_: str) -> Reason:
     """Explain that a cluster is not backed up because its timeline is not chosen."""
     history = catalog.history
     was_replaced = any(record.cluster_id == id_ for record in history.switches)
-    state = "was replaced, and has come back" if was_replaced else "is new"
+    state = "was replaced but is running again" if was_replaced else "is new"
     stored = " or ".join(
         describe_timeline(catalog.timeline(chosen_id)) for chosen_id in history.chosen
     )
-    kept = f"timeline {stored}" if stored else "a backup that cannot be read"
+    kept = f"timeline {stored}" if stored else "the timeline of an unreadable backup"
     hint = (
-        "to bring the stored data back, in place of all data of the running cluster:"
+        "to restore the stored data, replacing all data in the running cluster:"
         f" `inv restore latest`; {NEW_TIMELINE_HINT}"
     )
     if was_replaced and (others := catalog.chosen_elsewhere(catalog.addresses_of(id_))):
         state = "was replaced"
         kept += f", which was restored at {' or '.join(others.values())}"
         hint = (
-            f"if that was a rehearsal, {NEW_TIMELINE_HINT}; if clients use that one now,"
-            " stop this one: `inv stop`"
+            f"if that was a rehearsal, {NEW_TIMELINE_HINT}; if clients now use the"
+            " restored cluster, stop this one: `inv stop`"
         )
     return Reason(
-        f"this cluster {state} (timeline {id_}), so it is not backed up: the store keeps"
-        f" to {kept}",
+        f"this cluster {state} (timeline {id_}), so it is not backed up: the store"
+        f" follows {kept}",
         hint,
     )
 
@@ -179,7 +179,9 @@ class StoreHealth:
         latest = self.latest
         if self.catalog.listing.is_missing:
             where = self.catalog.listing.where
-            return f"{start}, the store has no backup to give: {where} does not exist"
+            return (
+                f"{start}, there would be no backup to restore: {where} does not exist"
+            )
         is_empty = not self.catalog.history.has_data
         if isinstance(latest, PlanRefused) and latest.kind == "no-backup" and is_empty:
             return f"{start}, all data would be lost: the store has no backup"
@@ -187,8 +189,8 @@ class StoreHealth:
             return f"{start}, restore latest would be refused"
         age = format_duration(max(self.now - latest.end.time, timedelta()))
         return (
-            f"{start}, the writes of the last {age} would be lost: the store has"
-            f" revision {latest.end.revision} of {show(latest.end.time)}"
+            f"{start}, the last {age} of writes would be lost: the store has revision"
+            f" {latest.end.revision} from {show(latest.end.time)}"
         )
 
     @property
@@ -198,8 +200,8 @@ class StoreHealth:
         if isinstance(latest, PlanRefused) or not latest.end.time:
             return "restore latest would be refused"
         return (
-            f"a restore brings back revision {latest.end.revision} of"
-            f" {show(latest.end.time)}, and no later writes"
+            f"a restore would recover revision {latest.end.revision} from"
+            f" {show(latest.end.time)}, but no later writes"
         )
 
     @property
@@ -260,10 +262,10 @@ class StoreHealth:
                 continue
             chosen = member_of[self.timeline.id]
             yield Reason(
-                f"{name} runs on timeline {id_}, which is not backed up: the store"
-                f" keeps to that of {chosen}",
-                f"to keep it so: `inv add-member {name}`; to replace the data of the"
-                f" others with that of {name}: `inv restore {name}`",
+                f"{name} is running on timeline {id_}, which is not backed up: the"
+                f" store follows the timeline of {chosen}",
+                f"to keep the data of the other members: `inv add-member {name}`; to"
+                f" replace their data with the data of {name}: `inv restore {name}`",
             )
         timeline = self.timeline
         if timeline and timeline.archive_end and self._is_rolled_back(timeline):
@@ -272,7 +274,9 @@ class StoreHealth:
             )
         if isinstance(latest, PlanRefused) and latest.kind == "timeline-unknown":
             hints = [NEW_TIMELINE_HINT, latest.hint] if self.running else [latest.hint]
-            yield Reason(f"restore latest is refused: {latest}", "; or ".join(hints))
+            yield Reason(
+                f"restore latest would be refused: {latest}", "; or ".join(hints)
+            )
 
     def _is_rolled_back(self, timeline: Timeline) -> bool:
         """Return whether the cluster has lost writes that are in the WAL archive.
@@ -308,9 +312,9 @@ class StoreHealth:
     ) -> Iterator[Reason]:
         end = timeline.archive_end
         if not end:
-            since = ", only from before a restore" if self.window else ""
+            since = ", only WAL from before a restore" if self.window else ""
             yield Reason(
-                f"the store has no WAL of this cluster yet{since}", FOLLOW_HINT
+                f"the store has no WAL for this cluster yet{since}", FOLLOW_HINT
             )
             return
         age = self.now - end.time
@@ -318,13 +322,13 @@ class StoreHealth:
             return
         if age < -CLOCK_SKEW:
             yield Reason(
-                f"the WAL archive is dated {format_duration(-age)} ahead, so it is not"
-                " known whether it still grows",
+                f"the WAL archive is dated {format_duration(-age)} in the future, so"
+                " it is unclear whether archiving still works",
                 "to compare the clocks: `inv doctor`",
             )
         elif age > max_archive_lag(settings):
             yield Reason(
-                f"the WAL archive ends {format_duration(age)} ago", FOLLOW_HINT
+                f"the newest archived WAL is {format_duration(age)} old", FOLLOW_HINT
             )
         if not timeline.bases:
-            yield Reason("no backup leads into the WAL archive", "`inv backup`")
+            yield Reason("the WAL archive has no base backup", "`inv backup`")

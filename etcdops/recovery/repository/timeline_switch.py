@@ -66,7 +66,9 @@ def start_timeline(
     run = repository.run
     id_ = cluster_id_of(query_members(run.without_password(), queries="status"))
     if not id_:
-        run.ui.warn(f"no member tells the id of the new timeline; {NEW_TIMELINE_HINT}")
+        run.ui.warn(
+            f"no member reported the ID of the new timeline; {NEW_TIMELINE_HINT}"
+        )
         return
     record = _new_record(run, cause, id_)
     if source and source.cluster == record.cluster:
@@ -81,8 +83,8 @@ def start_timeline(
         catalog = _add_record(repository, record)
     except OpsError as error:
         run.ui.warn(
-            f"the store has no record of the new timeline {id_} yet: {error}; the next"
-            " backup or upkeep in this folder stores it"
+            f"could not record the new timeline {id_} in the store: {error}; the next"
+            " backup or upkeep from this directory will store the record"
         )
         with suppress(OpsError):  # status will then ask the operator to choose
             _queue(run, record)
@@ -98,8 +100,9 @@ def choose_timeline(repository: Repository, id_: str) -> None:
     _add_record(repository, _new_record(run, "backup", id_))
     for other in sorted(set(before) - {id_}):
         run.ui.line(
-            f"timeline {id_} replaces {other}; until retention deletes it, this brings"
-            f" that back, in place of the current data: {restore_command_for(Latest(other))}"
+            f"timeline {id_} replaces {other}; until retention deletes the old"
+            " timeline, you can restore it in place of the current data:"
+            f" {restore_command_for(Latest(other))}"
         )
 
 

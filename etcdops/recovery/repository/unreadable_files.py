@@ -23,7 +23,7 @@ def undecryptable_backups(catalog: Catalog) -> dict[str, str]:
     """
     names = catalog.listing.keys.undecryptable_backups
     return {
-        backup.name: f"{backup.file} is encrypted for another key"
+        backup.name: f"{backup.file} is encrypted for a different key"
         for backup in (catalog.own_backups if names else ())
         if backup.name in names
     }
@@ -74,7 +74,10 @@ def in_cold_storage(
 
 
 def describe_cold_file(path: str, archived: Mapping[str, str]) -> str:
-    return f"{path} is in cold storage; to read it in some hours: {archived[path]}"
+    return (
+        f"{path} is in cold storage; to make it readable, which takes hours:"
+        f" {archived[path]}"
+    )
 
 
 def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
@@ -89,13 +92,13 @@ def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
     ]
     if names and not keys.mismatch:
         yield Reason(
-            f"backup.age.identity cannot read {count(len(names), 'backup')}, the newest"
-            f" {names[0]}, so nothing old is deleted",
+            f"backup.age.identity cannot decrypt {count(len(names), 'backup')}"
+            f" (newest: {names[0]}), so old files are not deleted",
             "add the old key to that file; if it is lost, find the unreadable backups:"
             " `inv snapshot.list`; delete them, and then: `inv backup --new-store`",
         )
     if cold := list(in_cold_storage(catalog).values()):
         yield Reason(
             f"a restore would have to wait for {count(len(cold), 'file')}: {cold[0]}",
-            "to list all: `inv snapshot.list`; see docs/stores.md#lifecycle-rules",
+            "to list them all: `inv snapshot.list`; see docs/stores.md#lifecycle-rules",
         )

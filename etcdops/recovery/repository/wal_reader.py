@@ -126,7 +126,7 @@ class WalReader:
             name for name, entry in self._damaged_at.items() if entry >= self.next_entry
         ]
         gaps = [
-            f"{name}: its WAL has no entry {self.next_entry}, or a damaged one"
+            f"{name}: WAL entry {self.next_entry} is missing or damaged"
             for name in dict.fromkeys([*map(str, self._sources), *damaged])
         ]
         return "; ".join([*gaps, *map(str, self.errors)])
@@ -174,7 +174,11 @@ class WalReader:
             elif self._last and entry.index == self._last.index and entry != self._last:
                 # The WALs have diverged, as they do when a cluster keeps running after
                 # a rollback of VM snapshots.
-                self.errors.append(OpsError(f"{source}: its WAL has other writes"))
+                self.errors.append(
+                    OpsError(
+                        f"{source}: its WAL has diverged from the entries read so far"
+                    )
+                )
                 break
         self._sources.remove(source)
 

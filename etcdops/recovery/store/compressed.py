@@ -74,9 +74,11 @@ def _decompress(compressed: Path, target: Path, manifest: Manifest) -> None:
         with gzip.open(compressed) as stream, create_private(target) as file:
             while chunk := stream.read(CHUNK_SIZE):
                 if file.tell() + len(chunk) > manifest.size:
-                    raise gzip.BadGzipFile(f"it has more than {manifest.size} bytes")
+                    raise gzip.BadGzipFile(
+                        f"it expands to more than {manifest.size} bytes"
+                    )
                 file.write(chunk)
     except DECOMPRESSION_ERRORS as error:
         raise DamagedData(
-            f"{manifest.file}: cannot be decompressed: {error}", hint=DamagedData.HINT
+            f"{manifest.file}: could not decompress: {error}", hint=DamagedData.HINT
         ) from None

@@ -27,8 +27,8 @@ def require_free_space(directory: Path, size: int) -> None:
             f"{directory}: {format_size(free)} free,"
             f" {format_size(size + MIN_FREE)} needed",
             hint=(
-                "free some space there; unless backups are encrypted, you can also set"
-                " backup.dir to another disk"
+                "free up space there; if backups are not encrypted, you can also set"
+                " backup.dir to a directory on another disk"
             ),
         )
 
@@ -86,6 +86,6 @@ def fetch_file(
     fallback_message = (
         f"exit status {result.rc} without an error message"
         if result.rc
-        else "a file that it has sent is not complete"
+        else "sent an incomplete file"
     )
     raise HostError("; ".join(lines[-2:]) or fallback_message, host=host.name)

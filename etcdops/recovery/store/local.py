@@ -180,7 +180,7 @@ class LocalStore(Store):
             part.chmod(0o600)
             if part.stat().st_size != manifest.stored_size:
                 raise OpsError(
-                    f"{source}: has {part.stat().st_size} bytes instead of"
+                    f"{source}: size is {part.stat().st_size} bytes, expected"
                     f" {manifest.stored_size}"
                 )
             with part.open("rb") as stream:
@@ -196,9 +196,8 @@ class LocalStore(Store):
                 os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         if sha256(read_chunks(part)) != manifest.stored_sha256:
             raise OpsError(
-                f"{part.parent}: the backup was written, but other bytes were read"
-                " back",
-                hint="the disk or the memory may be defective: see dmesg",
+                f"{part.parent}: the backup read back differs from what was written",
+                hint="the disk or memory may be faulty: check dmesg",
             )
 
     def _delete_unfinished(self) -> None:

@@ -170,9 +170,9 @@ class Manifest(BaseModel):
             first = error.errors()[0]
             key = ".".join(str(part) for part in first["loc"])
             problem = f"{key}: {first['msg']}" if key else first["msg"]
-            hint = "copy it again from where the backup was made, or use another backup"
+            hint = "copy it again from its original location, or use another backup"
             raise InvalidManifest(
-                f"{where}: is not a manifest: {problem}", hint=hint
+                f"{where}: not a valid manifest: {problem}", hint=hint
             ) from None
 
     @classmethod
@@ -198,9 +198,11 @@ class Manifest(BaseModel):
         """
         if info.sha256 != self.sha256:
             raise OpsError(
-                f"{where}: is not the file that {self.document} describes: its SHA-256"
-                f" is {info.sha256}, not {self.sha256}",
-                hint="copy both again, or use another backup: `inv snapshot.list`",
+                f"{where}: does not match its manifest {self.document}: SHA-256 is"
+                f" {info.sha256}, expected {self.sha256}",
+                hint=(
+                    "copy both files again, or use another backup: `inv snapshot.list`"
+                ),
             )
 
 
@@ -226,8 +228,8 @@ def describe_age(age: timedelta) -> str:
 def describe_other_cluster(manifest: Manifest) -> str:
     where = ", ".join(sorted(manifest.addresses))
     return (
-        "of another cluster of this name, with the id"
-        f" {manifest.cluster_id or 'unknown'}, at {where or 'unknown'}"
+        "from a different cluster with the same name (ID"
+        f" {manifest.cluster_id or 'unknown'}, at {where or 'unknown'})"
     )
 
 
@@ -254,14 +256,15 @@ def check_restored_data(
     """
     for name, data in by_member.items():
         if data.revision is None or data.revision < revision:
-            raise OpsError(f"{name}: is at revision {data.revision}, not at {revision}")
+            raise OpsError(f"{name}: at revision {data.revision}, expected {revision}")
         if (
             manifest
             and None not in (manifest.keys, data.keys)
             and manifest.keys != data.keys
         ):
             raise OpsError(
-                f"{name}: has {data.keys} keys, but the manifest says {manifest.keys}"
+                f"{name}: has {data.keys} keys, but the manifest records"
+                f" {manifest.keys}"
             )
     comparison = compare(by_member, revision)
     if comparison.bad:

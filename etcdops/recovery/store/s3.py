@@ -98,7 +98,7 @@ class S3Store(Store):
             # files discards the hint.
             command = self._restore_command(name)
             raise InColdStorage(
-                f"{error}; to read it in some hours: `{command}`"
+                f"{error}; to make it readable, which takes hours: `{command}`"
             ) from None
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
@@ -125,7 +125,7 @@ class S3Store(Store):
             raise
         except OpsError as error:
             raise DeletionRefused(
-                f"a deletion was refused: {error}",
+                f"the store refused to delete a file: {error}",
                 hint="allow s3:DeleteObject, or see docs/stores.md#locked-buckets",
             ) from None
 
@@ -194,8 +194,9 @@ class S3Store(Store):
             return
         if sha256(self.read(name)) != expected:
             raise OpsError(
-                f"{self.where}/{name}: was sent, but other bytes were read back",
-                hint="check the disks of that server",
+                f"{self.where}/{name}: the data read back differs from what was"
+                " uploaded",
+                hint="check the server's disks",
             )
 
     @contextmanager
@@ -315,7 +316,8 @@ def _client(section: S3Section) -> Any:
         hint = "see ~/.aws/config and AWS_PROFILE"
         if isinstance(error, OSError):
             hint = (
-                "give credential_process in ~/.aws/config the whole path of its program"
+                "use an absolute path for the credential_process command in"
+                " ~/.aws/config"
             )
         raise UsageError(
             f"s3://{section.bucket}: {one_line(error)}", hint=hint

@@ -91,7 +91,7 @@ class SftpStore(Store):
             with self._open() as sftp:
                 sftp.remove(self._path(name))
         except NoPermission as error:
-            message = f"a deletion was refused: {error}"
+            message = f"the store refused to delete a file: {error}"
             raise DeletionRefused(message, hint=error.hint) from None
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
@@ -171,8 +171,8 @@ class SftpStore(Store):
         sftp.write(f"{path}.part", chunks)
         if not sftp.has_sha256(f"{path}.part", expected):
             raise HostError(
-                f"{path}: was written, but other bytes were read back",
-                hint="check the disk of that host",
+                f"{path}: the data read back differs from what was written",
+                hint="check that host's disk",
             )
         sftp.rename(f"{path}.part", path)
 

@@ -109,7 +109,7 @@ class Store(ABC):
         and mounting the disk later would hide the new files.
         """
         if not any(name.endswith(".json") for name in self.files()):
-            raise OpsError(f"{self.where}: has no backup", hint="mount its disk")
+            raise OpsError(f"{self.where}: contains no backups", hint="mount its disk")
 
     @abstractmethod
     def delete(self, name: str) -> None:
@@ -152,7 +152,8 @@ class Store(ABC):
                 manifest_names.append(name)
             elif parts and f"{parts['name']}.json" not in files:
                 problem = (
-                    f"{NO_MANIFEST}: its run goes on or was killed, or it was lost"
+                    f"{NO_MANIFEST}: the backup is in progress or was interrupted, or"
+                    " its manifest was lost"
                 )
                 self.damaged.append(f"{name}: {problem}")
         for name, content in self._prefetched(manifest_names, files):
@@ -184,15 +185,18 @@ class Store(ABC):
         self, name: str, content: bytes, files: Mapping[str, int]
     ) -> Manifest:
         if files[name] > MAX_SIZE:
-            raise OpsError(f"{name}: is too large for a manifest")
+            raise OpsError(f"{name}: too large to be a manifest")
         if len(content) != files[name]:
             content = b"".join(self.read(name))
         manifest = Manifest.load(content, name)
         if manifest.document != name or manifest.file not in files:
-            raise OpsError(f"{name}: is not beside its snapshot, {manifest.file}")
+            raise OpsError(
+                f"{name}: does not match a snapshot in the store, expected"
+                f" {manifest.file}"
+            )
         if files[manifest.file] != manifest.stored_size:
             raise OpsError(
-                f"{manifest.file}: has {files[manifest.file]} bytes instead of"
+                f"{manifest.file}: size is {files[manifest.file]} bytes, expected"
                 f" {manifest.stored_size}"
             )
         self._downloaded[name] = content
@@ -233,12 +237,13 @@ def verified_chunks(
         progress(manifest.name, transferred, manifest.stored_size)
     if transferred != manifest.stored_size:
         raise OpsError(
-            f"{manifest.file}: has {transferred} bytes instead of {manifest.stored_size}",
+            f"{manifest.file}: size is {transferred} bytes, expected"
+            f" {manifest.stored_size}",
             hint=DamagedData.HINT,
         )
     if digest.hexdigest() != manifest.stored_sha256:
-        problem = f"its SHA-256 is {digest.hexdigest()}, not {manifest.stored_sha256}"
-        raise OpsError(f"{manifest.file}: is damaged: {problem}", hint=DamagedData.HINT)
+        problem = f"SHA-256 is {digest.hexdigest()}, expected {manifest.stored_sha256}"
+        raise OpsError(f"{manifest.file}: damaged: {problem}", hint=DamagedData.HINT)
 
 
 def sha256(chunks: Iterable[bytes]) -> str:

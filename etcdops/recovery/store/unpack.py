@@ -55,7 +55,9 @@ class _LimitedHeader(tarfile.TarInfo):
     def _proc_member(self, archive: tarfile.TarFile) -> Any:
         """Reject huge names and extended headers, which tarfile reads into memory."""
         if self.type in b"KLXgx" and self.size > MAX_HEADER:
-            raise tarfile.ReadError(f"a header in it has {format_size(self.size)}")
+            raise tarfile.ReadError(
+                f"a tar header is too large ({format_size(self.size)})"
+            )
         return super()._proc_member(archive)  # type: ignore[misc]
 
 
@@ -83,12 +85,12 @@ def unpack(compressed: Path, target: Path) -> None:
     extract(compressed, target.parent, target_of)
     if not names:
         raise NotADatabase(
-            f"{compressed}: has no etcd database in it", hint=DamagedData.HINT
+            f"{compressed}: contains no etcd database", hint=DamagedData.HINT
         )
     if len(names) > 1:
         raise OpsError(
-            f"{compressed}: has {len(names)} databases in it, such as {names[0]!r}",
-            hint="decompress it, and name the one that you want",
+            f"{compressed}: contains {len(names)} databases, including {names[0]!r}",
+            hint="extract it yourself, and pass the database that you want",
         )
 
 
@@ -120,7 +122,7 @@ def _decompression_errors(compressed: Path, action: str) -> Iterator[None]:
             yield
         except DECOMPRESSION_ERRORS as error:
             raise DamagedData(
-                f"{compressed}: cannot be decompressed: {error}",
+                f"{compressed}: could not decompress: {error}",
                 hint="copy it again, or decompress it yourself",
             ) from None
 
@@ -152,7 +154,9 @@ def _files_in_zip(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
     with zipfile.ZipFile(compressed) as archive:
         for entry in archive.infolist():
             if entry.compress_type not in ZIP_METHODS:
-                raise zipfile.BadZipFile("it uses another method than deflate")
+                raise zipfile.BadZipFile(
+                    "it uses a compression method other than deflate"
+                )
             with archive.open(entry) as content:
                 yield entry.filename, cast(BufferedIOBase, content)
 
@@ -169,8 +173,8 @@ def _copy(header: bytes, rest: BufferedIOBase, compressed: Path, target: Path) -
             size += len(chunk)
             if size > space:
                 raise OpsError(
-                    f"{compressed}: decompressed, it takes more than the"
-                    f" {format_size(space)} that {target.parent.parent} has free",
+                    f"{compressed}: decompresses to more than the {format_size(space)}"
+                    f" available in {target.parent.parent}",
                     hint="free up space there, or decompress it on another disk",
                 )
             file.write(chunk)

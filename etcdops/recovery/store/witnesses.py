@@ -67,7 +67,7 @@ class ReplayMismatch(Refused):
 
     def __init__(self, message: str, last_good: Witness) -> None:
         super().__init__(
-            f"{message}; the last point that held is {last_good}",
+            f"{message}; the last matching point is {last_good}",
             kind="data-differs",
         )
         self.last_good = last_good
@@ -180,8 +180,8 @@ class Witnesses:
         agreeing = [witness for witness in due if witness.hash == actual]
         if not agreeing:
             raise ReplayMismatch(
-                f"the WAL leads to other keys than the cluster had at {due[0]}: their"
-                f" HashKV is {actual}, not {due[0].hash}",
+                f"the replayed keys differ from the cluster's keys at {due[0]}: HashKV"
+                f" is {actual}, expected {due[0].hash}",
                 self.verified,
             )
         self.mark_verified(_latest(agreeing), "the cluster's own HashKV")
@@ -202,8 +202,8 @@ class Witnesses:
         expected = recorded or [max(actual, in_requests)]
         if actual and actual not in expected:
             raise ReplayMismatch(
-                "the WAL leads to other users or roles than the cluster had: their auth"
-                f" revision is {actual}, not {expected[0]}",
+                "the replayed users or roles differ from the cluster's: the auth"
+                f" revision is {actual}, expected {expected[0]}",
                 self.agreed,
             )
 
@@ -218,7 +218,7 @@ class Witnesses:
         confirmed = f"confirmed by {self.evidence or 'the backup'} up to {verified}"
         if verified.revision >= revision:
             return confirmed
-        rest = "nothing is recorded to check the later writes with"
+        rest = "there are no records to check the later writes against"
         if self.agreed.revision > verified.revision:
             rest = f"after that, only the revisions were checked, up to {self.agreed}"
         if self.evidence:
@@ -227,8 +227,8 @@ class Witnesses:
 
     def _revision_mismatch(self, witness: Witness, revision: int) -> ReplayMismatch:
         return ReplayMismatch(
-            f"the WAL leads to revision {revision} at entry {witness.entry}, where the"
-            f" cluster had {witness}",
+            f"the replay reached revision {revision} at entry {witness.entry}, where"
+            f" the cluster was at {witness}",
             self.agreed,
         )
 
