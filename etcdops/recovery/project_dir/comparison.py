@@ -172,8 +172,8 @@ class StoreComparison:
     def stale_reason(self, *, is_attended: bool) -> Reason | None:
         """Return why the directory is out of date and cannot be fast-forwarded.
 
-        Return None if it is current or can be fast-forwarded. ``is_attended`` means
-        that a person is running the task at a terminal.
+        Return None if it is current, is ahead of the store, or can be fast-forwarded.
+        ``is_attended`` means that a person is running the task at a terminal.
         """
         if reason := self._interruption_reason:
             return reason
@@ -299,8 +299,8 @@ class StoreComparison:
     def missing_pki_reason(self) -> Reason | None:
         """The reason to refuse a task if only the store's copy has the cluster's CAs.
 
-        Otherwise a task in a fresh clone would generate new CAs. The keys are not
-        fetched automatically, because pki.dir may be on a disk that is not mounted.
+        Without the refusal, a task in a fresh clone would generate new CAs. The keys
+        are not fetched automatically, because pki.dir may be on an unmounted disk.
         """
         update = self.update
         if not (

@@ -82,7 +82,9 @@ def sync_lock(config: Path) -> Iterator[None]:
     """Prevent the archiver and a task from syncing the same directory at once."""
     lock = config.absolute().parent / LOCAL / "sync.lock"
     with ExitStack() as stack:
-        with suppress(OpsError, OSError):  # the directory may be read-only
+        # The directory may be read-only, so continue without the lock if it cannot be
+        # taken. That includes a timeout.
+        with suppress(OpsError, OSError):
             atomic_file.create_secret_dir(lock.parent)
             stack.enter_context(atomic_file.file_lock(lock, 3 * STORE_TIMEOUT, ""))
         yield

@@ -9,5 +9,5 @@ restored, and deletes what has expired. Start reading at repository.py. Terms:
     segment: A file in the WAL archive.
     base: A backup on top of which the WAL can be replayed.
     recovery window: The period of time to which the cluster can be restored.
-    rescue: A backup of data that a restore or recovery was about to replace.
+    rescue: A backup of data that was about to be replaced or destroyed.
 """

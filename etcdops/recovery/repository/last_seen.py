@@ -123,6 +123,6 @@ class FellBehind(LocalRecord):
 
 
 def known_loss(config: Config) -> HighWaterMark | None:
-    """Return the cluster's high-water mark from when it last lost writes, if any."""
+    """Return the high-water mark saved when lost writes were last detected, if any."""
     seen = FellBehind.read(config)
     return seen.furthest if seen else None

@@ -36,8 +36,8 @@ LARGE_FILE_RECHECK_INTERVAL = timedelta(days=7)
 def scrub(repository: Repository) -> None:
     """Verify the files that a restore depends on.
 
-    Always read files that are new or were damaged. Then reread others within
-    ``RECHECK_BUDGET``, least recently verified first.
+    Always read files that are new or were damaged. Then reread others, least recently
+    verified first, until ``RECHECK_BUDGET`` is used up. An overdue file may exceed it.
     """
     run = repository.run
     catalog = repository.catalog()

@@ -20,7 +20,7 @@ MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine
 
 
 def require_free_space(directory: Path, size: int) -> None:
-    """Raise ``DiskFull`` unless ``directory`` has room for ``size`` more bytes."""
+    """Raise ``DiskFull`` if ``size`` more bytes would leave less than ``MIN_FREE``."""
     free = shutil.disk_usage(directory).free
     if free < size + MIN_FREE:
         raise DiskFull(

@@ -56,7 +56,8 @@ class Store(ABC):
     Attributes:
         where: The location for display: a directory, s3://bucket/prefix or
             sftp://host/path.
-        damaged: A message for each file that the last ``manifests`` call skipped.
+        damaged: A message for each damaged, incomplete or unreadable backup that the
+            last ``manifests`` call skipped.
         denied: The errors for the manifests among those that could not be read because
             access was denied, by file name.
         archived: For each path that ``files`` found in cold storage, the command that
