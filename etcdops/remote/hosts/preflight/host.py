@@ -325,7 +325,7 @@ def start_over_hint(facts: HostFacts) -> str:
         return ""
     stop = f"`systemctl stop etcd`; `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
     return (
-        "; or, if its first start has failed and no cluster has ever run: on each host"
+        "or, if its first start has failed and no cluster has ever run: on each host"
         f" {stop}"
     )
 

@@ -166,6 +166,10 @@ def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
     """The cluster is down, and when it starts, it looks for other members than
     config.yaml has."""
     hint = new_addresses_hint(config, facts)
+    revert_hint = (
+        "put the old members back into config.yaml and start the cluster;"
+        " change them while it runs"
+    )
     wanted = {f"{member.name}={member.peer_endpoint}" for member in config.members}
     for fact in hosts_in_cluster(config, facts):
         known = {f"{name}={url_address(url)}" for name, url in fact.initial_members}
@@ -173,10 +177,7 @@ def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
             shown = ", ".join(sorted(known ^ wanted))
             yield fact.refused(
                 f"has data of a cluster with other members than config.yaml ({shown})",
-                hint
-                or "put the old members back into config.yaml and start the cluster;"
-                " change them while it runs"
-                + start_over_hint(fact),
+                hint or "; ".join(filter(None, [revert_hint, start_over_hint(fact)])),
                 kind="other-initial-members",
             )
 

@@ -80,7 +80,7 @@ def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
         if not trust.issuer & (
             trust.on_host | trust.loaded
         ) and not _is_down_with_stale_cas(facts, pki):
-            hint = f"{NEWEST_PKI_HINT}{start_over_hint(facts)}"
+            hint = "; ".join(filter(None, [NEWEST_PKI_HINT, start_over_hint(facts)]))
             if _has_only_stale_cas(trust, pki):
                 hint = ROTATION_UNDONE_HINT
             elif (
