@@ -153,7 +153,7 @@ def _parse_target(text: str, usage_hint: str) -> str:
     try:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
-        reason = error.errors()[0]["msg"].removeprefix("Value error, ")
+        reason = str(error.errors()[0]["ctx"]["error"])
         # it names the newest release of a version such as 3.6
         hint = "" if "such as" in reason else usage_hint
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
