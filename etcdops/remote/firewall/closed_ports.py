@@ -1,7 +1,7 @@
-"""Decide which ports are closed, or will be after a boot, and what opens them.
+"""Determine which ports are closed, or will be after a reboot, and how to fix it.
 
-A member with closed ports looks healthy, because it connects to the others itself. But
-no client reaches it, and two such members lose each other.
+A member with closed ports can look healthy, because it opens connections to its peers
+itself. But no client can reach it, and two such members cannot reach each other.
 """
 
 from __future__ import annotations
@@ -20,15 +20,17 @@ from etcdops.remote.firewall.rules import (
     pending_commands,
 )
 
-Hosts = Mapping[str, HostPorts]  # those that answer
+Hosts = Mapping[str, HostPorts]  # reachable hosts only
 
 
 @dataclass(frozen=True)
 class ClosedPort:
-    """A port that the members ``sources`` do not reach.
+    """A port that the members in ``sources`` cannot reach.
 
-    ``is_harmful``: False for a client port that may be closed to the members on purpose,
-    and open to the clients. ``opened_by_deploy``: a rule of etcdops is missing.
+    Attributes:
+        is_harmful: False for a client port that may be intentionally closed to members
+            but open to clients.
+        opened_by_deploy: Whether the host is missing a rule that etcdops would add.
     """
 
     target: Target
@@ -50,7 +52,7 @@ def find(config: Config, hosts: Hosts) -> Iterator[ClosedPort]:
 
 
 def attempts(hosts: Hosts, target: Target) -> dict[str, str]:
-    """The other members that have tried this port, each with its error, or ''."""
+    """Return the connection error, or '', for each other member that tried a port."""
     name, _ = target
     results = {
         source: host.connections[target]
@@ -58,7 +60,8 @@ def attempts(hosts: Hosts, target: Target) -> dict[str, str]:
         if target in host.connections
     }
     own = results.pop(name, None)
-    # Some firewalls answer as if nobody listened.
+    # Some firewalls reject a connection as if nothing were listening, so a refusal
+    # counts as a failure if the host can reach its own port.
     failures = {"blocked", "refused"} if own and own.state == "open" else {"blocked"}
     return {
         source: connection.why if connection.state in failures else ""
@@ -74,8 +77,12 @@ def _peer_port(config: Config, hosts: Hosts, member: Member) -> Iterator[ClosedP
 
 
 def _client_port(config: Config, hosts: Hosts, member: Member) -> Iterator[ClosedPort]:
-    """Nobody knows where the clients are. They count as shut out if no member reaches
-    the port, and either no rule opens it, or that of another member is reached."""
+    """Yield the member's client port if it appears to be closed.
+
+    The clients' locations are unknown. They are assumed to be blocked if no member can
+    reach the port, and either no rule opens it or another member's client port is
+    reachable.
+    """
 
     def errors(name: str) -> list[str]:
         port = config.member(name).client_endpoint.port
@@ -133,7 +140,7 @@ def _closed_port(
 def _firewall_without_rule(
     config: Config, host: HostPorts, port: int, sources: Collection[str]
 ) -> Firewall | None:
-    """The firewall of ``host``, if that is why ``sources`` do not reach ``port``."""
+    """Return the host's firewall if it has no rule for ``sources`` on ``port``."""
     if host.firewall is None:
         return None
     allowed_sources = host.firewall.allowed_sources(port)
@@ -151,7 +158,7 @@ def is_missing_rules(config: Config, name: str, host: HostPorts) -> bool:
 def open_port_hint(
     config: Config, host: HostPorts, target: Target, sources: Collection[str]
 ) -> str:
-    """What helps if the members ``sources`` do not reach this port of ``host``."""
+    """Return a hint on how to open this port of ``host`` to the members ``sources``."""
     name, port = target
     if _firewall_without_rule(config, host, port, sources):
         return _firewall_hint(config, host, target)
@@ -162,8 +169,8 @@ def open_port_hint(
     if host.firewall:
         return f"{hint}, and look for a rule of {host.firewall.name} that denies it"
     return (
-        f"{hint} (nftables: tcp dport {port} accept, or iptables -I INPUT -p tcp --dport"
-        f" {port} -j ACCEPT)"
+        f"{hint} (nftables: tcp dport {port} accept, or iptables -I INPUT -p tcp"
+        f" --dport {port} -j ACCEPT)"
     )
 
 
@@ -181,8 +188,7 @@ def _firewall_hint(config: Config, host: HostPorts, target: Target) -> str:
 
 
 def after_boot(config: Config, name: str, host: HostPorts) -> Iterator[Reason]:
-    """The ports of the member ``name`` that somebody reaches only until its host
-    boots."""
+    """Yield a reason for each of the member's ports that a reboot would close."""
     firewall = host.firewall
     if firewall is None:
         return
@@ -195,7 +201,8 @@ def after_boot(config: Config, name: str, host: HostPorts) -> Iterator[Reason]:
     clients = [
         [source] for source in firewall.allowed_sources(member.client_endpoint.port)
     ]
-    # A rule for everybody is one for IPv4 and one for IPv6, and either may be unused.
+    # Allowing any source takes an IPv4 and an IPv6 rule. Either may be unused, so treat
+    # the two as one group.
     any_source = [source for [source] in clients if source.prefixlen == 0]
     clients = [
         any_source,
@@ -212,8 +219,8 @@ def after_boot(config: Config, name: str, host: HostPorts) -> Iterator[Reason]:
             for networks in callers
         ):
             yield Reason(
-                f"{firewall.name} will close port {endpoint.port} at the next boot, because a"
-                " permanent rule is missing",
+                f"{firewall.name} will close port {endpoint.port} at the next boot,"
+                " because a permanent rule is missing",
                 _firewall_hint(config, host, (name, endpoint.port)),
                 name,
             )

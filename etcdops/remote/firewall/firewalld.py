@@ -1,7 +1,7 @@
-"""firewalld, the firewall of RHEL, Fedora and SUSE.
+"""Support for firewalld, the default firewall on RHEL, Fedora and SUSE.
 
-Each rule is added twice, to the running and to the permanent configuration. A reload
-would do it at once, but it deletes the running rules of other people.
+Each rule is added to both the runtime and the permanent configuration. Adding it only
+to the permanent one and reloading would discard other people's runtime rules.
 """
 
 from __future__ import annotations
@@ -27,16 +27,20 @@ from etcdops.remote.firewall.rules import (
 )
 from etcdops.remote.hosts.script_report import Report
 
-# Rich rules have no comments, so this priority marks ours. Because it is above 0, they
-# come after the operator's rules that deny.
+# Rich rules cannot have comments, so this priority marks the rules as ours. Because it
+# is positive, the operator's deny rules take precedence.
 MANAGED_RULE_PREFIX = 'rule priority="2379" '
-ALLOWING_SETTINGS = ("services", "ports", "protocols")  # settings of a zone
+# The zone settings that allow traffic.
+ALLOWING_SETTINGS = ("services", "ports", "protocols")
 TCP_PORT = r'(?<!-)port (?=[^>\n]*protocol="tcp")(?:protocol="tcp" )?port="([^"]+)"'
 
 
 @dataclass(frozen=True)
 class FirewallZone:
-    """``settings``: such as ``{"ports": ["2379/tcp"], "target": ["default"]}``"""
+    """A firewalld zone.
+
+    ``settings`` looks like ``{"ports": ["2379/tcp"], "target": ["default"]}``.
+    """
 
     settings: Mapping[str, list[str]]
     rich_rules: Sequence[str]
@@ -49,10 +53,11 @@ class FirewallZone:
         return [network for text in self["sources"] for network in parse_source(text)]
 
     def bans(self, source: Network) -> bool:
-        """Whether it is a blocklist: it lets nothing in, except by our own rules.
+        """Return whether this zone acts as a blocklist for ``source``.
 
-        A new zone is like that, too. If it has all of ``source``, and its target was
-        never set, it is there for our rules.
+        A blocklist allows nothing except through our own rules. A newly created zone
+        looks the same, so a zone that has the default target and covers all of
+        ``source`` is assumed to be meant for our rules instead.
         """
         unmanaged_rules = [
             rule for rule in self.rich_rules if not rule.startswith(MANAGED_RULE_PREFIX)
@@ -75,12 +80,12 @@ Zones = Mapping[str, FirewallZone]
 class Firewalld(Firewall):
     name = "firewalld"
 
-    running: Zones  # none if it is stopped
+    running: Zones  # empty if firewalld is stopped
     permanent: Zones
     starts_at_boot: bool
-    own_zones: Sequence[str]  # of the interfaces with the member's addresses
-    services: Mapping[str, str]  # the ports and includes in the XML file of each
-    has_policies: bool  # or direct rules: either may let anybody in
+    own_zones: Sequence[str]  # the zones of the member's network interfaces
+    services: Mapping[str, str]  # the port and include elements, by service
+    has_policies: bool  # policies or direct rules, which may allow anything
 
     def allowances(self, *, after_boot: bool) -> Iterator[Allowance]:
         is_on = self.starts_at_boot if after_boot else bool(self.running)
@@ -128,7 +133,7 @@ class Firewalld(Firewall):
 
     @property
     def _configurations(self) -> dict[str, Zones]:
-        """By the command that changes each."""
+        """The zones of each configuration, keyed by the command that changes it."""
         if not self.running:
             return {"firewall-offline-cmd": self.permanent}
         return {
@@ -150,7 +155,8 @@ class Firewalld(Firewall):
                     _rich_rule(rule)
                     for rule in wanted
                     if self._may_match_zone(name, zone, rule.source)
-                    # even in a blocklist: to remove it would split a running cluster
+                    # Keep a peer rule even in a blocklist zone, because removing it
+                    # would partition a running cluster.
                     or (rule.is_for_peers and _rich_rule(rule) in current)
                 ]
                 missing = [rule for rule in needed if rule not in current]
@@ -160,7 +166,10 @@ class Firewalld(Firewall):
         return RuleCommands(add, remove)
 
     def _may_match_zone(self, name: str, zone: FirewallZone, source: Network) -> bool:
-        """A packet belongs to the zone of its source, or else of its interface."""
+        """Return whether packets from ``source`` may be handled by this zone.
+
+        firewalld picks the zone by source address, and otherwise by interface.
+        """
         has_source = overlap([source], zone.sources) and not zone.bans(source)
         return has_source or name in self.own_zones
 
@@ -174,22 +183,25 @@ class Firewalld(Firewall):
 
 
 def _rich_rule(rule: Rule) -> str:
-    """Word for word as firewalld lists it."""
+    """Format ``rule`` exactly as firewalld lists it, so the two can be compared."""
     return (
-        f'{MANAGED_RULE_PREFIX}family="ipv{rule.source.version}" source address="{rule.source}"'
-        f' port port="{rule.port}" protocol="tcp" accept'
+        f'{MANAGED_RULE_PREFIX}family="ipv{rule.source.version}" source'
+        f' address="{rule.source}" port port="{rule.port}" protocol="tcp" accept'
     )
 
 
 def _command(program: str, zone: str, flag: str, values: list[str]) -> Iterator[str]:
-    """One for all ``values``, if there are any: firewall-cmd is slow to start."""
+    """Yield a single command for all ``values``, or none if there are no values.
+
+    The values are batched because firewall-cmd is slow to start.
+    """
     if values:
         flags = " ".join(f"{flag}={shlex.quote(value)}" for value in values)
         yield f"{program} --zone={shlex.quote(zone)} {flags}"
 
 
 def parse(report: Report) -> Firewalld | None:
-    """What firewall.sh reports; None if firewalld is off, and stays off."""
+    """Parse firewall.sh's report, or return None if firewalld is off and disabled."""
     running = _zones(report, "running")
     permanent = _zones(report, "permanent")
     if not permanent:
@@ -201,7 +213,7 @@ def parse(report: Report) -> Firewalld | None:
     }
     default = report["default_zone"]
     interfaces = [interface for interface, _ in report.of_kind("interface")]
-    # On a host without the program ip, any interface may be the member's.
+    # Without the ip command, the member's interfaces are unknown, so include them all.
     own_zones = {
         zone_by_interface.get(name, default)
         for name in interfaces or [*zone_by_interface, ""]
@@ -223,7 +235,10 @@ def _zones(report: Report, configuration: str) -> Zones:
 
 
 def _parse_dbus_zone(response: str) -> FirewallZone:
-    """The output of busctl: {"data": [{"ports": {"data": [["2379", "tcp"]]}, ...}]}"""
+    """Parse a zone from busctl's JSON output.
+
+    The output looks like ``{"data": [{"ports": {"data": [["2379", "tcp"]]}, ...}]}``.
+    """
     [variants] = json.loads(response)["data"]
     settings = {name: variant["data"] for name, variant in variants.items()}
     settings["target"] = [settings.get("target", "default")]
@@ -232,7 +247,7 @@ def _parse_dbus_zone(response: str) -> FirewallZone:
 
 
 def _parse_listing(text: str) -> Zones:
-    """The output of --list-all-zones: a name, and indented lines below it."""
+    """Parse --list-all-zones output: zone names followed by indented settings."""
     zones = {}
     for name, body in re.findall(r"(?m)^(\S+).*\n((?:[ \t].*\n)+)", text):
         settings = re.findall(r"(?m)^ +([\w-]+):(.*)", body)
@@ -244,7 +259,10 @@ def _parse_listing(text: str) -> Zones:
 
 
 def _parse_services(text: str) -> dict[str, str]:
-    """Lines such as: /usr/lib/firewalld/services/ssh.xml:<port port="22" .../>"""
+    """Group the XML elements of the service definitions by service name.
+
+    Each input line looks like ``/usr/lib/firewalld/services/ssh.xml:<port .../>``.
+    """
     services: dict[str, str] = {}
     for name, element in re.findall(r"([^/\n]+)\.xml:(.*\n)", text):
         services[name] = services.get(name, "") + element.replace("'", '"')

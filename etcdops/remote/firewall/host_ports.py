@@ -1,4 +1,4 @@
-"""Ask a host which ports of the members it reaches, and what its firewall lets in."""
+"""Query a host for the member ports it can reach and for its firewall rules."""
 
 from __future__ import annotations
 
@@ -16,30 +16,32 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, retry_if_lost
 from etcdops.remote.ssh.command_result import output_suffix
 
-# seconds; a firewall drops packets to a port that does not answer in this time
+# In seconds. If a port does not respond in time, assume that a firewall drops packets.
 CONNECT_TIMEOUT = 2
 TIMED_OUT = 124  # the exit code of `timeout`
-# What bash says if there is no connection. Anything else is in the way of it.
+# The connection state for each of bash's error messages. Any other error means that the
+# connection is blocked.
 STATES = {
     "Connection refused": "refused",
-    # refusals.between_hosts reports these names
+    # DNS failures are reported by preflight.cross_host.
     "Name or service not known": "unseen",
     "Temporary failure in name resolution": "unseen",
     "No address associated with hostname": "unseen",
     "No such file or directory": "unseen",  # this bash has no /dev/tcp
 }
 
-Target = tuple[str, int]  # the name of a member, and one of its ports
+Target = tuple[str, int]  # a member name and one of its ports
 
 
 @dataclass(frozen=True)
 class Connection:
-    """The result of a connection attempt, with the system's own error message.
+    """The result of a connection attempt.
 
-    ``state``: ``open``, ``refused`` (as if no process listens), ``blocked``, ``lossy``
-    (large packets get lost), or ``unseen`` (the host has no program to try it with).
-    ``seconds``: how long it took to connect and to get an answer, None if that is
-    unknown.
+    Attributes:
+        state: "open", "refused" (as if nothing were listening), "blocked", "lossy"
+            (large packets are dropped), or "unseen" (the host could not test it).
+        why: The error message, usually from the operating system.
+        seconds: The time to connect and get a response, or None if unknown.
     """
 
     state: str
@@ -52,14 +54,14 @@ class HostPorts:
     connections: Mapping[Target, Connection] = field(default_factory=dict)
     firewall: Firewall | None = None
     resolved: Resolved = field(default_factory=dict)
-    networks: tuple[str, ...] = ()  # in which the addresses of its member are
+    networks: tuple[str, ...] = ()  # the subnets of the member's addresses
 
 
 def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPorts:
-    """Try the ports of ``targets``.
+    """Have ``host`` connect to the ports of ``targets``, and return the results.
 
-    A firewall that cannot be read is a ``HostError`` only without ``targets``, because
-    it must not hide a closed port.
+    An unreadable firewall raises ``HostError`` only if there are no ``targets``, so
+    that the error cannot hide a closed port.
     """
     program = with_targets(host_scripts.PORTS, host.member, targets).with_variables(
         NAMES=" ".join(host.dns_names),
@@ -87,8 +89,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
 def with_targets(
     program: HostScript, member: Member, targets: Iterable[Member]
 ) -> HostScript:
-    """``program`` for the host of ``member``, with the variables of reach.sh and
-    firewall.sh."""
+    """Add the variables for reach.sh and firewall.sh on the host of ``member``."""
     lines = "\n".join(
         f"{target.name} {at.host} {at.port}"
         for target in targets
@@ -105,7 +106,7 @@ def parse_firewall(report: Report) -> Firewall | None:
 
 
 def by_target(report: Report, kind: str) -> dict[Target, list[str]]:
-    """What was reported of each member and port."""
+    """Return the remaining fields of each ``kind`` line, by member and port."""
     return {(name, int(port)): rest for name, port, *rest in report.of_kind(kind)}
 
 
@@ -118,12 +119,15 @@ def parse_connections(report: Report) -> dict[Target, Connection]:
 
 
 def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
-    """``exchange``: the microseconds until a small request was answered, and ``lost``
-    if a large one was not."""
+    """Interpret the result of one connection attempt.
+
+    ``exchange`` is the response time of a small request in microseconds, followed by
+    "lost" if a large request got no response.
+    """
     why = output.rpartition(": ")[2]
     if exit_code == 0:
         took, _, lost = exchange.partition(" ")
-        seconds = int(took or 0) / 1e6 or None  # 0: an old bash has no such clock
+        seconds = int(took or 0) / 1e6 or None  # 0 if bash is too old to measure it
         return Connection("lossy" if lost else "open", seconds=seconds)
     if exit_code == TIMED_OUT and not why:
         return Connection("blocked", f"no answer within {CONNECT_TIMEOUT} s")

@@ -1,4 +1,4 @@
-"""Test the ports of the members, and plan the changes of their firewalls."""
+"""Test the members' ports, and plan the changes to their firewall rules."""
 
 from __future__ import annotations
 
@@ -29,8 +29,11 @@ RULES_PENDING = Reason(
 
 @dataclass(frozen=True)
 class RuleChanges:
-    """``add`` comes before all other changes of a task, and ``remove`` when no member
-    needs the old rules any more."""
+    """The steps that update the firewall rules.
+
+    ``add`` runs before a task's other changes, and ``remove`` runs once no member needs
+    the old rules.
+    """
 
     add: Step = EMPTY_STEP
     remove: Step = EMPTY_STEP
@@ -41,10 +44,10 @@ class RuleChanges:
         members: Iterable[ClusterMember],
         changed: ClusterMember | None,
     ) -> RuleChanges:
-        """These changes, but no rule is removed while one of the cluster's ``members``
-        is at an address that ``config`` does not have: it may need that rule.
+        """Return these changes, without the removals if a member may need those rules.
 
-        ``changed``: the member that leaves its address in this run.
+        That is the case if any of ``members`` has an address that is not in ``config``.
+        The member ``changed`` is ignored, because it leaves its address in this run.
         """
         known = {str(member.peer_endpoint) for member in config.members}
         remaining = (member for member in members if member != changed)
@@ -57,10 +60,11 @@ NO_CHANGES = RuleChanges()
 
 
 def find_closed(run: Run, names: Collection[str]) -> list[ClosedPort]:
-    """Let the hosts ``names`` try each other's ports. No etcd has to run for that.
+    """Have the hosts ``names`` test each other's ports, and return the closed ones.
 
-    A port counts as closed only if a second try fails, too. The firewalls are read
-    then, or if there is no other host to try from.
+    etcd does not need to be running. A port counts as closed only if a second attempt
+    also fails. The firewall rules are read on that second attempt, or right away if
+    there is no other host to test from.
     """
     is_alone = len(names) == 1
     members = [] if is_alone else [run.config.member(name) for name in names]
@@ -89,7 +93,10 @@ def read_firewalls(run: Run, names: Collection[str]) -> HostResults[HostPorts]:
 
 
 def harmful(closed: Iterable[ClosedPort], member: str = "") -> list[Reason]:
-    """Those that do harm; with ``member``, only to or from that one."""
+    """Return the reasons for the harmful closed ports.
+
+    If ``member`` is given, include only ports that affect that member.
+    """
     return [
         port.reason
         for port in closed
@@ -107,8 +114,11 @@ def refuse(reasons: Iterable[Reason]) -> None:
 def check(
     run: Run, names: Collection[str], member: str = "", *, only_warn: bool = False
 ) -> None:
-    """``Refused`` if a port is closed that ``plan_rules`` does not open; ``member`` as
-    for ``harmful``. The other closed ports get a warning."""
+    """Refuse if a harmful port is closed and ``plan_rules`` would not open it.
+
+    ``member`` limits the refusal to ports that affect that member. If nothing is
+    refused, warn about the remaining closed ports.
+    """
     closed = [port for port in find_closed(run, names) if not port.opened_by_deploy]
     if not only_warn:
         refuse(_with_address(run, reason, member) for reason in harmful(closed, member))
@@ -117,7 +127,10 @@ def check(
 
 
 def _with_address(run: Run, reason: Reason, member: str) -> Reason:
-    """The name of a new or moved ``member`` may also be that of its old host."""
+    """Prefix the message with the address if ``reason`` concerns ``member``.
+
+    The name of a new or moved member could also be taken to mean its old host.
+    """
     if reason.host != member:
         return reason
     address = run.config.member(member).address
@@ -125,7 +138,10 @@ def _with_address(run: Run, reason: Reason, member: str) -> Reason:
 
 
 def require_open(run: Run, names: Collection[str], member: str, outcome: str) -> None:
-    """``HostError`` if a port is closed. ``outcome``: what the run has changed."""
+    """Raise ``HostError`` if a harmful port is closed.
+
+    ``outcome`` is the error's summary, and states what the run has already changed.
+    """
     if reasons := harmful(find_closed(run, names), member):
         errors = [
             HostError(reason.message, host=reason.host, hint=reason.hint)
@@ -135,14 +151,18 @@ def require_open(run: Run, names: Collection[str], member: str, outcome: str) ->
 
 
 def check_and_plan(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
-    """What a task does before members start on new hosts or addresses."""
+    """Check the ports and plan the rules, before members start at new addresses."""
     check(run, names, member)
     return plan_rules(run, names, member)
 
 
 def for_restore(run: Run, facts: Facts) -> RuleChanges:
-    """A firewall that cannot be read or changed does not stop a restore. A closed port
-    does, if a host or its address is new: on the old ones, the cluster has worked."""
+    """Check the ports and plan the firewall rules for a restore.
+
+    A firewall that cannot be read or changed does not stop a restore. A closed port
+    does, but only if a host or an address is new, since the cluster has already worked
+    on the existing ones.
+    """
     is_new = any(fact.has_moved or not fact.has_data for fact in facts.values())
     if is_new:
         check(run, facts)
@@ -157,7 +177,7 @@ def for_restore(run: Run, facts: Facts) -> RuleChanges:
             require_open(run, facts, "", ONLY_RULES_ADDED)
 
     def remove() -> None:
-        # the old rules may stand in for those that could not be added
+        # If adding the new rules failed, the old ones may still be needed.
         if RULES_PENDING not in run.left_to_do:
             with _warn_on_failure(run):
                 rules.remove.do()
@@ -175,8 +195,11 @@ def _warn_on_failure(run: Run) -> Iterator[None]:
 
 
 def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
-    """What makes the firewalls of these hosts as config.yaml says. When rules were
-    added, the ports are tested; ``member`` as for ``harmful``."""
+    """Plan the steps that bring the firewalls of ``names`` in line with config.yaml.
+
+    After adding rules, the step tests the ports. ``member`` limits that test to ports
+    that affect that member.
+    """
     rules = _pending_rules(run, names)
 
     def add_and_test() -> None:
@@ -201,8 +224,10 @@ def _pending_rules(run: Run, names: Collection[str]) -> RuleChanges:
 
 
 def remove_all_rules(run: Run, name: str) -> Step:
-    """Remove our rules from the host of a member that leaves. That host may be broken,
-    so an error there stops nothing."""
+    """Return the step that removes our rules from a departing member's host.
+
+    That host may be broken, so a failure there does not stop the run.
+    """
     if not run.config.firewall:
         return EMPTY_STEP
     host = read_firewalls(run, [name]).get(name)

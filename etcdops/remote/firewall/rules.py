@@ -1,4 +1,4 @@
-"""What firewalld and ufw have in common, and which rules a member needs."""
+"""The interface to firewalld and ufw, and the rules that a member needs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort, is_ip_address
 
 Network = IPv4Network | IPv6Network
-Resolved = Mapping[str, frozenset[str]]  # the addresses that a host finds for DNS names
+Resolved = Mapping[str, frozenset[str]]  # addresses by DNS name, as one host sees them
 
 ANY_SOURCE = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 ALL_PORTS = range(65536)
@@ -21,7 +21,7 @@ ALL_PORTS = range(65536)
 
 @dataclass(frozen=True)
 class Rule:
-    """A rule of etcdops: ``source`` may connect to this TCP port."""
+    """A rule managed by etcdops that lets ``source`` connect to a TCP port."""
 
     source: Network
     port: int
@@ -30,7 +30,7 @@ class Rule:
 
 @dataclass(frozen=True)
 class Allowance:
-    """What a rule of anybody lets in."""
+    """The traffic that an existing rule allows, whoever created the rule."""
 
     sources: Sequence[Network] = ANY_SOURCE
     ports: range = ALL_PORTS
@@ -38,7 +38,7 @@ class Allowance:
 
 @dataclass(frozen=True)
 class RuleCommands:
-    """The shell commands that add the missing rules, and that remove the old ones."""
+    """The shell commands that add missing rules and remove obsolete ones."""
 
     add: Sequence[str] = ()
     remove: Sequence[str] = ()
@@ -47,32 +47,32 @@ class RuleCommands:
 class Firewall(ABC):
     """The firewall of one host.
 
-    Rules that deny are not read, and a source that is not understood counts as
-    everybody. So a port may be closed although it has an opening, and only a
-    connection shows that it is open.
+    Deny rules are ignored, and a source that cannot be parsed is treated as matching
+    any address. A port that appears to be allowed may therefore still be closed; only a
+    successful connection shows that it is open.
     """
 
     name: ClassVar[str]
 
     @abstractmethod
     def allowances(self, *, after_boot: bool) -> Iterable[Allowance]:
-        """What it lets in now, or after the next boot."""
+        """Return the traffic that is allowed now, or after the next boot."""
 
     @abstractmethod
     def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
-        """How its rules of etcdops become the ``wanted`` ones, now and after a boot."""
+        """Return the commands that make our rules match ``wanted``, persistently."""
 
     @abstractmethod
     def command_to_open(self, port: int) -> str:
-        """What the operator can type to open ``port`` to everybody, for good."""
+        """Return a command for the operator that permanently opens ``port`` to all."""
 
     @property
     def has_ipv6(self) -> bool:
-        """Whether it takes rules for IPv6."""
+        """Whether the firewall accepts IPv6 rules."""
         return True
 
     def allowed_sources(self, port: int, *, after_boot: bool = False) -> list[Network]:
-        """Who may connect to ``port``."""
+        """Return the networks that may connect to ``port``."""
         return [
             source
             for allowance in self.allowances(after_boot=after_boot)
@@ -90,7 +90,7 @@ def is_within(network: Network, others: Iterable[Network]) -> bool:
 
 
 def parse_source(text: str) -> Sequence[Network]:
-    """An address or a network. Anything else, such as an ipset, may be everybody."""
+    """Parse an address or network; anything else, such as an ipset, matches all."""
     try:
         return (ip_network(text, strict=False),)
     except ValueError:
@@ -98,7 +98,10 @@ def parse_source(text: str) -> Sequence[Network]:
 
 
 def parse_ports(text: str) -> range:
-    """2379, 2379-2380 or 2379:2380. Anything else, such as a name, may be any port."""
+    """Parse a port or a port range, such as 2379, 2379-2380 or 2379:2380.
+
+    Anything else, such as a service name, is treated as all ports.
+    """
     match = re.fullmatch(r"(\d+)(?:[-:](\d+))?", text)
     if not match:
         return ALL_PORTS
@@ -106,15 +109,18 @@ def parse_ports(text: str) -> range:
 
 
 def addresses_of(member: Member, resolved: Resolved) -> Iterator[Network]:
-    """The addresses from which ``member`` may connect to the others."""
+    """Yield the addresses from which ``member`` may connect to the others."""
     for name in (*member.own_addresses, *(member.names or ())):
         addresses = [name] if is_ip_address(name) else resolved.get(name, ())
         yield from map(ip_network, sorted(addresses))
 
 
 def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
-    """The rules on the host of the member ``name``: the other members reach all its
-    ports, and the networks of ``firewall.clients`` those for clients."""
+    """Return the rules that the host of the member ``name`` needs.
+
+    The other members may reach its peer, client and gateway ports. The networks in
+    ``firewall.clients`` may reach its client and gateway ports.
+    """
     assert config.firewall
     member = config.member(name)
     peers = [
@@ -135,7 +141,7 @@ def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
 def pending_commands(
     config: Config, name: str, firewall: Firewall | None, resolved: Resolved
 ) -> RuleCommands:
-    """What makes the firewall of the member ``name`` as config.yaml says."""
+    """Return the commands that bring a member's firewall in line with config.yaml."""
     if not (config.firewall and firewall):
         return RuleCommands()
     wanted = [
@@ -147,5 +153,5 @@ def pending_commands(
     dns_names = (name for member in config.members for name in member.dns_names)
     if all(map(resolved.get, dns_names)):
         return commands
-    # A rule that looks old may be that of a member whose name was not found.
+    # A rule that looks obsolete may belong to a member whose name did not resolve.
     return RuleCommands(add=commands.add)

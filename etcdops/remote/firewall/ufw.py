@@ -1,4 +1,7 @@
-"""ufw, the firewall of Ubuntu. Each of its rules is both running and permanent."""
+"""Support for ufw, the default firewall on Ubuntu.
+
+Every ufw rule takes effect immediately and is also permanent.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ ALLOW_RULE = re.compile(
 SIMPLE_TCP_RULE = re.compile(
     r"(?m)^### tuple ### [\w-]+ tcp (\d+) \S+/0 any (\S+) in(?: comment=(\w+))?$"
 )
-# In before.rules and after.rules, which have the words of iptables
+# Matches rules in before.rules and after.rules, which use iptables syntax.
 RAW_IPTABLES_RULE = re.compile(r"(?m)^-A (?=.*-j ACCEPT)(?!.*-p (?:udp|icmp))(.*)")
 
 
@@ -34,7 +37,7 @@ RAW_IPTABLES_RULE = re.compile(r"(?m)^-A (?=.*-j ACCEPT)(?!.*-p (?:udp|icmp))(.*
 class Ufw(Firewall):
     name = "ufw"
 
-    text: str  # of its files
+    text: str  # the concatenated configuration files
 
     @property
     def has_ipv6(self) -> bool:
@@ -61,7 +64,7 @@ class Ufw(Firewall):
         managed = [
             rule for rule in comments if comments[rule] == COMMENT.encode().hex()
         ]
-        # ufw would overwrite the operator's rule for the same source and port
+        # Skip rules that the operator already has, because ufw would overwrite them.
         missing = [rule for rule in wanted if rule not in comments]
         old = [rule for rule in managed if rule not in wanted]
         return RuleCommands(
@@ -78,6 +81,6 @@ def _rule_spec(rule: Rule) -> str:
 
 
 def parse(report: Report) -> Ufw | None:
-    """What firewall.sh reports; None unless ufw is enabled."""
+    """Parse firewall.sh's report, or return None if ufw is not enabled."""
     texts = report.texts("ufw")
     return Ufw("".join(texts.values())) if texts else None

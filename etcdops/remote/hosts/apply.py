@@ -1,8 +1,7 @@
-"""Changes a host: one command (apply.sh) makes all its changes, another one
-starts or stops etcd.
+"""Apply changes to a host, and start or stop its etcd.
 
-The new files are sent as a tar stream on standard input, so that no secret is ever in
-an argument.
+A single run of apply.sh makes all the changes for a host. New files are sent as a tar
+stream on standard input, so that secrets never appear in command-line arguments.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ from etcdops.remote.ssh import Host, TimeoutPolicy, retry_if_lost
 
 TAR_BLOCK_SIZE = 512
 CHUNK = 1 << 18
-MAX_EXPANSION_FACTOR = 4  # times the size of its archive, at most, has a release
-TAKEOVER_SECONDS = 3600  # for the end of an etcd that is taken over
+MAX_EXPANSION_FACTOR = 4  # upper bound on unpacked size / archive size
+TAKEOVER_SECONDS = 3600  # allows time for an adopted etcd to stop
 
 
 def push(
@@ -34,11 +33,13 @@ def push(
     version: str = "",
     progress: Callable[[int, int], None] | None = None,
 ) -> None:
-    """Make ``changes`` on one host. If a new file cannot be written, none is made.
+    """Apply ``changes`` to a host, or none of them if a file cannot be written.
 
-    ``archive`` is needed if there is a ``Release`` among them. ``version`` is the etcd
-    that tests a new etcd.conf; '' for no test. ``progress`` is called with the bytes
-    sent and their total.
+    Args:
+        archive: The release archive. Required if the changes include a ``Release``.
+        version: The etcd release that validates a new etcd.conf, or '' to skip the
+            validation.
+        progress: Called with the bytes sent and the total size of the archive.
     """
     limit = TimeoutPolicy()
     if any(isinstance(change.resource, Takeover) for change in changes):
@@ -61,7 +62,7 @@ def _tar_stream(
     progress: Callable[[int, int], None] | None,
 ) -> Iterator[bytes]:
     buffer = io.BytesIO()
-    # Not closed: the release follows, and then the end of the archive.
+    # Closing the tar file would write the end-of-archive marker before the release.
     tar = tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT)  # noqa: SIM115
     for name, content in _files(changes, archive, version).items():
         entry = tarfile.TarInfo(name)
@@ -87,8 +88,7 @@ def _tar_stream(
 def _files(
     changes: Sequence[Change], archive: Archive | None, version: str
 ) -> dict[str, bytes]:
-    """The commands for apply.sh in a file "manifest", and the files that they
-    name."""
+    """Return the files to send, including a "manifest" of commands for apply.sh."""
     manifest = ""
     contents: dict[str, bytes] = {}
     for resource in (change.resource for change in changes):
@@ -97,7 +97,7 @@ def _files(
             assert archive
             command += [archive.sha256, " ".join(archive.members)]
         if isinstance(resource, File | DataDirMount):
-            assert resource.content is not None  # only in a dry run
+            assert resource.content is not None  # None only in a dry run
             name = f"f{len(contents)}"
             command.append(name)
             contents[name] = resource.content
@@ -108,14 +108,15 @@ def _files(
 
 
 def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
-    """Start, restart or stop etcd, and wait for it. A start may take ``seconds`` after
-    the old process ended.
+    """Start, restart or stop etcd, and wait for the result.
 
-    With ``begin``, etcd is started, but only has to answer its peers: it becomes ready
-    when there is a quorum.
+    Return whether etcd notified systemd that it is ready, which only happens with a
+    unit of ``Type=notify``. On failure, raise ``HostError`` with the cause and a hint.
 
-    Returns whether etcd has said that it is ready. With a unit of another type than
-    notify, it never does. If it fails, the ``HostError`` says why, and what helps.
+    Args:
+        action: "start", "restart", "stop" or "begin". "begin" starts etcd but only
+            waits until it responds to its peers, which does not require a quorum.
+        seconds: The start timeout, counted from when the old process has exited.
     """
     result = retry_if_lost(
         lambda: host.run(
@@ -136,7 +137,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
 
 
 def _diagnose_failure(host: Host, script_output: str) -> Reason:
-    """Why etcd has not started or stopped; ``script_output``: what the script itself says."""
+    """Return why etcd did not start or stop, given the output of service.sh."""
     report = host.run(
         host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
     ).stdout
@@ -147,7 +148,7 @@ def _diagnose_failure(host: Host, script_output: str) -> Reason:
         if script_output.startswith("not ready after"):
             hint += "; if it still loads a large database, raise cluster.start_timeout"
         return Reason(f"{script_output}{last}", hint)
-    # systemd may have begun another try since, which says nothing yet
+    # Ignore a running process: it may be a retry by systemd that has yet to fail.
     return why_down.find_cause(
         replace(service, runs=False), host.name, failure_prefix=""
     )

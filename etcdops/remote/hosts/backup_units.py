@@ -1,8 +1,7 @@
-"""The files on a host that make its scheduled backups. backup/schedule.py installs
-them.
+"""The script and systemd units that take scheduled backups on a host.
 
-Every timer fires at the same times. backup.sh decides on the hosts which member
-makes the backup.
+``inv snapshot.schedule`` installs them. The timers on all hosts fire at the same times,
+and backup.sh then decides which member takes the backup.
 """
 
 from __future__ import annotations
@@ -30,17 +29,17 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.ssh.timeouts import WEEK, timeout_for_size
 
 NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
-DATABASE_PASSES = 3  # how often a backup reads or writes the whole database
+DATABASE_PASSES = 3  # full reads or writes of the database per backup
 
 MINUTE = timedelta(minutes=1)
 DAY = 24 * 60  # minutes
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# the epoch began on a Thursday
+# The Unix epoch started on a Thursday.
 DAYS = ("Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed")
 
 
 def resources(config: Config, facts: HostFacts) -> list[Resource]:
-    """The files and folders on a host that make the backups."""
+    """Return the resources that a host needs for scheduled backups."""
     settings = config.backup.schedule
     timer = render(
         "etcdops-backup.timer.j2",
@@ -58,25 +57,28 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         Directory(paths.ENABLED_TIMERS, 0o755),
         Symlink(paths.BACKUP_ENABLED, paths.BACKUP_TIMER),
     ]
-    if facts.runtime.in_container:  # all other members have these from `inv deploy`
+    if facts.runtime.in_container:  # other members get these from `inv deploy`
         times = revision_times.resources(config, in_container=True)
         files += [resource for resource in times if resource not in files]
     return files
 
 
 def installed_paths(facts: HostFacts) -> list[str]:
-    """Those files of ``resources`` that are on a host."""
+    """Return the paths of the scheduled-backup files that exist on a host."""
     times = paths.TIMES_FILES if facts.runtime.in_container else ()
     return [path for path in paths.BACKUP_FILES + times if path in facts.paths]
 
 
 def owner(facts: HostFacts) -> str:
-    """Whose the backups are: only root can read what etcd has in a container."""
+    """Return the owner of the backup files.
+
+    It is root if etcd runs in a container, because only root can read its files.
+    """
     return ROOT_OWNER if facts.runtime.in_container else ETCD_OWNER
 
 
 def notifications(config: Config, facts: HostFacts) -> list[File]:
-    """What tells others how the backups go, if config.yaml says whom."""
+    """Return the notification script and its unit, if ``notify`` is configured."""
     if not config.notify:
         return []
     notify = resolve_notify_url(config)
@@ -92,8 +94,11 @@ def notifications(config: Config, facts: HostFacts) -> list[File]:
 
 
 def program() -> File:
-    """What makes one backup. It finds out by itself how to reach etcd."""
-    # the unit of the first release starts it without a shell
+    """Return the script that takes one backup.
+
+    The script finds etcd's endpoint and certificates at run time.
+    """
+    # The unit from the first etcdops release executes it directly, so add a shebang.
     script = host_scripts.BACKUP.after("#!/bin/sh").text
     return File(paths.BACKUP, script.encode(), 0o755)
 
@@ -115,15 +120,17 @@ def _service(config: Config, facts: HostFacts) -> File:
 
 
 def backup_timeout(config: Config) -> int:
-    """The seconds for one backup: at least an hour, and more for a large quota. It must
-    end before the next one is due."""
+    """Return the timeout for one backup, in seconds.
+
+    It is an hour, or more for a large quota, but never longer than the backup interval.
+    """
     size = quota_in_config(config.cluster.all_settings)
     needed = max(3600, timeout_for_size(DATABASE_PASSES * size)) if size else WEEK
     return int(min(config.backup.schedule.every.total_seconds(), needed))
 
 
 def backup_offset(config: Config) -> timedelta:
-    """When a backup is due, from the beginning of each period since the epoch."""
+    """Return when a backup is due, as an offset into each interval since the epoch."""
     settings = config.backup.schedule
     if settings.at is None:
         return due_offset(config.cluster.name, settings.every)
@@ -131,22 +138,20 @@ def backup_offset(config: Config) -> timedelta:
 
 
 def due_offset(cluster: str, every: timedelta) -> timedelta:
-    """When something is due if nobody has said it, from the beginning of each period
-    since the epoch.
+    """Return the default offset of a recurring job into each interval.
 
-    It depends on the cluster's name, so that several clusters on the same machines do
-    not all begin at once.
+    Intervals are counted from the epoch. The offset is derived from the cluster name,
+    so that clusters that share machines do not all start the job at once.
     """
     digest = hashlib.sha256(cluster.encode()).digest()
     return int.from_bytes(digest[:8]) % (every // MINUTE) * MINUTE
 
 
 def calendar(every: timedelta, offset: timedelta) -> list[str]:
-    """The due times for systemd's OnCalendar, in UTC whatever the time zone of the host
-    is.
+    """Return the systemd ``OnCalendar`` expressions for a schedule, in UTC.
 
-    ``every`` must divide a day or be seven days: OnCalendar has no other periods that
-    are the same on all hosts.
+    ``every`` must divide a day evenly or be exactly seven days. ``OnCalendar`` cannot
+    express other intervals in a way that fires at the same time on all hosts.
     """
     period = every // MINUTE
     first = offset // MINUTE
@@ -154,7 +159,7 @@ def calendar(every: timedelta, offset: timedelta) -> list[str]:
         day, time = divmod(first, DAY)
         hour, minute = divmod(time, 60)
         return [f"{DAYS[day]} *-*-* {hour:02}:{minute:02}:00 UTC"]
-    hours_by_minute: dict[int, list[str]] = {}  # by minute
+    hours_by_minute: dict[int, list[str]] = {}
     for due in range(first % period, DAY, period):
         hour, minute = divmod(due, 60)
         hours_by_minute.setdefault(minute, []).append(f"{hour:02}")

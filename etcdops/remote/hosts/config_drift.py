@@ -1,7 +1,7 @@
-"""Settings that a host has and config.yaml lacks, with the way to keep each.
+"""Find settings that a host has but config.yaml does not, and how to keep them.
 
-They were added on the host by hand, or removed from config.yaml. The next run that
-writes etcd.conf and the unit removes them.
+Such drift arises when a setting is added on the host by hand or removed from
+config.yaml. The next run that writes etcd.conf and the unit removes it from the host.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from etcdops.remote.hosts.unit_file import unit_lines
 
 LAST_MANAGED_VARIABLE = "ETCDOPS_STARTED_WITH"  # in etcd.conf
 MANAGED_VARIABLES = {LAST_MANAGED_VARIABLE, "ETCD_UNSUPPORTED_ARCH"}
-# These keys of the unit follow the release of etcd or of etcdops.
+# These unit keys can change with the release of etcd or etcdops, so they are not drift.
 RELEASE_DEPENDENT_KEYS = re.compile("Description|Documentation|Assert.*")
 REMOVAL_NOTICE = "which config.yaml lacks, so it will be removed"
 
 
 def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
-    if facts.runtime.is_adopted:  # `inv adopt` has listed what it leaves behind
+    if facts.runtime.is_adopted:  # `inv adopt` already listed the settings it drops
         return
     if replaced := " and ".join(facts.replaced_by_former_owner):
         yield Reason(
@@ -42,7 +42,7 @@ def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
 
 def in_file(config: Config, facts: HostFacts, path: str) -> Iterator[Reason]:
     find_drift = {paths.CONF: _conf_drift, paths.UNIT: _unit_drift}.get(path)
-    # In the middle of an upgrade, it has the settings of another release.
+    # Partway through an upgrade, the host has the settings of a different release.
     if find_drift and minor(facts.installed_version) == config.cluster.minor:
         for message, hint in find_drift(config, facts):
             yield Reason(message, hint, facts.name)
@@ -50,7 +50,7 @@ def in_file(config: Config, facts: HostFacts, path: str) -> Iterator[Reason]:
 
 def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
     names = list(facts.conf)
-    if LAST_MANAGED_VARIABLE not in names:  # another tool has written the whole file
+    if LAST_MANAGED_VARIABLE not in names:  # another tool wrote the whole file
         return
     edited = names[names.index(LAST_MANAGED_VARIABLE) :]
     if facts.is_manually_edited(paths.CONF):
@@ -62,7 +62,7 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
         if name in MANAGED_VARIABLES or value in {"", wanted.get(flag), paths.REVOKED}:
             continue
         if not name.startswith("ETCD_"):
-            # those of Go are no secrets; others may be
+            # Go runtime variables are safe to show, but others may hold secrets.
             shown = f"{name}={value}" if name.startswith("GO") else name
             yield (
                 f"etcd.conf has {shown}, {REMOVAL_NOTICE}",
@@ -70,8 +70,8 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             )
         elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
             yield (
-                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, and the clients of other CAs in"
-                " that file are locked out",
+                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, and the clients of"
+                " other CAs in that file are locked out",
                 (
                     "to keep them, copy it to the control machine, then"
                     " `inv trust-ca FILE`"
@@ -79,7 +79,7 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             )
         elif MANAGED_SETTINGS.fullmatch(flag):
             continue
-        # otherwise it is the value that config.yaml had before
+        # A configured flag with an unedited value is just an older config.yaml value.
         elif flag not in config.cluster.settings or name in edited:
             yield (
                 f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}",
@@ -101,7 +101,7 @@ def _unit_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
         return
     wanted = set(unit_lines(desired.unit(config, facts).decode()))
     for section, key, value in unit_lines(facts.unit_text):
-        # then it is the value that config.yaml had before
+        # In an unedited unit, a configured key just has an older config.yaml value.
         is_configured = key in config.cluster.unit.get(section, {})
         is_configured &= not facts.is_manually_edited(paths.UNIT)
         if (
@@ -118,7 +118,7 @@ def _unit_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
 
 def _keep_unit_key_hint(config: Config, section: str, key: str, value: str) -> str:
     setting = f"cluster.unit.{section}.{key}"
-    # A key may stand several times, and the command would replace the others.
+    # A key can occur several times, and `inv config` would replace the other values.
     if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):
         return f"to keep it, add it to {setting}"
     return f"to keep it: `inv config {shlex.join([setting, value])}`"

@@ -1,4 +1,4 @@
-"""Which other hosts are connected to the client ports of the members."""
+"""Find the remote addresses that are connected to the members' client ports."""
 
 from __future__ import annotations
 
@@ -12,19 +12,25 @@ from etcdops.remote.ssh import Fleet, Host
 
 
 def read(fleet: Fleet) -> set[str]:
-    """Their addresses, on all hosts together. The members are among them."""
+    """Return the addresses connected to any host, including those of other members."""
     return set().union(*fleet.all(query_host).values())
 
 
 def describe(fleet: Fleet) -> str:
-    """Who is connected, for a warning. A program that uses the member on its own host
-    looks like etcd's own gateway, and is left out."""
+    """Return a summary of the connected addresses, for use in a warning.
+
+    A client that runs on the member's own host is omitted, because it cannot be
+    distinguished from etcd's own gRPC gateway.
+    """
     answers = fleet.try_all(query_host)
     addresses = sorted(set().union(*answers.values()))
     unreachable_note = (
         f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
     )
-    return f"connected now from other hosts: {', '.join(addresses) or 'none'}{unreachable_note}"
+    return (
+        "connected now from other hosts:"
+        f" {', '.join(addresses) or 'none'}{unreachable_note}"
+    )
 
 
 def query_host(host: Host) -> set[str]:
@@ -32,7 +38,7 @@ def query_host(host: Host) -> set[str]:
 
 
 def parse(report: Report) -> set[str]:
-    """The addresses that connections.sh reports, without the host's own."""
+    """Return the addresses that connections.sh reports, except the host's own."""
     connections = report.of_kind("connection")
     return {_address(remote) for local, remote in connections if local != remote}
 
@@ -41,8 +47,10 @@ CONNECTED = Probe(parse, host_scripts.CONNECTIONS)
 
 
 def _address(text: str) -> str:
-    """Decode an address of /proc/net/tcp: words of four bytes, little-endian on amd64
-    and arm64."""
+    """Decode a hexadecimal address from /proc/net/tcp.
+
+    It consists of four-byte words, which are little-endian on amd64 and arm64.
+    """
     words = [bytes.fromhex(word)[::-1] for word in re.findall(".{8}", text)]
     address = ipaddress.ip_address(b"".join(words))
     return str(getattr(address, "ipv4_mapped", None) or address)

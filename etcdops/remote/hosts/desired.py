@@ -1,7 +1,8 @@
-"""What should be on a host, as a list of resources: the result of config.yaml, the
-templates and the certificates.
+"""Compute the desired state of a host as a list of resources.
 
-Each step of a deploy (install, distribute, configure, start) is one function.
+The inputs are config.yaml, the templates, the certificates and the host facts. Each
+step of a deploy has a function of the same name that returns its resources:
+``install``, ``distribute``, ``configure`` and ``start``.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.hosts.tls_stage import TlsStage
 
-# What names the revocation list in etcd.conf, for the client port and the peer port.
+# The etcd.conf variables and flags that set the revocation list (CRL) for each port.
 REVOCATION_SETTINGS = {
     "ETCD_CLIENT_CRL_FILE": "client-crl-file",
     "ETCD_PEER_CRL_FILE": "peer-crl-file",
@@ -59,12 +60,15 @@ GUARDED_KEYS = {"Type", "User", "Group", "Environment", "EnvironmentFile", "Exec
 
 @dataclass(frozen=True)
 class DesiredHost:
-    """Everything that the desired state of one host depends on.
+    """The inputs that determine the desired state of one host.
 
-    ``token`` is the cluster's token; ``pki`` is None for a cluster without TLS.
-    ``joining``: the member joins a cluster that runs already. ``stage``: the new TLS
-    stage, None for no change. ``peer_schemes``: the schemes in the peer URLs of members
-    at another stage.
+    Attributes:
+        token: The initial cluster token.
+        pki: The member's CAs and certificates, or None for a cluster without TLS.
+        joining: Whether the member is joining a running cluster.
+        stage: The new TLS stage, or None to keep the current one.
+        peer_schemes: By member name, the peer URL scheme of members that are at a
+            different TLS stage.
     """
 
     config: Config
@@ -90,7 +94,7 @@ class DesiredHost:
 
 
 def release(target: DesiredHost) -> list[Resource]:
-    """The binaries in /opt/etcd, with no link that makes them the ones that run."""
+    """Return the release's binaries in /opt/etcd, without the activating symlinks."""
     sha256 = target.config.release.sha256_for(architecture(target.facts.machine))
     return [
         Directory(paths.RELEASES, 0o755),
@@ -127,19 +131,20 @@ def distribute(target: DesiredHost) -> list[Resource]:
 
 
 def _key_pair(path: str, key: str, pair: CertPair | None) -> tuple[File, Symlink]:
-    """The file with certificate and key, and the link ``key`` to it.
+    """Return a combined certificate and key file, and a symlink ``key`` to it.
 
-    ``pair``: None in a dry run that would make it.
+    ``pair`` is None in a dry run if it has yet to be generated.
     """
     content = pair.pem if pair else None
     return File(path, content, 0o600, ETCD_OWNER), Symlink(key, Path(path).name)
 
 
 def revocation_list(target: DesiredHost) -> bytes | None:
-    """What etcd reads at each handshake; None for a member without such a list.
+    """Return the member's revocation list, or None if it should not have one.
 
-    A new member begins with an empty one. A member from before there were lists gets
-    one with the first revocation, because it needs a restart for that.
+    etcd reads the list at every handshake. A new member starts with an empty list. A
+    member deployed before etcdops supported revocation gets a list only at the first
+    revocation, because enabling it requires a restart.
     """
     if target.pki is None:
         return None
@@ -156,10 +161,10 @@ def revocation_list(target: DesiredHost) -> bytes | None:
 
 
 def _peer_port_has_crl(target: DesiredHost) -> bool:
-    """Whether the peer port has the list, too.
+    """Return whether the peer port should also use the revocation list.
 
-    A member from before that port had one gets it once somebody is on the list whom the
-    port would let in.
+    A member deployed without a list on that port gets one only when a certificate that
+    the port would accept is revoked.
     """
     crl = revocation_list(target)
     if crl is None or _is_new(target.facts) or PEER_CRL_VARIABLE in target.facts.conf:
@@ -168,10 +173,10 @@ def _peer_port_has_crl(target: DesiredHost) -> bool:
 
 
 def _is_new(facts: HostFacts) -> bool:
-    """Whether no member of etcdops has ever run there.
+    """Return whether the host has yet to run a member with our configuration.
 
-    An adopted one is restarted anyway. So is one with the etcd.conf of its former
-    owner.
+    An adopted member counts as new because it will be restarted anyway. So does a
+    member whose etcd.conf was overwritten by the tool that originally installed it.
     """
     if facts.runtime.is_adopted or paths.CONF in facts.replaced_by_former_owner:
         return True
@@ -179,7 +184,11 @@ def _is_new(facts: HostFacts) -> bool:
 
 
 def configure(target: DesiredHost) -> list[Resource]:
-    """etcd.conf and etcd.service; and identity.json if the member has joined."""
+    """Return the resources that configure a member.
+
+    The main ones are etcd.conf, etcd.service and, once the member has joined,
+    identity.json.
+    """
     return [
         User(),
         *([Takeover()] if target.facts.runtime.is_adopted else []),
@@ -202,8 +211,11 @@ def configure(target: DesiredHost) -> list[Resource]:
 
 
 def _guard(target: DesiredHost) -> list[Resource]:
-    """A drop-in that keeps the member on its data if its former owner writes a unit
-    again. It overrides our own unit, too, so it repeats those keys of cluster.unit."""
+    """Return a drop-in that protects an adopted member from its previous installer.
+
+    If that tool rewrites the unit, the drop-in keeps the member on its current data. It
+    also overrides our own unit, so it must repeat the affected keys of cluster.unit.
+    """
     service = target.config.cluster.unit.get("Service", {})
     overrides = {key: value for key, value in service.items() if key in GUARDED_KEYS}
     content = render(
@@ -215,8 +227,12 @@ def _guard(target: DesiredHost) -> list[Resource]:
 
 
 def _scheduled_backups(target: DesiredHost) -> list[Resource]:
-    """What changes about them: the program of an earlier release only knows the port
-    and the scheme of its time, and those of a container are root's."""
+    """Return the updates for a host that already has scheduled backups.
+
+    The script is replaced because older versions hard-code the port and scheme. A
+    member that leaves a container also gets the other files again, because its backups
+    were set up to run as root.
+    """
     if target.facts.runtime.in_container:
         return backup_units.resources(
             target.config, replace(target.facts, runtime=MANAGED_UNIT)
@@ -225,9 +241,9 @@ def _scheduled_backups(target: DesiredHost) -> list[Resource]:
 
 
 def _data_dir_mount(target: DesiredHost) -> list[Resource]:
-    """Where the data will be, if that has to change.
+    """Return the mount for the data directory, if its location has to change.
 
-    Data that is there already stays where it is.
+    Existing data is never moved.
     """
     directory = target.member.data_path
     if target.facts.misplaced_data or directory == target.facts.data_path:
@@ -236,15 +252,17 @@ def _data_dir_mount(target: DesiredHost) -> list[Resource]:
 
 
 def wal_path(member: Member, facts: HostFacts) -> str:
-    """The folder of the member's write-ahead log, or the one in which it will be; '' if
-    that is beside the data."""
+    """Return the member's current or future WAL location, or '' for the default.
+
+    By default, the WAL is inside the data directory.
+    """
     return facts.wal_path if facts.has_data else member.wal_path
 
 
 def identity_file(target: DesiredHost) -> list[Resource]:
-    """identity.json, once the member has joined.
+    """Return identity.json, or nothing if the member has not joined yet.
 
-    With it, etcd.service refuses to start without data.
+    Once the file exists, etcd.service refuses to start without data.
     """
     known = identity(target)
     return (
@@ -257,11 +275,10 @@ def identity_file(target: DesiredHost) -> list[Resource]:
 def after_joining(
     target: DesiredHost, *, keep_settings: bool = False
 ) -> list[Resource]:
-    """What changes after a member has joined: identity.json, and the initial cluster
-    state in etcd.conf.
+    """Return the resources that change once a member has joined.
 
-    With ``keep_settings``, etcd.conf stays as it is when other settings would change
-    with it.
+    These are identity.json and etcd.conf, which gets a new initial cluster state. With
+    ``keep_settings``, omit etcd.conf unless that state is its only change.
     """
     conf = etcd_conf(target)
     changed = differing_keys(target.facts.conf, parse_conf(conf.decode()))
@@ -271,20 +288,23 @@ def after_joining(
 
 
 def start(_: DesiredHost) -> list[Resource]:
-    """etcd.service starts at boot.
+    """Return the resource that enables etcd.service at boot.
 
-    The start itself concerns the whole cluster, and is not a resource.
+    Starting the member must be coordinated across the cluster, so it is not a resource.
     """
     return [Enabled()]
 
 
-# what one of the tasks install, distribute, configure and start puts on a host
+# Returns the resources of one deploy step.
 ResourceGroup = Callable[[DesiredHost], list[Resource]]
 GROUPS: tuple[ResourceGroup, ...] = (install, distribute, configure, start)
 
 
 def resources(target: DesiredHost, *groups: ResourceGroup) -> list[Resource]:
-    """The resources of these groups, or of all, each once, and the account first."""
+    """Return the resources of ``groups`` (default: all), without duplicates.
+
+    The user account comes first.
+    """
     wanted = dict.fromkeys(
         resource for group in groups or GROUPS for resource in group(target)
     )
@@ -292,11 +312,11 @@ def resources(target: DesiredHost, *groups: ResourceGroup) -> list[Resource]:
 
 
 def identity(target: DesiredHost) -> dict[str, Any]:
-    """The content of identity.json: {} until the member has joined, and never changed
-    after that.
+    """Return the content of identity.json, or {} if the member has not joined yet.
 
-    A member that has it never starts without data: if it came back empty with its old
-    id, acknowledged writes could be lost.
+    The content never changes once it is written. A member that has the file never
+    starts without data: if it rejoined empty under its old ID, acknowledged writes
+    could be lost.
     """
     if target.facts.identity:
         return dict(target.facts.identity)
@@ -346,8 +366,11 @@ def etcd_conf(target: DesiredHost) -> bytes:
 
 
 def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
-    """Why the running etcd must be restarted, such as the names of changed settings; ''
-    if it need not be. ``sends_cas``: the run replaces the files of CAs before."""
+    """Return why the running etcd needs a restart, or '' if it does not.
+
+    The reason is a short phrase, such as the names of the changed settings. Pass
+    ``sends_cas`` if the run replaces the CA files before the restart.
+    """
     facts = target.facts
     version = target.config.cluster.version
     if facts.runtime.is_adopted:
@@ -359,10 +382,10 @@ def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
     if facts.running_version != version:
         return f"etcd {facts.running_version or 'of unknown version'} -> {version}"
     settings = etcd_conf(target)
-    # what counts at the first start only
+    # These settings matter only at the first start.
     ignored: tuple[str, ...] = ("ETCD_INITIAL_ADVERTISE_", "ETCD_INITIAL_CLUSTER")
     if target.target_stage is TlsStage.PLAIN:
-        # it does not use the CAs, even if `inv enable-tls` has installed them
+        # Plain http does not use the CAs, even if `inv enable-tls` has installed them.
         ignored += tuple(CA_VARIABLES.values())
     elif target.pki:
         settings += _trust_env(target.pki) or b""
@@ -379,8 +402,10 @@ def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
 
 
 def _loses_ca(facts: HostFacts, pki: MemberPki, sends_cas: bool) -> bool:
-    """Whether etcd may have read a CA that was added by hand, and will not find it at
-    its next start. Without a restart now, its clients would be locked out months later.
+    """Return whether etcd may have loaded a CA that it will lose at its next start.
+
+    This happens with a CA that was added by hand. Restarting now makes the loss
+    visible; otherwise the CA's clients might be locked out months later.
     """
     sent = {paths.CLIENT_CA: pki.client_ca, paths.PEER_CA: pki.peer_ca}
     remaining = {} if sends_cas else facts.ca_files
@@ -398,8 +423,11 @@ def _unit(target: DesiredHost) -> bytes:
 
 
 def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> bytes:
-    """``follows_links``: with the guard of earlier releases, in which systemd itself
-    follows the link to the WAL."""
+    """Render etcd.service for a host.
+
+    With ``follows_links``, render the missing-data guard as earlier etcdops releases
+    did, where systemd itself follows the symlink to the WAL.
+    """
     cluster = config.cluster
     directory = wal_path(config.member(facts.name), facts)
     return render(
@@ -412,10 +440,10 @@ def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> by
 
 
 def _fingerprint(target: DesiredHost) -> str:
-    """What tells whether a member runs with its unit.
+    """Return a hash of the unit, used to detect a member started with an older unit.
 
-    The guard counts as earlier releases wrote it. systemd only asks it before a start,
-    so another one needs no restart.
+    The missing-data guard is hashed in the form that earlier etcdops releases wrote.
+    systemd evaluates it only before a start, so changing it requires no restart.
     """
     guard = f"AssertPathExistsGlob=|{paths.WAL_DIR}/*.wal".encode()
     earlier = f"AssertPathExists=|{paths.WAL_DIR}".encode()
@@ -424,8 +452,10 @@ def _fingerprint(target: DesiredHost) -> str:
 
 
 def _trust_env(pki: MemberPki) -> bytes | None:
-    """Variables that name the CAs in both CA files, so that the environment of etcd
-    shows which ones it has read."""
+    """Return an environment file with the fingerprints of the CAs in both CA files.
+
+    The environment of a running etcd then shows which CAs it has loaded.
+    """
     if pki.client_ca is None or pki.peer_ca is None:
         return None
     lines = ["# For the environment of etcd, which reads its CA files at start only"]

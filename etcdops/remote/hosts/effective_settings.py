@@ -1,9 +1,8 @@
-"""The settings that a running etcd uses, from its command line, its environment and its
-configuration file.
+"""Work out etcd's effective settings from its flags, environment and config file.
 
-The rules are etcd's own (etcdmain/config.go, pkg/flags). With a configuration file,
-etcd ignores flags and variables. Without one, a flag wins over a variable, and an empty
-variable counts as not set.
+The precedence rules are etcd's own (etcdmain/config.go, pkg/flags). With a
+configuration file, etcd ignores flags and variables. Without one, a flag overrides a
+variable, and an empty variable counts as unset.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from etcdops.formats.etcd import flags
 from etcdops.formats.etcd.flag_values import duration_from_file
 from etcdops.formats.etcd.flags import format_flag_value
 
-NOT_SETTINGS = {"ETCD_UNSUPPORTED_ARCH"}  # a variable that etcd reads, without a flag
-# What a configuration file calls otherwise than the flags do: the beginning of a key,
-# with its section before it, and that of its flag
+NOT_SETTINGS = {"ETCD_UNSUPPORTED_ARCH"}  # read by etcd, but has no matching flag
+# Some keys in a configuration file are named differently from their flags. This maps
+# the prefix of such a key, including its section, to the prefix of the flag.
 FLAG_PREFIXES = {
     "client-transport-security.allowed-": "client-cert-allowed-",
     "client-transport-security.": "",
@@ -37,10 +36,12 @@ FLAG_PREFIXES = {
 
 @dataclass(frozen=True)
 class EffectiveSettings:
-    """``values``: by the name of the flag. ``ignored``: settings that etcd does not
-    use, with the reason.
+    """The settings that etcd uses, and those that it ignores.
 
-    ``unreadable``: why the configuration file cannot be read.
+    Attributes:
+        values: The settings in effect, by flag name.
+        ignored: For each setting that etcd ignores, the reason.
+        unreadable: Why the configuration file could not be read, or ''.
     """
 
     values: Mapping[str, str]
@@ -51,21 +52,24 @@ class EffectiveSettings:
         return self.values.get(name, default)
 
     def urls(self, name: str) -> list[str]:
-        """The items of a flag that has commas between them."""
+        """Return the items of a comma-separated flag."""
         return [url for url in self.get(name).split(",") if url]
 
     def is_true(self, name: str) -> bool:
-        """Whether a flag is set to true, in one of Go's spellings."""
+        """Return whether a flag is true, in any spelling that Go accepts."""
         return flags.is_true(self.get(name))
 
 
 def read(
     argv: Sequence[str], environ: Mapping[str, str], text: str | None, version: str = ""
 ) -> EffectiveSettings:
-    """``argv`` starts with the program's name; ``text`` is the configuration file, None
-    if there is none.
+    """Return the effective settings of an etcd process.
 
-    With a ``version``, variables that this release does not know are ignored.
+    Args:
+        argv: The command line, starting with the name of the binary.
+        environ: The environment variables.
+        text: The content of the configuration file, or None if there is none.
+        version: If given, variables that this release does not know are ignored.
     """
     variables = {
         flags.flag_for_variable(name): value
@@ -92,9 +96,9 @@ def read(
     if not text.strip():
         return EffectiveSettings({}, ignored, "it is empty or missing")
     reader = new_reader()
-    reader.version = (1, 1)  # where 'yes' is true
+    reader.version = (1, 1)  # in YAML 1.1, 'yes' means true
     try:
-        # etcd reads the first document only
+        # etcd reads only the first document.
         data = next(iter(reader.load_all(text)), None) or {}
     except YAMLError as error:
         return EffectiveSettings({}, ignored, " ".join(str(error).split()))
@@ -112,7 +116,7 @@ def read(
 
 
 def is_unknown(name: str, version: str) -> bool:
-    """Whether it is certain that this release has no such setting."""
+    """Return whether this release is known not to have the setting ``name``."""
     known = flags.known(version)
     if not known:
         return bool(version) and flags.was_removed(name, version)
@@ -120,8 +124,10 @@ def is_unknown(name: str, version: str) -> bool:
 
 
 def _parse_flags(argv: Sequence[str]) -> dict[str, str]:
-    """Go's flags: -name value, -name=value, or -name alone for true. Two dashes mean
-    the same as one."""
+    """Parse Go-style flags: ``-name value``, ``-name=value``, or ``-name`` for true.
+
+    Two dashes are equivalent to one.
+    """
     flags: dict[str, str] = {}
     for arg, next_arg in pairwise([*argv[1:], "--end"]):
         flag = re.fullmatch(r"--?([A-Za-z][A-Za-z0-9-]*)(?:=(.*))?", arg, re.DOTALL)
@@ -133,9 +139,9 @@ def _parse_flags(argv: Sequence[str]) -> dict[str, str]:
 
 
 def _flatten(data: Mapping[Any, Any]) -> Iterator[tuple[str, Any]]:
-    """The keys of a configuration file as names of flags, with their values.
+    """Yield the flag name and value for each key in a configuration file.
 
-    etcd does not tell capitals from small letters.
+    etcd treats the keys as case-insensitive.
     """
     for key, value in data.items():
         name = str(key).lower()
@@ -149,14 +155,14 @@ def _flatten(data: Mapping[Any, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _lowercase_scheme(value: str) -> str:
-    """The same with https:// for HTTPS://, which are one to etcd."""
+    """Lowercase the URL schemes in ``value``, since etcd ignores their case."""
     return re.sub(
         "https?://", lambda scheme: scheme[0].lower(), value, flags=re.IGNORECASE
     )
 
 
 def as_flag(value: Any) -> str:
-    """A value of a YAML file as the text of a flag."""
+    """Format a YAML value as the value of a flag."""
     if isinstance(value, list):
         return ",".join(map(as_flag, value))
     return format_flag_value(value)

@@ -1,6 +1,7 @@
-"""What is true on a host.
+"""Read the host facts: a host's files, unit, etcd process and member status.
 
-One command asks for it, in which host-facts.sh and etcd-status.sh report it.
+host-facts.sh and etcd-status.sh report all of them in a single round trip. The
+preflight checks and the desired state are computed from these facts.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.script_report import Report, parse_conf
 from etcdops.remote.ssh import Host, retry_if_lost
 
-# apply.sh gives a release this ending before it replaces that by another
-# archive's
+# apply.sh adds this suffix to a release directory before replacing it with the same
+# version from a different archive.
 REPLACED = ".etcdops-old"
-# in paths.TRUST
+# The variables in paths.TRUST that list the fingerprints in each CA file.
 CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PEER_CA"}
 
-QUERIES = "health status members"  # of etcd-status.sh
-RESPONSE_TIMEOUT = 4  # a member without quorum does not answer at all
+QUERIES = "health status members"  # for etcd-status.sh
+RESPONSE_TIMEOUT = 4  # seconds; a member without quorum never responds
 TASKS_CHECKING_UPDATES = {"reboot", "doctor"}  # the tasks that use ``wants_reboot``
 
 MANAGED_PATHS = (
@@ -75,9 +76,9 @@ MANAGED_PATHS = (
 
 @dataclass(frozen=True)
 class PathFact:
-    """One managed path.
+    """The state of one managed path.
 
-    ``kind`` is file, directory or link, or the word of `stat` for anything else.
+    ``kind`` is "file", "directory", "link", or any other file type as `stat` prints it.
     """
 
     kind: str
@@ -85,21 +86,22 @@ class PathFact:
     owner: str
     sha256: str = ""
     target: str = ""
-    # Whether etcdops has written this content. None: an earlier release may have.
+    # Whether etcdops wrote this content. None if no digest was recorded, as with files
+    # from earlier releases.
     is_ours: bool | None = None
 
 
 @dataclass(frozen=True)
 class UnitFact:
-    """The unit of etcd, in the words of `systemctl show`."""
+    """The state of etcd's unit, as reported by `systemctl show`."""
 
     active: str = "inactive"
     enabled: str = ""
     fragment: str = ""
     needs_reload: bool = False
     pid: int = 0
-    drop_ins: tuple[str, ...] = ()  # files with which somebody changes it
-    adopted_enabled: str = ""  # in the place of ``enabled``, until the first deploy
+    drop_ins: tuple[str, ...] = ()  # paths, excluding our own drop-in
+    adopted_enabled: str = ""  # replaces ``enabled`` until the first deploy
 
 
 @dataclass(frozen=True)
@@ -116,71 +118,71 @@ class Listener:
 
 @dataclass(frozen=True)
 class HostFacts:
-    """What is true on one host, and what the member there says."""
+    """The current state of one host and of its member."""
 
-    name: str  # of the member
+    name: str  # the member's name
     machine: str  # the architecture, as `uname -m` prints it
     boot_id: str
-    systemd: int  # its version, 0 if it does not run
-    has_user: bool  # the account etcd exists
-    # by how many seconds it is ahead of ours, at least and at most
+    systemd: int  # its version, or 0 if systemd is not running
+    has_user: bool  # whether the etcd account exists
+    # Lower and upper bounds on how far the host's clock is ahead of ours, in seconds.
     clock: tuple[float, float]
-    paths: Mapping[str, PathFact]  # that etcdops manages
+    paths: Mapping[str, PathFact]  # the managed paths that exist
     conf: Mapping[str, str]  # the variables in etcd.conf
     identity: Mapping[str, Any]  # identity.json
-    ca_files: Mapping[str, str]  # their content, by path
-    releases: Mapping[str, str]  # the SHA-256 of the archive of each installed version
+    ca_files: Mapping[str, str]  # the PEM content, by path
+    releases: Mapping[str, str]  # the archive's SHA-256, by installed version
     unit: UnitFact
-    unit_text: str  # of the file that etcdops writes
-    # of the member, without the keys, by path
+    unit_text: str  # the content of paths.UNIT
+    # The member's certificates without their private keys, by path.
     certificates: Mapping[str, str]
-    runtime: Runtime  # who runs the member
-    # the variables that the running etcd was started with
+    runtime: Runtime  # what runs the member
+    # The environment variables that the running etcd was started with.
     running: Mapping[str, str]
-    executable: str  # of the running etcd
-    # releases whose etcd somebody has overwritten, with what that etcd says it is
+    executable: str  # the path of the running etcd binary
+    # Installed releases whose etcd binary was overwritten, each with the version that
+    # the binary reports.
     overwritten: Mapping[str, str]
-    # in the data directory: 'wal' (a member's), 'unfinished' (a first start), 'files'
-    # (others), or ''
+    # What the data directory contains: 'wal' (a member's data), 'unfinished' (an
+    # incomplete first start), 'files' (unrelated files), or '' (nothing).
     data: str
-    database_size: int  # bytes, at least; 0 unless the member is stopped
-    # the data directory is a mount point, so it cannot be renamed
+    database_size: int  # a lower bound in bytes; 0 unless the member is stopped
+    # Whether the data directory is a mount point, which cannot be renamed.
     mounted: bool
-    # the folder that /var/lib/etcd is; another one if that is mounted there
+    # /var/lib/etcd, or the directory that etcdops has mounted there.
     data_path: str
-    # the folder with its write-ahead log, if that is not beside the data
+    # The location of the WAL, or '' if it is inside the data directory.
     wal_path: str
-    revocation_list: bytes  # the file, whatever is in it
-    # the folder that has data, if it is not the one of config.yaml
+    revocation_list: bytes  # the raw file content, which may be invalid
+    # The directory that holds the data, if config.yaml specifies a different one.
     misplaced_data: str
-    mount_obstacle: str  # of a folder that is to be mounted at /var/lib/etcd
+    # A path that prevents mounting the configured data_dir at /var/lib/etcd, or ''.
+    mount_obstacle: str
     free_space: Mapping[str, int]  # bytes, by path
-    # the read-only folder where each of these paths belongs
+    # For each path that cannot be written, the read-only directory responsible.
     read_only: Mapping[str, str]
-    wants_reboot: str  # the updates that wait for a reboot
-    missing_programs: tuple[str, ...]  # that our scripts call
+    wants_reboot: str  # the updates that are waiting for a reboot
+    missing_programs: tuple[str, ...]  # commands that our scripts need
     package_manager: str  # such as dnf; '' if it is unknown
     addresses: frozenset[str]
-    # members' DNS names, as this host knows them
+    # The addresses that this host resolves each member's DNS names to.
     resolved: Mapping[str, frozenset[str]]
     listeners: tuple[Listener, ...]
-    view: View  # what the member answers
+    view: View  # the member's responses to status queries
     next_start: RestartState
-    # the ``ca_files`` that somebody had changed, and that were replaced while etcd ran
+    # The previous content of hand-edited CA files that were replaced while etcd ran.
     replaced_ca_files: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
     @property
     def running_version(self) -> str:
-        """The version of the running process, '' if none runs or its origin is
-        unknown."""
+        """The version of the running etcd, or '' if it is stopped or unknown."""
         program = rf"{paths.RELEASES}/([^/]+?)({REPLACED})?/etcd( \(deleted\))?"
         match = re.fullmatch(program, self.executable)
         return match[1] if match else self.runtime.version
 
     @property
     def token(self) -> str:
-        """The token of the cluster that the host was set up for, '' if there is
-        none."""
+        """The cluster token that the host was set up with, or ''."""
         return (
             self.runtime.token
             or self.conf.get("ETCD_INITIAL_CLUSTER_TOKEN", "")
@@ -189,9 +191,10 @@ class HostFacts:
 
     @property
     def initial_members(self) -> list[tuple[str, str]]:
-        """The name and URL of each member in etcd.conf.
+        """The name and peer URL of each member in etcd.conf.
 
-        Only ours is kept up to date.
+        The list is empty for an adopted member, because only our own etcd.conf is kept
+        up to date.
         """
         if self.runtime.is_adopted:
             return []
@@ -199,8 +202,7 @@ class HostFacts:
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host no longer has the address at which the other members look
-        for this one."""
+        """Whether the host no longer has the address in its advertised peer URL."""
         url = self.conf.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", "")
         address = urlsplit(url).hostname or ""
         return (
@@ -211,34 +213,35 @@ class HostFacts:
         )
 
     def has_address(self, address: str) -> bool:
-        """Whether this is an IP address of the host.
+        """Return whether ``address`` belongs to this host.
 
-        A DNS name always counts as one: it may get the address later.
+        A DNS name is always accepted, because it may be pointed at the host later.
         """
         return address in self.addresses or not is_ip_address(address)
 
     @property
     def is_ours(self) -> bool:
-        """Whether etcdops has set up the etcd that runs."""
+        """Whether the running etcd was set up by etcdops."""
         return "ETCDOPS_STARTED_WITH" in self.running
 
     @property
     def was_adopted(self) -> bool:
-        """Whether somebody else has set up this member, at whatever time."""
+        """Whether this member was adopted, even if it has since been taken over."""
         return self.runtime.is_adopted or paths.TAKEN_OVER in self.paths
 
     @property
     def replaced_by_former_owner(self) -> list[str]:
-        """Our unit and our etcd.conf, if the tool that has set up the member has
-        written its own again since the takeover."""
+        """The files that the previous installer has overwritten since the takeover.
+
+        Only the unit and etcd.conf are checked.
+        """
         if self.runtime.is_adopted or not self.was_adopted:
             return []
         return self.foreign_files
 
     @property
     def foreign_files(self) -> list[str]:
-        """The unit and etcd.conf, if they are there and somebody else has written
-        them."""
+        """The paths of the unit and etcd.conf, if something else wrote them."""
         is_ours = {
             paths.UNIT: self.unit_text.startswith("# Written by etcdops"),
             paths.CONF: "ETCDOPS_STARTED_WITH" in self.conf,
@@ -247,33 +250,31 @@ class HostFacts:
 
     @property
     def runs_foreign_etcd(self) -> bool:
-        """Whether an etcd runs that was neither deployed nor adopted by this
-        project."""
+        """Whether the host runs an etcd that etcdops neither deployed nor adopted."""
         return self.is_running and not (self.is_ours or self.runtime.is_adopted)
 
     @property
     def installed_version(self) -> str:
-        """The version that runs there, else the one that would start; '' if neither is
-        known."""
+        """The running version, or else the one that would start; '' if unknown."""
         current = self.paths.get(paths.CURRENT)
         return self.running_version or (current.target if current else "")
 
     def refused(self, message: str, hint: str, *, kind: str) -> Refused:
-        """A reason on this host to refuse a run."""
+        """Return a refusal that is attributed to this host."""
         return Refused(message, host=self.name, hint=hint, kind=kind)
 
     def is_manually_edited(self, path: str) -> bool:
         return path in self.paths and self.paths[path].is_ours is False
 
     def trusted_pem(self, path: str) -> str:
-        """The CAs in the file ``path``, and those that etcd may have read from it."""
+        """Return the CAs in the file ``path``, plus any etcd may have read earlier."""
         return self.ca_files.get(path, "") + self.replaced_ca_files.get(path, "")
 
     def loaded_cas(self, path: str) -> frozenset[str]:
-        """The fingerprints of the CAs that the running etcd has read from ``path``.
+        """Return the fingerprints of the CAs that etcd has loaded from ``path``.
 
-        It reads them only when it starts. If none runs, or it was started without our
-        variables: those in the file.
+        etcd reads the file only at startup. If etcd is stopped or was started without
+        our variables, fall back to the CAs that are currently in the file.
         """
         started_with = self.running.get(CA_VARIABLES[path])
         return (
@@ -284,9 +285,9 @@ class HostFacts:
 
     @property
     def digest(self) -> str:
-        """A short digest for the record of a run.
+        """A short digest of these facts, for the run record.
 
-        It leaves out what changes all the time, such as free space.
+        Volatile facts such as free space are excluded.
         """
         volatile = {"resolved", "clock", "free_space", "view", "listeners", "addresses"}
         volatile.add("next_start")
@@ -305,10 +306,10 @@ class HostFacts:
 
     @property
     def may_serve(self) -> bool:
-        """Whether this is a member of the cluster that has its data.
+        """Whether this host is a member of the cluster and still has its data.
 
-        Where etcd is disabled, it may be of an old cluster, whose hosts have come back
-        after `inv recover`.
+        A stopped member whose unit is disabled does not count: it may belong to an old
+        cluster whose hosts came back after `inv recover`.
         """
         return (
             bool(self.identity)
@@ -318,17 +319,17 @@ class HostFacts:
         )
 
 
-# by the name of the member; perhaps only of the hosts that answered
+# Keyed by member name. Unreachable hosts may be missing.
 Facts = Mapping[str, HostFacts]
 
 
 def differing_keys(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
-    """The variables whose values differ, also because one side has none."""
+    """Return the variables that differ or are set on only one side, sorted."""
     return sorted({name for name, _ in old.items() ^ new.items()})
 
 
 def fingerprints(bundle: str) -> frozenset[str]:
-    """A short digest of each certificate in a PEM bundle."""
+    """Return a short digest of each certificate in a PEM bundle."""
     blocks = re.findall(
         r"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", bundle, re.DOTALL
     )
@@ -341,11 +342,11 @@ def fingerprints(bundle: str) -> frozenset[str]:
 def changes_since(
     before: HostResults[HostFacts], current: HostResults[HostFacts]
 ) -> Iterator[str]:
-    """What has changed on the hosts while the operator was asked, in words: the answer
-    may have taken hours.
+    """Describe the significant changes between two readings of the host facts.
 
-    Processes and leaders may come and go, and clients may write. What counts is who has
-    which data, and who serves.
+    A confirmation prompt can stay open for hours. Restarts, elections and client writes
+    during that time are harmless. What matters is which hosts are reachable, which data
+    and member list each has, and whether a member has regained quorum.
     """
     for name in current.names:
         if error := current.errors.get(name):
@@ -373,16 +374,19 @@ def _data_identity(facts: HostFacts) -> tuple[object, ...]:
 
 
 def views_of(facts: Facts) -> HostResults[View]:
-    """What the members on these hosts say of themselves."""
+    """Return the ``View`` of each host's member."""
     return HostResults({name: fact.view for name, fact in facts.items()})
 
 
 def read_facts(host: Host, *extra_paths: str, also: Probes = ()) -> HostFacts:
-    """The facts of one host, also about the paths ``extra_paths``; its view has the answers
-    to ``also``.
+    """Read the facts of one host.
 
-    ``WrongRuntime`` if the task of this run does not work with the member there.
-    ``Denied`` if etcd rejects our user.
+    Raise ``WrongRuntime`` if the current task does not support the member's runtime,
+    and ``Denied`` if etcd rejects our credentials.
+
+    Args:
+        extra_paths: Paths to inspect in addition to ``MANAGED_PATHS``.
+        also: Extra probes, whose results are stored in the returned ``view``.
     """
     _, facts = read_output_and_facts(host, *extra_paths, also=also)
     host.record_facts(facts.digest)
@@ -397,8 +401,10 @@ def read_output_and_facts(
     also: Probes = (),
     program: HostScript = host_scripts.FACTS,
 ) -> tuple[Report, HostFacts]:
-    """Like ``read_facts``, but return the output of ``program`` before the facts, and
-    ignore whether etcd rejects our user."""
+    """Run ``program`` on a host, and return its report and the parsed facts.
+
+    Unlike ``read_facts``, this does not raise if etcd rejects our credentials.
+    """
     member = host.member
     listeners = (
         *member.client_listeners(["http"]),
@@ -419,7 +425,7 @@ def read_output_and_facts(
         *MANAGED_PATHS,
         *extra_paths,
     )
-    # connect first, so that this time does not count as a difference of the clocks
+    # Connect first, so that the connection time does not distort the clock offset.
     host.open()
     before = time.time()
     report = Report(retry_if_lost(script).stdout)
@@ -430,14 +436,16 @@ def read_output_and_facts(
 
 
 def read_runtime(host: Host) -> Runtime:
-    """Who runs the member, for a task that must not wait for the answers of etcd."""
+    """Read only the member's runtime, for a task that must not wait for etcd."""
     record = host.run(f"[ ! -e {paths.ADOPTED} ] || cat {paths.ADOPTED}").stdout
     return runtime.parse(parse_conf(record))
 
 
 def with_queries(program: HostScript, queries: str, also: Probes) -> HostScript:
-    """``program``, which asks etcd these queries and the host ``also``, and reports the
-    time at which it has ended."""
+    """Extend ``program`` with the etcd ``queries`` and the probes in ``also``.
+
+    The resulting script also reports the time at which it finished.
+    """
     for probe in also:
         program = program.including(*probe.program.scripts)
         queries += f" {probe.query}"
@@ -448,8 +456,11 @@ def with_queries(program: HostScript, queries: str, also: Probes) -> HostScript:
 def parse(
     name: str, report: Report, *, asked: float, answered: float, also: Probes = ()
 ) -> HostFacts:
-    """The facts in the output of the scripts; ``asked`` and ``answered`` are our time
-    before and after."""
+    """Parse the host facts from the scripts' report.
+
+    ``asked`` and ``answered`` are the control machine's time before and after the
+    scripts ran.
+    """
     texts = report.texts("text")
     unit = dict(report.of_kind("unit"))
     started = parse_time(report["time"])
@@ -477,7 +488,7 @@ def parse(
         certificates=report.texts("certificate"),
         unit=UnitFact(
             active=unit.get("ActiveState", "inactive"),
-            # our own unit is not there yet
+            # An adopted member does not have our unit yet.
             enabled="" if adopted else unit.get("UnitFileState", ""),
             adopted_enabled=unit.get("UnitFileState", "") if adopted else "",
             fragment=unit.get("FragmentPath", ""),
@@ -488,8 +499,7 @@ def parse(
             ),
         ),
         runtime=runtime.parse(adopted),
-        # In the environment of a process, quotes are part of a value. So parse_conf
-        # would be wrong here.
+        # parse_conf would strip quotes, which are literal in a process environment.
         running=dict(
             line.split("=", 1)
             for line in texts.get("environ", "").split("\n")
@@ -524,7 +534,7 @@ def parse(
             Listener(
                 int(socket.rpartition(":")[2], 16), int(pid or 0), " ".join(program)
             )
-            # a name may contain tabs
+            # A process name may contain tabs.
             for socket, pid, *program in report.of_kind("listen")
         ),
         view=parse_member_view(report, also),
@@ -535,7 +545,7 @@ def parse(
 
 
 def parse_member_view(report: Report, also: Probes = ()) -> View:
-    """What the member says, in the output of etcd-status.sh."""
+    """Parse the member's responses from the output of etcd-status.sh."""
     view = parse_view(
         report.texts("answer"),
         report.texts("complaint"),
@@ -551,8 +561,10 @@ def parse_member_view(report: Report, also: Probes = ()) -> View:
 
 
 def _adopted_identity(adopted: Mapping[str, str]) -> dict[str, str]:
-    """The identity of an adopted member, which has no identity.json until `inv deploy`
-    takes it over."""
+    """Return the identity recorded by `inv adopt`, or {} if it is incomplete.
+
+    An adopted member has no identity.json until `inv deploy` takes it over.
+    """
     names = {"CLUSTER", "TOKEN", "CLUSTER_ID", "NAME", "MEMBER_ID"}
     if not names <= adopted.keys():
         return {}
@@ -560,12 +572,18 @@ def _adopted_identity(adopted: Mapping[str, str]) -> dict[str, str]:
 
 
 def parse_time(text: str) -> float:
-    """The time on a host. The `date` of busybox does not know %N: 1767225600.%N"""
+    """Parse the output of `date +%s.%N`.
+
+    BusyBox does not support %N and prints it literally, as in "1767225600.%N".
+    """
     return float(text.removesuffix("%N"))
 
 
 def _paths(report: Report, written: str) -> dict[str, PathFact]:
-    """``written``: the output of sha256sum for what etcdops has written."""
+    """Parse the state of each managed path.
+
+    ``written`` lists the digests of the files that etcdops wrote, in sha256sum format.
+    """
     written_digests: dict[str, set[str]] = {}
     for digest, path in re.findall(r"([0-9a-f]{64})  (\S+)", written):
         written_digests.setdefault(path, set()).add(digest)
@@ -577,7 +595,8 @@ def _paths(report: Report, written: str) -> dict[str, PathFact]:
     }
     facts = {}
     for name, kind, mode, owner in report.of_kind("stat"):
-        # '/opt/etcd/current' -> '3.6.16'; the stat of busybox quotes only links
+        # A symlink is printed as '/opt/etcd/current' -> '3.6.16'. BusyBox's stat quotes
+        # only symlinks.
         path, _, target = name.replace("'", "").partition(" -> ")
         digest = "" if target else digests.get(path, "")
         is_ours = digest in written_digests[path] if path in written_digests else None
@@ -588,8 +607,11 @@ def _paths(report: Report, written: str) -> dict[str, PathFact]:
 
 
 def _addresses(fib_trie: str, if_inet6: str) -> Iterator[str]:
-    """Local addresses: `/32 host LOCAL` leaves of the routing trie, and the first
-    column of if_inet6."""
+    """Yield the host's IPv4 and IPv6 addresses.
+
+    They are the `/32 host LOCAL` leaves of /proc/net/fib_trie and the first column of
+    /proc/net/if_inet6.
+    """
     leaf = ""
     for line in fib_trie.splitlines():
         if "|--" in line:

@@ -1,5 +1,4 @@
-"""Keeps etcd's binaries in the cache of the control machine, for a test restore or a
-replay."""
+"""Cache etcd's binaries on the control machine, for test restores and replays."""
 
 from __future__ import annotations
 
@@ -16,8 +15,8 @@ from pathlib import Path
 from etcdops.atomic_file import create_private_dir, file_errors
 from etcdops.formats.etcd.releases import Archive, architecture, archive_root_dir
 
-# The environment of these binaries. etcd would take the operator's ETCD_* for its
-# settings.
+# The binaries run in a clean environment, because etcd would treat the operator's
+# ETCD_* variables as settings.
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "LC_ALL": "C",
@@ -28,10 +27,9 @@ ENVIRONMENT = {
 def local_binaries(
     cache: Path, version: str, obtain: Callable[[str, str], Archive | None]
 ) -> Path | None:
-    """The folder with the binaries of a release; None if they do not run on the control
-    machine.
+    """Return the directory with a release's binaries, or None if they cannot run.
 
-    ``obtain(version, architecture)`` is called only if the cache lacks them.
+    ``obtain(version, architecture)`` is called only if they are not cached.
     """
     arch = _local_architecture()
     if not arch:
@@ -45,13 +43,14 @@ def local_binaries(
 
 
 def _local_architecture() -> str | None:
-    """That of the releases which run on this machine; None if none does."""
-    # the scripts need the options of GNU's tools, which Alpine lacks
+    """Return this machine's etcd architecture, or None if it is unsupported."""
+    # Our scripts need GNU tool options, which non-glibc systems like Alpine lack.
     is_linux = sys.platform == "linux" and platform.libc_ver()[0] == "glibc"
     return architecture(platform.machine()) if is_linux else None
 
 
 def _is_runnable(directory: Path, version: str) -> bool:
+    # A missing, broken or hanging binary simply counts as not runnable.
     with suppress(OSError, subprocess.SubprocessError):
         process = subprocess.run(
             [directory / "etcd", "--version"],
@@ -65,7 +64,10 @@ def _is_runnable(directory: Path, version: str) -> bool:
 
 
 def _unpack(archive: Archive, directory: Path) -> None:
-    """etcd itself comes last, so the folder is complete if that runs."""
+    """Extract the binaries from ``archive`` into ``directory``.
+
+    etcd itself is moved into place last, so the directory is complete if etcd runs.
+    """
     create_private_dir(directory)
     with (
         file_errors(directory),

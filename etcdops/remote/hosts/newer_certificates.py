@@ -1,7 +1,7 @@
-"""The certificates on a host that another copy of pki.dir has issued after ours.
+"""Detect certificates on a host that are newer than those in the local pki.dir.
 
-They stay: otherwise an old copy would bring back the keys that `inv rotate-certs` has
-replaced.
+They were issued from another copy of pki.dir and must be kept. Otherwise a deploy from
+a stale copy would reinstate keys that `inv rotate-certs` has replaced.
 """
 
 from __future__ import annotations
@@ -22,7 +22,12 @@ from etcdops.remote.hosts.facts import HostFacts
 def on_host(
     facts: HostFacts, pki: MemberPki, directory: Path, now: datetime
 ) -> frozenset[str]:
-    """Their paths. Each is as good as the one in pki.dir, which is ``directory``."""
+    """Return the paths of the host's certificates that should be kept.
+
+    A certificate qualifies if etcdops installed it, it is newer than the local one and
+    was not issued from ``directory`` (pki.dir), and it is a valid substitute: signed by
+    the same CA, currently valid, not revoked, and covering at least the same names.
+    """
     newer = set()
     for path, local_pair, issuer in (
         (paths.SERVER, pki.server, pki.client_issuer),
@@ -52,7 +57,11 @@ def on_host(
 
 
 def _is_newer(on_host_info: CertInfo, local_info: CertInfo) -> bool:
-    """The dates decide only if ``on_host_info`` is of generation 0."""
+    """Return whether the host's certificate is newer than the local one.
+
+    Compare the generation numbers in their serials, or the issue dates if the host's
+    certificate is generation 0.
+    """
     if generation_of(on_host_info.serial):
         return generation_of(on_host_info.serial) > generation_of(local_info.serial)
     return on_host_info.not_before > local_info.not_before

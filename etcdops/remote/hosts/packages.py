@@ -1,10 +1,13 @@
-"""The command that installs missing programs on a host. etcdops only names it."""
+"""Suggest the command that installs missing packages on a host.
+
+etcdops never runs the command itself.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-# of the programs that are not in coreutils, as Debian names them
+# The Debian package for each required command that is not in coreutils.
 PACKAGES = {
     "find": "findutils",
     "flock": "util-linux",
@@ -27,7 +30,10 @@ MANAGERS = {
 
 
 def install_hint(programs: Iterable[str], manager: str) -> str:
-    """``manager``: the package manager of the host, '' if it is unknown."""
+    """Return a hint on how to install ``programs``.
+
+    ``manager`` is the host's package manager, or '' if it is unknown.
+    """
     install, package_names = MANAGERS.get(manager, ("", PACKAGES))
     packages = dict.fromkeys(package_names.get(name, "coreutils") for name in programs)
     if not install:

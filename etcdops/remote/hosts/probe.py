@@ -1,4 +1,4 @@
-"""Further questions to a host, in the round trip in which its member is asked."""
+"""Probes: extra queries sent in the same round trip as a member's status query."""
 
 from __future__ import annotations
 
@@ -16,16 +16,22 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Probe(Generic[T]):
-    """A ``program``, or a ``query`` of etcd-status.sh, and the function that
-    parses its lines in the report."""
+    """An extra query and the function that parses its result from the report.
+
+    The query is either a host script (``program``) or the name of a query that
+    etcd-status.sh supports (``query``).
+    """
 
     parse: Callable[[Report], T]
     program: HostScript = host_scripts.COMMON
     query: str = ""
 
     def of(self, view: View) -> T:
-        """What the host has answered. ``KeyError`` if it was not asked: that must not
-        look like a host that has nothing to report."""
+        """Return this probe's result from ``view``.
+
+        Raise ``KeyError`` if the probe was not sent, so that this cannot be mistaken
+        for an empty result.
+        """
         result: T = view.probed[self]
         return result
 

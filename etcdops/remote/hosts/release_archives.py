@@ -1,11 +1,12 @@
-"""Finds or downloads the official etcd archive, checks its SHA-256, and caches it.
+"""Find or download an etcd release archive, verify its SHA-256, and cache it.
 
-The SHA-256 of most releases is in the file SHA256SUMS beside this one, so that whoever
-can change a file on the server cannot change its SHA-256 as well. For others, the file
-SHA256SUMS beside the archive counts, but not over plain http.
+The checksums of most releases ship in the SHA256SUMS file next to this module, so an
+attacker who controls the download server cannot replace both an archive and its
+checksum. For other releases, the SHA256SUMS published next to the archive is used,
+unless it would come from a remote server over plain http.
 
-In the cache, ``SHA256/NAME`` is an archive. ``sums`` has the published SHA-256 of each
-URL, so that a second run needs no server.
+The cache stores each archive as ``SHA256/NAME``. Its ``sums`` directory records the
+checksum for each URL, so that later runs work offline.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.releases import Archive, archive_root_dir
 from etcdops.output import Progress
 
-# seconds; another run may be downloading the same archive over a slow line
+# In seconds. Another run may be downloading the same archive over a slow link.
 LOCK_TIMEOUT = 1800.0
 OFFICIAL_SUMS = Path(__file__).with_name("SHA256SUMS")
 _REPLACE_HINT = (
@@ -47,7 +48,7 @@ _REPLACE_HINT = (
 )
 _SET_CHECKSUM_HINT = "write the archive's SHA-256 under release.sha256 in config.yaml"
 
-TIMEOUT = 30.0  # seconds without a byte
+TIMEOUT = 30.0  # seconds without receiving any data
 TRIES = 3
 CHUNK = 256 * 1024
 
@@ -60,9 +61,9 @@ _TLS_TRUST_HINT = (
 
 
 class ReleaseArchives:
-    """The archives that the ``release`` section of config.yaml names.
+    """The archives configured in the ``release`` section of config.yaml.
 
-    ``resolve`` makes paths in that file absolute; ``progress`` is called during a
+    ``resolve`` makes a path from that file absolute. ``progress`` is called during a
     download.
     """
 
@@ -79,16 +80,22 @@ class ReleaseArchives:
         self._progress = progress
 
     def obtain(self, version: str, arch: str) -> Archive:
-        """The archive that ``release.archive`` names, else the one at ``release.url``,
-        from the cache or downloaded."""
+        """Return the verified archive for a release.
+
+        Use ``release.archive`` if it is set. Otherwise download ``release.url``, unless
+        it is already cached.
+        """
         with file_errors(self._cache):
             if self._settings.archive:
                 return self._local(version, arch)
             return self._download(version, arch)
 
     def check_available(self, version: str, arch: str) -> None:
-        """Raise the errors of ``obtain`` that show without a download, such as a
-        release that does not exist."""
+        """Check that an archive is available, without downloading it.
+
+        Raise the same errors as ``obtain`` where possible, for example if the release
+        does not exist.
+        """
         url, sha256 = self._source(version, arch)
         if self._settings.archive or self._in_cache(url, sha256):
             self.obtain(version, arch)
@@ -98,8 +105,10 @@ class ReleaseArchives:
             _published_checksum(url)
 
     def _source(self, version: str, arch: str) -> tuple[str, str]:
-        """The URL of an archive, and its SHA-256 if that is known from another place
-        than the server, else ''."""
+        """Return an archive's URL and its configured or bundled SHA-256.
+
+        The checksum is '' if only the server knows it.
+        """
         official = official_checksums().get(
             f"{archive_root_dir(version, arch)}.tar.gz", ""
         )
@@ -110,8 +119,7 @@ class ReleaseArchives:
         return self._cache / "sums" / hashlib.sha256(url.encode()).hexdigest()
 
     def _in_cache(self, url: str, sha256: str) -> Path | None:
-        """The archive in the cache; None if it is missing or damaged, or if only the
-        server knows its SHA-256."""
+        """Return the cached archive, or None if it is missing or cannot be verified."""
         checksum_file = self._cached_checksum_path(url)
         if not sha256 and checksum_file.exists():
             sha256 = checksum_file.read_text().strip()
@@ -166,9 +174,9 @@ class ReleaseArchives:
 
 
 def _check_contents(archive: Archive) -> None:
-    """``OpsError`` if a local archive is damaged or not one of this release.
+    """Raise ``OpsError`` if a local archive is damaged or is missing a binary.
 
-    Hosts try its binaries.
+    Whether the binaries actually run is tested later, on the hosts.
     """
     try:
         with tarfile.open(archive.path, "r:gz") as tar:
@@ -224,7 +232,7 @@ def _published_checksum(url: str) -> str:
 
 
 def _adjacent_checksum(path: Path) -> str:
-    """The SHA-256 from a SHA256SUMS beside ``path``, '' if there is none."""
+    """Return the checksum from a SHA256SUMS file next to ``path``, or '' if none."""
     sums = path.with_name("SHA256SUMS")
     return (
         _find_checksum(path.name, file_encoding.decode(sums.read_bytes()), str(sums))
@@ -234,10 +242,13 @@ def _adjacent_checksum(path: Path) -> str:
 
 
 def _find_checksum(name: str, text: str, sums: str) -> str:
-    """The sum of ``name``: from its line as sha256sum writes it there, else from any
-    line with this name and a sum."""
+    """Return the checksum of the file ``name`` from the checksum list ``text``.
+
+    Prefer a line in exact sha256sum format, and fall back to any line that has both the
+    name and a checksum.
+    """
     exact = rf"^([0-9a-f]{{64}}) [ *](?:\./)?{re.escape(name)}\s*$"
-    # with a path, or as BSD has it
+    # This also matches a name with a leading path, and the BSD format.
     other = rf"^(?=.*(?<![\w.-]){re.escape(name)}(?![\w.-])).*\b([0-9a-f]{{64}})\b"
     for pattern in (exact, other):
         if match := re.search(pattern, text, re.MULTILINE | re.IGNORECASE):
@@ -254,18 +265,19 @@ def _expand_placeholders(text: str, version: str, arch: str) -> str:
 
 
 class NotFound(OpsError):
-    """The server, or the file system behind a file URL, has no such file."""
+    """The requested URL does not exist (HTTP 404, or a missing local file)."""
 
 
 class DownloadInterrupted(OpsError):
-    """The connection broke before the whole file had come."""
+    """The connection was lost before the download was complete."""
 
 
 def download(
     url: str, progress: Callable[[int, int], None] = lambda done, total: None
 ) -> bytes:
-    """The content of ``url``. If the download is interrupted, it begins again."""
+    """Return the content of ``url``, restarting the download if it is interrupted."""
     for _ in range(TRIES - 1):
+        # Only the last attempt reports an interruption.
         with suppress(DownloadInterrupted):
             return _read(url, progress)
     return _read(url, progress)
@@ -294,9 +306,10 @@ def fetch_text(url: str) -> str:
 
 
 def open_url(url: str, seconds: float = 0) -> Any:
-    """Open a URL. Each wait ends after ``seconds``, 0: the usual time.
+    """Open ``url``, and raise ``OpsError`` with a hint on failure.
 
-    Proxies come from the environment, and each error is an ``OpsError`` with a hint.
+    ``seconds`` is the socket timeout, or 0 for the default. Proxy settings are taken
+    from the environment.
     """
     try:
         return urllib.request.urlopen(url, timeout=seconds or TIMEOUT)  # noqa: S310 - config/types.py allows http, https and file

@@ -1,4 +1,4 @@
-"""Fill in the files of templates/."""
+"""Render the Jinja templates in templates/."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def quoted(value: str) -> str:
-    """A value in quotes that both systemd and a POSIX shell read back unchanged."""
+    """Quote ``value`` so that both systemd and a POSIX shell read it back unchanged."""
     for special in ("\\", '"', "$", "`"):
         value = value.replace(special, "\\" + special)
     return f'"{value}"'
@@ -20,7 +20,7 @@ def quoted(value: str) -> str:
 
 @cache
 def templates() -> Environment:
-    """The templates, with what all of them use."""
+    """Return the Jinja environment with the shared filters and globals."""
     from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
     environment = Environment(  # noqa: S701 - configuration files, not HTML
@@ -36,5 +36,5 @@ def templates() -> Environment:
 
 
 def render(template: str, **values: object) -> bytes:
-    """A file of templates/ with ``values`` filled in. A missing value is an error."""
+    """Render a template with ``values``, treating an undefined value as an error."""
     return templates().get_template(template).render(**values).encode()

@@ -1,9 +1,13 @@
-"""The resources that a host should have, and the changes that are needed for that.
+"""Resources, which describe a host's desired state, and the changes they require.
 
---dry-run prints the same list of changes that ``apply`` makes.
+A resource is one item that a host should have, such as a file or a user. Each has:
 
-Each resource has a ``path`` that must be writable to change it, and the ``command`` for
-apply.sh that does so. ``why`` says why it must change, '' if it is right.
+* ``path``, which must be writable in order to change the resource.
+* ``command``, the apply.sh command that makes the change.
+* ``why(facts)``, which returns why a change is needed, or '' if none is.
+
+``diff`` turns resources into a list of changes. --dry-run prints that list, and
+``apply.push`` applies it.
 """
 
 from __future__ import annotations
@@ -57,9 +61,10 @@ class Directory:
 
 @dataclass(frozen=True)
 class DataDirMount:
-    """The folder that has the data.
+    """The location of the member's data.
 
-    If it is not /var/lib/etcd, a unit mounts it there, which has this ``content``.
+    Unless ``directory`` is /var/lib/etcd itself, it is mounted there by a systemd mount
+    unit with the given ``content``.
     """
 
     directory: str
@@ -79,7 +84,7 @@ class DataDirMount:
 
 @dataclass(frozen=True)
 class WalDir:
-    """The folder in which a new member gets a folder for its write-ahead log."""
+    """The directory in which a new member's WAL directory is created."""
 
     path: str
 
@@ -96,9 +101,9 @@ class WalDir:
 
 @dataclass(frozen=True)
 class File:
-    """A file.
+    """A regular file.
 
-    ``content`` is None in a dry run if it does not exist yet, such as a new
+    ``content`` is None in a dry run if it has yet to be generated, as with a new
     certificate.
     """
 
@@ -122,7 +127,8 @@ class File:
             and fact.sha256 != hashlib.sha256(self.content).hexdigest()
         ):
             return self._difference(facts)
-        # written again only to note its digest, or it would be reported for ever
+        # The content is correct, but rewriting the file records its digest. Otherwise
+        # it would be reported as hand-edited forever.
         is_timer_file = any(self.path in files for files in paths.TIMER_FILES.values())
         if is_timer_file and facts.is_manually_edited(self.path):
             return "changed by hand"
@@ -172,7 +178,7 @@ class Symlink:
 class Release:
     """An unpacked etcd release.
 
-    ``sha256`` is the digest of its archive if config.yaml has it, else ''.
+    ``sha256`` is the archive's checksum from config.yaml, or '' if none is set.
     """
 
     version: str
@@ -198,7 +204,7 @@ class Release:
 
 @dataclass(frozen=True)
 class Takeover:
-    """Our etcd has replaced the one that `inv adopt` found, with the same data."""
+    """The replacement of an adopted etcd with our own, keeping its data."""
 
     path = paths.DATA_DIR
     command = ("take-over",)
@@ -221,7 +227,7 @@ class Takeover:
 
 @dataclass(frozen=True)
 class DaemonReload:
-    """systemd has loaded the units as they are on disk."""
+    """A systemd reload, needed when the loaded units differ from those on disk."""
 
     path = ""
     command = ("reload",)
@@ -269,8 +275,7 @@ class Change:
 
 
 def diff(desired: Iterable[Resource], facts: HostFacts) -> tuple[Change, ...]:
-    """The changes that bring a host from ``facts`` to ``desired``, in the order to make
-    them."""
+    """Return the changes that bring a host to its ``desired`` state, in order."""
     changes = [
         Change(resource, why) for resource in desired if (why := resource.why(facts))
     ]
@@ -284,7 +289,7 @@ def diff(desired: Iterable[Resource], facts: HostFacts) -> tuple[Change, ...]:
 
 
 def facts_after(changes: Sequence[Change], facts: HostFacts) -> HostFacts:
-    """What a host will report of its files once it has these changes."""
+    """Predict the host's file-related facts after ``changes`` are applied."""
     written = dict(facts.paths)
     conf = facts.conf
     for change in changes:
@@ -302,9 +307,9 @@ def facts_after(changes: Sequence[Change], facts: HostFacts) -> HostFacts:
 
 
 def written_paths(changes: Sequence[Change]) -> list[str]:
-    """The paths that ``changes`` write.
+    """Return the paths that ``changes`` write.
 
-    Each change needs /opt, where apply.sh unpacks what it is sent.
+    Any change also writes to /opt, where apply.sh unpacks its input.
     """
     written = filter(None, (change.resource.path for change in changes))
     return [*written, paths.UNPACK_DIR] if changes else []

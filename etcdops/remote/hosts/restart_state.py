@@ -1,6 +1,7 @@
-"""What a member would find at its next start, beside what it runs with now.
+"""The settings and files that a member would find at its next start.
 
-next-start.sh reports it. preflight/restart_safety.py decides what is wrong with it.
+They can differ from those of the running process. next-start.sh reports them, and
+``preflight.restart_safety`` decides whether a restart is safe.
 """
 
 from __future__ import annotations
@@ -17,17 +18,17 @@ from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, parse_conf
 
-# The sources of settings that are no files
+# Descriptions of the sources of settings that are not files.
 MANAGER = "the environment of systemd"
 LOADED_UNIT = "the unit that systemd has loaded"
 CONTAINER = "its container"
 
-# The settings that endanger data, and what a member would do with each
+# The settings that endanger data, and what a member would do with each of them.
 DANGEROUS_EFFECTS = {
     "force-new-cluster": "throw out the other members, and lose their newest writes",
     "unsafe-no-fsync": "acknowledge writes that are not on its disk",
 }
-# One of them as a flag, a variable or a key, in a line that is no comment
+# Matches one of these settings as a flag, variable or YAML key, outside a comment.
 DANGEROUS = re.compile(
     r"""(?ix) ^ (?!\s*(?:;|Description=)) [^#]*? (?<![$\w{]) (?:ETCD_)?
     (force[-_]new[-_]cluster | unsafe[-_]no[-_]fsync)
@@ -39,7 +40,12 @@ NO_SETTINGS = EffectiveSettings({})
 
 @dataclass(frozen=True)
 class DangerousSetting:
-    """``source``: a file, or one of the other sources. ``line``: of that file."""
+    """An occurrence of a setting that endangers data.
+
+    Attributes:
+        source: A file path, ``MANAGER``, ``LOADED_UNIT`` or ``CONTAINER``.
+        line: The line that contains the setting, if known.
+    """
 
     name: str
     source: str
@@ -48,25 +54,28 @@ class DangerousSetting:
 
 @dataclass(frozen=True)
 class RestartState:
-    """Of a member that does not run, only the settings are known."""
+    """What a member would find at its next start.
 
-    kind: str = "own"  # who runs it, as in member.sh
-    data_dir: str = ""  # where etcdops knows its data to be
+    For a stopped member, only the settings are known.
+    """
+
+    kind: str = "own"  # the runtime, as member.sh names it
+    data_dir: str = ""  # where etcdops expects the data
     wal_dir: str = ""
     running: EffectiveSettings = NO_SETTINGS
-    settings: EffectiveSettings = NO_SETTINGS  # of the next start
+    settings: EffectiveSettings = NO_SETTINGS  # for the next start
     dangerous: tuple[DangerousSetting, ...] = ()
-    twice: tuple[str, ...] = ()  # settings that are both a flag and a variable
-    has_second_wal: bool = False  # in a folder that its settings name
-    has_seen_files: bool = False  # that the process has open
-    # what a start would not find of its data: log, database, snapshot
+    twice: tuple[str, ...] = ()  # settings given as both a flag and a variable
+    has_second_wal: bool = False  # whether its settings point to another WAL
+    has_seen_files: bool = False  # whether its open files could be inspected
+    # The parts of its data that a start would not find: "log", "database", "snapshot".
     lost: tuple[str, ...] = ()
-    missing: tuple[str, ...] = ()  # other things that it needs
-    denied: tuple[str, ...] = ()  # files that its account may not use
-    foreign_addresses: tuple[str, ...] = ()  # in its settings, and not of its host
+    missing: tuple[str, ...] = ()  # other required files that are missing
+    denied: tuple[str, ...] = ()  # files that its account cannot access
+    foreign_addresses: tuple[str, ...] = ()  # in its settings but not on its host
     is_masked: bool = False
-    read_only: str = ""  # a folder with its data
-    free_bytes: Mapping[str, int] = field(default_factory=dict)  # by folder
+    read_only: str = ""  # a data or WAL directory that is read-only
+    free_bytes: Mapping[str, int] = field(default_factory=dict)  # by directory
 
 
 def parse(report: Report) -> RestartState:
@@ -117,9 +126,9 @@ NEXT_START = Probe(parse, host_scripts.NEXT_START)
 
 
 def _variables(unit: Mapping[str, str], texts: Mapping[str, str]) -> dict[str, str]:
-    """The environment that systemd would give to etcd. A later source wins."""
+    """Return the environment that systemd would give etcd; later sources win."""
     unit_assignments: list[str] = []
-    with suppress(ValueError):  # systemd has other rules for quotes than a shell
+    with suppress(ValueError):  # systemd's quoting rules differ from a shell's
         unit_assignments = shlex.split(unit.get("Environment", ""))
     lines = [texts.get("manager", ""), *unit_assignments, texts.get("variables", "")]
     variables = parse_conf("\n".join(lines))
@@ -127,7 +136,10 @@ def _variables(unit: Mapping[str, str], texts: Mapping[str, str]) -> dict[str, s
 
 
 def _command(unit: Mapping[str, str], variables: Mapping[str, str]) -> list[str]:
-    """The words of ExecStart, which reads '{ path=... ; argv[]=etcd $FLAGS ; ... }'."""
+    """Return the argv of ``ExecStart``, with variables expanded.
+
+    systemd shows the property as ``{ path=... ; argv[]=etcd $FLAGS ; ... }``.
+    """
     match = re.search(r"argv\[\]=(.*?) ; ", unit.get("ExecStart", ""))
     line = re.sub(
         r"\$\{?(\w+)\}?",
@@ -140,7 +152,10 @@ def _command(unit: Mapping[str, str], variables: Mapping[str, str]) -> list[str]
 def _effective(
     command: list[str], variables: Mapping[str, str], config: str | None
 ) -> EffectiveSettings:
-    """None are known if a script starts etcd: it may set any."""
+    """Return the effective settings of ``command``.
+
+    If a wrapper script starts etcd, no settings are known, since it could set any.
+    """
     if not command or command[0].rpartition("/")[2] != "etcd":
         return NO_SETTINGS
     given = effective_settings.read(command, variables, None)
@@ -160,7 +175,10 @@ def _set_as_flag_and_variable(
 def _dangerous(
     texts: Mapping[str, str], settings: EffectiveSettings
 ) -> list[DangerousSetting]:
-    """A file counts even if systemd has not read it yet, or a script reads it."""
+    """Return the occurrences of settings that endanger data.
+
+    A file counts even if systemd has not loaded it yet or only a script reads it.
+    """
     lines = re.findall(r"(?m)^(.*?):(.*)$", texts.get("mentions", ""))
     lines += [(MANAGER, line) for line in texts.get("manager", "").splitlines()]
     written = [
@@ -176,7 +194,11 @@ def _dangerous(
 
 
 def _free_bytes(stat_output: str) -> int:
-    """``stat_output``: free blocks, their size, free inodes, and all inodes. Without a free
-    inode no file can be made; some file systems do not count them."""
+    """Return the usable free space of a file system, in bytes.
+
+    ``stat_output`` has the free blocks, block size, free inodes and total inodes. No
+    file can be created without a free inode, so the result is then 0, unless the file
+    system does not count inodes.
+    """
     blocks, size, free_inodes, inodes = map(int, stat_output.split())
     return blocks * size if free_inodes or not inodes else 0

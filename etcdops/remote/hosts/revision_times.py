@@ -1,8 +1,8 @@
-"""What records on each host at which revision the cluster is, and when, and keeps the
-member's WAL.
+"""The timer on each host that records revision times and retains the WAL.
 
-etcd's data has no times. With these records, which every backup takes along, `inv
-restore --at` can go back to a time.
+etcd's data has no timestamps. The timer records the cluster's revision every minute,
+and every backup includes these records, so that `inv restore --at` can map a time to a
+revision.
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ from etcdops.config.settings import Config
 from etcdops.remote.hosts.render import render
 from etcdops.remote.hosts.resources import Directory, File, Resource, Symlink
 
-PERIOD = timedelta(minutes=1)  # between two records; it must divide an hour
+PERIOD = timedelta(minutes=1)  # between records; must divide an hour evenly
 RETENTION_PERIOD = timedelta(days=3)
 
 
 def resources(config: Config, *, in_container: bool = False) -> list[Resource]:
-    """A timer, and record-times.sh with how much it keeps.
+    """Return the timer, its service, and record-times.sh with its retention limits.
 
-    ``in_container``: etcd runs in one, where only root can reach its files.
+    Pass ``in_container`` if etcd runs in a container, where only root can read its
+    files.
     """
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)

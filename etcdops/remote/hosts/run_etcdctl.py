@@ -1,6 +1,7 @@
-"""Runs etcdctl on a host, for the member there: one command, or a script of them.
+"""Run etcdctl on a host against that host's member.
 
-client.sh finds the endpoint and the certificates, and defines ``client``.
+client.sh finds the endpoint and the certificates, and defines the shell function
+``client``, which calls etcdctl with them.
 """
 
 from __future__ import annotations
@@ -9,11 +10,14 @@ from etcdops.errors import HostError
 from etcdops.formats.etcd.etcdctl_output import reason
 from etcdops.remote.ssh import Host
 
-GRACE = 60  # seconds that a command gets on the host after etcdctl has given up
+GRACE = 60  # seconds added to etcdctl's own timeout for the host command
 
 
 class EtcdctlFailed(HostError):
-    """``why`` is the reason in the words of etcd, without what has ``failed``."""
+    """A failed etcdctl command.
+
+    The message is the prefix ``failed`` followed by ``why``, which is etcd's own error.
+    """
 
     def __init__(self, failed: str, why: str) -> None:
         super().__init__(f"{failed}{why}", hint="`inv status`")
@@ -23,7 +27,7 @@ class EtcdctlFailed(HostError):
 def etcdctl(
     host: Host, *args: str, seconds: int = 10, stdin: bytes = b"", failed: str = ""
 ) -> str:
-    """The output of one command, which may take so many ``seconds``."""
+    """Run one etcdctl command with a timeout of ``seconds``, and return its output."""
     return run_client(
         host,
         f'client --command-timeout={seconds}s "$@"',
@@ -42,10 +46,10 @@ def run_client(
     timeout: float | None = None,
     failed: str = "",
 ) -> str:
-    """The output of a script that calls ``client``.
+    """Run a shell script that calls ``client``, and return its output.
 
-    ``Denied`` if etcd refuses the login. ``EtcdctlFailed`` for any other error; its
-    message begins with ``failed``.
+    Raise ``Denied`` if etcd rejects our credentials. For any other failure, raise
+    ``EtcdctlFailed`` with ``failed`` as the prefix of its message.
     """
     result = host.run_with_credentials(
         script, *args, stdin=stdin, timeout=timeout, check=False

@@ -1,7 +1,9 @@
-"""Which task works with which kind of runtime. With every other kind it is refused.
+"""The table of which tasks support which runtimes.
 
-A run learns the kind from the facts of a host, before it changes anything. So
-hosts/facts.py asks this table, and no task has to.
+A runtime is whatever runs a member: our own systemd unit, an adopted unit, kubeadm's
+static pods, or another container. A task reads the host facts before it changes
+anything, and ``facts`` checks this table at that point, so individual tasks do not have
+to.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from etcdops.formats.etcd.runtime import (
 from etcdops.output.markup import clauses
 
 TABLE = {
-    # They only talk to etcd, read its files, or need no host.
+    # These tasks only talk to etcd, read its files, or need no host at all.
     (ManagedUnit, AdoptedUnit, KubeadmPods, Container): (
         "adopt, alarms, backup, certs, check, check-data, client.add, client.list,"
         " client.renew, compact, config, defrag, del, doctor, etcdctl,"
@@ -30,20 +32,21 @@ TABLE = {
         " snapshot.sizes, snapshot.unschedule, snapshot.verify, space, ssh, status,"
         " upkeep, upkeep.schedule, upkeep.unschedule, watch, who"
     ),
-    # They install timers, which would not fit after the first deploy.
+    # These tasks install timers, which would be wrong for an adopted unit after its
+    # first deploy.
     (ManagedUnit, KubeadmPods, Container): "export-metrics, snapshot.schedule",
-    # They stop and start etcd, to replace its data or its pod; or they read its log.
+    # These tasks read etcd's log, or stop and start it to replace its data or its pod.
     (
         ManagedUnit,
         AdoptedUnit,
         KubeadmPods,
     ): "deploy --from-kubeadm, logs, restore-undo",
     (ManagedUnit, KubeadmPods): "restore",
-    # They need a unit of systemd, or a cluster that no other tool manages.
+    # These tasks need a systemd unit, or a cluster that no other tool manages.
     (ManagedUnit, AdoptedUnit): (
         "auth-disable, auth-enable, deploy, reboot, restart, start, stop, verify"
     ),
-    # They change the files, members or release that `inv deploy` has set up.
+    # These tasks change the files, members or release that `inv deploy` set up.
     (ManagedUnit,): (
         "add-member, client.revoke, configure, destroy, disable-tls, distribute,"
         " downgrade, enable-tls, install, move-member, recover, remove-member,"
@@ -54,13 +57,19 @@ ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(",
 
 
 def is_supported(task: str, runtime: Runtime) -> bool:
-    """A task without a row works only with our own unit."""
+    """Return whether ``task`` supports ``runtime``.
+
+    A task that is not in the table supports only our own unit.
+    """
     return isinstance(runtime, ROWS.get(task, ManagedUnit))
 
 
 def adapt_hint(hint: str, runtime: Runtime) -> str:
-    """Hints are written for members that etcdops runs. For one in a container, the way
-    of its own tool takes the place of the parts that name a refused task."""
+    """Adapt a hint for a member that runs in a container.
+
+    Hints assume that etcdops runs the member. Clauses that recommend an unsupported
+    task are replaced with advice for the tool that manages the container.
+    """
     if not runtime.in_container:
         return hint
 
@@ -78,7 +87,7 @@ def require(task: str, runtime: Runtime, member: str) -> None:
         return
     if runtime.in_container:
         raise container_refusal(task, runtime)
-    # A deploy that was interrupted leaves some members so, and not others.
+    # Name the member, because an interrupted deploy may have taken over only some.
     raise WrongRuntime(
         f"the etcd of {member} was adopted, and still runs with its old setup",
         hint=runtime.change_hint,
@@ -87,7 +96,7 @@ def require(task: str, runtime: Runtime, member: str) -> None:
 
 
 def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
-    """Why ``task`` is refused for an etcd in a container, and what to do instead."""
+    """Return the refusal for a task that does not support etcd in a container."""
     manager = runtime.manager
     if task.startswith("restore"):
         return WrongRuntime(

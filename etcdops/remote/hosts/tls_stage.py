@@ -1,9 +1,8 @@
-"""The stages of a member between plain http and TLS, and the way of a cluster from one
-to another.
+"""The stages that a member goes through between plain http and TLS.
 
-The client port can serve http and https at the same time, a peer URL has only one
-scheme. So the change takes several stages. For each one every member is restarted once,
-and clients can change their scheme at any time in between.
+A client port can serve http and https at the same time, but a peer URL has only one
+scheme. Switching a running cluster therefore takes several stages, each with one
+rolling restart. Clients can switch schemes at any time while both are served.
 """
 
 from __future__ import annotations
@@ -20,22 +19,22 @@ from etcdops.remote.hosts.script_report import Report, parse_conf
 
 HTTP = "http"
 HTTPS = "https"
-# Older patch releases have a race: after some starts a port that serves http and https
-# does not answer gRPC by http.
+# Older patch releases have a race: after some starts, a port that serves both http and
+# https does not respond to gRPC over http.
 FIRST_RELIABLE_PATCH = {"3.4": 25, "3.5": 8}
 
 
 class TlsStage(IntEnum):
-    """What a member speaks, in the order in which a cluster changes to TLS.
+    """The schemes that a member uses, ordered from plain http to TLS.
 
-    A member at BOTH can talk to members at any stage. One at PLAIN cannot talk to PEERS
-    or TLS: it has no certificate.
+    A member at BOTH can talk to members at any stage. A member at PLAIN has no
+    certificate, so it cannot talk to members at PEERS or TLS.
     """
 
-    PLAIN = 0  # http alone
-    BOTH = 1  # clients use http or https; peers use http, but certificates are there
+    PLAIN = 0  # http only
+    BOTH = 1  # clients use http or https; peers use http but have certificates
     PEERS = 2  # clients use http or https; peers use https
-    TLS = 3  # https alone, with client certificates
+    TLS = 3  # https only, with client certificates
 
     @property
     def peers(self) -> str:
@@ -47,9 +46,9 @@ class TlsStage(IntEnum):
 
     @property
     def advertised(self) -> tuple[str, ...]:
-        """The schemes in its advertised client URLs.
+        """The schemes of the advertised client URLs.
 
-        https comes only when all members serve it.
+        https is advertised only once all members serve it.
         """
         return (HTTP,) if self is TlsStage.BOTH else self.clients
 
@@ -63,7 +62,7 @@ class TlsStage(IntEnum):
 
 
 def from_settings(settings: Mapping[str, str]) -> TlsStage | None:
-    """The stage of an etcd with these variables, None if they have no client URL."""
+    """Return the stage for these etcd variables, or None without a client URL."""
     for_clients = settings.get("ETCD_LISTEN_CLIENT_URLS", "")
     if "https:" not in for_clients:
         return TlsStage.PLAIN if for_clients else None
@@ -74,8 +73,10 @@ def from_settings(settings: Mapping[str, str]) -> TlsStage | None:
 
 
 def of_host(facts: HostFacts) -> TlsStage | None:
-    """The stage of the running member, or of the one that would start; None if there is
-    none."""
+    """Return the stage of the running member, or else of its next start.
+
+    Return None if the host has no configured member.
+    """
     if facts.runtime.is_adopted and not facts.is_ours:
         return (
             TlsStage.PLAIN
@@ -89,42 +90,39 @@ def _parse_listeners(report: Report) -> TlsStage | None:
     return from_settings(parse_conf(report.texts("answer").get("listens", "")))
 
 
-STAGE = Probe(_parse_listeners, query="listens")  # of the running member
+STAGE = Probe(_parse_listeners, query="listens")  # the running member's stage
 
 
 def serves_both(version: str) -> bool:
-    """Whether a release always answers by http and https on one port.
-
-    Older ones do so only after some starts.
-    """
+    """Return whether a release reliably serves both http and https on one port."""
     minor_version, _, patch = version.rpartition(".")
     return int(patch) >= FIRST_RELIABLE_PATCH.get(minor_version, 0)
 
 
 def matches_config(stage: TlsStage, tls: bool) -> bool:
-    """Whether a member may be at this stage while cluster.tls has this value.
+    """Return whether ``stage`` is compatible with the cluster.tls value ``tls``.
 
-    The value in config.yaml changes when all members are at BOTH. So clients can always
-    use the scheme that it names.
+    cluster.tls is changed while all members are at BOTH, so clients can always use the
+    scheme that config.yaml specifies.
     """
     return stage >= TlsStage.BOTH if tls else stage <= TlsStage.BOTH
 
 
 def final(tls: bool) -> TlsStage:
-    """The last stage of a change, and the first one of a new cluster."""
+    """Return the last stage of a switch, which is also the stage of a new cluster."""
     return TlsStage.TLS if tls else TlsStage.PLAIN
 
 
 def stage_to_keep(facts: HostFacts, tls: bool) -> TlsStage:
-    """The stage that a member keeps in a run that does not change TLS."""
+    """Return the stage that a member keeps in a run that does not change TLS."""
     stage = of_host(facts)
     return stage if stage is not None and matches_config(stage, tls) else final(tls)
 
 
 def for_new_member(others: Iterable[HostFacts], tls: bool) -> TlsStage:
-    """The first stage of a new member.
+    """Return the initial stage of a new member.
 
-    It serves http to clients for as long as another member does.
+    It serves http to clients as long as any other member does.
     """
     return (
         TlsStage.PEERS
@@ -134,18 +132,19 @@ def for_new_member(others: Iterable[HostFacts], tls: bool) -> TlsStage:
 
 
 def after_restore(facts: HostFacts, tls: bool) -> TlsStage:
-    """The stage of a member after a restore, which gives all members the peer URLs that
-    config.yaml asks for."""
+    """Return a member's stage after a restore.
+
+    A restore gives every member the peer URL scheme that config.yaml specifies.
+    """
     stage = stage_to_keep(facts, tls)
     return TlsStage.PEERS if tls and stage is TlsStage.BOTH else stage
 
 
 def corrected_peer_urls(facts: HostFacts) -> tuple[int, tuple[str, ...]] | None:
-    """The member's id and right peer URLs if the member list has the wrong scheme, else
-    None.
+    """Return the member's ID and correct peer URLs if their scheme is wrong.
 
-    That is so if a change was interrupted between the update of the member list and the
-    restart.
+    The scheme in the member list is wrong if a switch was interrupted between updating
+    the list and restarting the member. Return None if no correction is needed.
     """
     stage = of_host(facts)
     status = facts.view.status
@@ -164,10 +163,9 @@ def corrected_peer_urls(facts: HostFacts) -> tuple[int, tuple[str, ...]] | None:
 
 
 def passes(stages: Mapping[str, TlsStage], goal: TlsStage) -> dict[TlsStage, list[str]]:
-    """The rolling restarts that lead to ``goal``: the members that are brought to each
-    stage.
+    """Plan the rolling restarts to reach ``goal``, as the members to move per stage.
 
-    All go through BOTH, and members that are further stay there.
+    Every member goes through BOTH, unless it is already past that stage.
     """
     current = dict(stages)
     passes = {}
@@ -188,8 +186,11 @@ def passes(stages: Mapping[str, TlsStage], goal: TlsStage) -> dict[TlsStage, lis
 
 
 def previous(failed_host: HostFacts, others: Iterable[HostFacts]) -> TlsStage | None:
-    """The stage to which a member must return if it fails at the new one; None if it is
-    down for another reason."""
+    """Return the stage to roll back to for a member that failed at a new stage.
+
+    Return None if no other member is at a different stage, in which case the member is
+    down for another reason.
+    """
     failed_stage = from_settings(failed_host.conf)
     if failed_stage is None:
         return None
@@ -202,9 +203,10 @@ def previous(failed_host: HostFacts, others: Iterable[HostFacts]) -> TlsStage | 
 
 @dataclass(frozen=True)
 class UnfinishedChange(Reason):
-    """What is missing from a change of TLS.
+    """The remaining work in a switch between plain http and TLS.
 
-    ``waits_for_clients``: nothing but their change, and it hinders no run.
+    ``waits_for_clients`` is true if only the clients have yet to switch, which does not
+    block any task.
     """
 
     waits_for_clients: bool = False
@@ -213,7 +215,7 @@ class UnfinishedChange(Reason):
 def unfinished_change(
     stages: Mapping[str, TlsStage | None], tls: bool
 ) -> UnfinishedChange | None:
-    """What is left of a change of TLS; None if all members are at the last stage."""
+    """Return what remains of a TLS switch, or None if it is complete."""
     known = {
         name: member_stage
         for name, member_stage in stages.items()
@@ -229,8 +231,8 @@ def unfinished_change(
     ]:
         verb = "uses" if len(mismatched) == 1 else "use"
         return UnfinishedChange(
-            f"{', '.join(mismatched)} {verb} {known[mismatched[0]]}, but config.yaml asks for"
-            f" {wanted}",
+            f"{', '.join(mismatched)} {verb} {known[mismatched[0]]}, but config.yaml"
+            f" asks for {wanted}",
             f"to change that: `inv {'enable' if tls else 'disable'}-tls`",
         )
     if tls and min(known.values()) >= TlsStage.PEERS:

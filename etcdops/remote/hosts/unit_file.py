@@ -1,4 +1,4 @@
-"""Read the text of a systemd unit."""
+"""Parse systemd unit files."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 
 def unit_lines(text: str) -> Iterator[tuple[str, str, str]]:
-    """Section, key and value of each setting in the output of ``systemctl cat``."""
+    """Yield the section, key and value of each setting in ``systemctl cat`` output."""
     section = ""
     for line in re.sub(r"\\\n\s*", " ", text).split("\n"):
         line = line.strip()

@@ -1,8 +1,10 @@
-"""Files on a host that somebody else has made or changed: what is lost when etcdops
-replaces them, and how to keep it. config_drift.py does that for single settings.
+"""Find files on a host that were created or changed outside etcdops.
 
-apply.sh notes the digest of each file that it writes. Earlier releases did not,
-so CAs and certificates are also told by what is in them.
+For each such unmanaged file, report what would be lost if etcdops replaced it, and how
+to keep it. ``config_drift`` does the same for individual settings.
+
+apply.sh records the digest of every file that it writes. Earlier etcdops releases did
+not, so CAs and certificates are also recognized by their content.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from etcdops.remote.hosts.preflight import trusted_cas
 from etcdops.remote.hosts.resources import Change, Directory, File, Symlink, diff
 
 CERTIFICATES = (paths.SERVER, paths.PEER, paths.CLIENT)
-# These only work together, so none is replaced without the others.
+# The files in a group only work together, so if one is skipped, all of them are.
 FILE_GROUPS = (
     {paths.CLIENT_CA, paths.PEER_CA, paths.TRUST},
     {paths.SERVER, paths.SERVER_KEY},
@@ -40,7 +42,10 @@ DOCS_LINK = "docs/hosts.md#changes-by-hand"
 
 @dataclass(frozen=True)
 class UnmanagedFile:
-    """``locks_out``: without it, clients that connect now are refused."""
+    """A file that was created or changed outside etcdops.
+
+    ``locks_out`` is true if replacing it would lock out clients that can connect now.
+    """
 
     path: str
     reason: Reason
@@ -48,7 +53,7 @@ class UnmanagedFile:
 
 
 def find(target: DesiredHost, now: datetime) -> list[UnmanagedFile]:
-    """All that was made by hand on this host, in the files of any task."""
+    """Return all manual changes on this host, in the files of any task."""
     changes = diff(desired.resources(target), target.facts)
     unmanaged = find_in_changes(target, changes, now)
     for task, files in paths.TIMER_FILES.items():
@@ -61,16 +66,17 @@ def find(target: DesiredHost, now: datetime) -> list[UnmanagedFile]:
 def find_in_changes(
     target: DesiredHost, changes: Sequence[Change], now: datetime
 ) -> list[UnmanagedFile]:
-    """What ``changes`` would replace, and CAs that are left only in the running
-    etcd."""
+    """Return the unmanaged files that ``changes`` would replace.
+
+    Also report CAs that the running etcd still trusts but that are no longer on disk.
+    """
     facts = target.facts
     if facts.runtime.is_adopted or not facts.identity:
         return []
     unmanaged: list[UnmanagedFile] = []
     if target.pki:
-        if any(
-            trusted_cas.pki_mismatch(facts, target.pki)
-        ):  # then pki.dir is what is wrong
+        if any(trusted_cas.pki_mismatch(facts, target.pki)):
+            # The local pki.dir is at fault here, not the host.
             return []
         unmanaged += _cas_at_risk(target, target.pki)
     explained = {file.path for file in unmanaged}
@@ -83,7 +89,7 @@ def find_in_changes(
 def without_unmanaged(
     changes: Sequence[Change], unmanaged: Iterable[UnmanagedFile]
 ) -> list[Change]:
-    """The changes that nobody has to be asked about."""
+    """Return the changes that leave unmanaged files alone and need no confirmation."""
     skipped = {file.path for file in unmanaged}
     for group in FILE_GROUPS:
         if group & skipped:
@@ -133,16 +139,17 @@ def _find_in_change(
 
 
 def _is_only_damaged(target: DesiredHost, path: str) -> bool:
-    """Whether the changed file has nothing that anybody could miss."""
+    """Return whether the changed file contains nothing worth keeping."""
     if path in CA_VARIABLES:
         return not fingerprints(target.facts.ca_files.get(path, ""))
-    return path == paths.REVOKED  # a list with further serials is refused
+    return path == paths.REVOKED  # extra revocations are caught by a preflight check
 
 
 def _manual_edit(target: DesiredHost, path: str, task: str = "deploy") -> UnmanagedFile:
     reason = Reason(
         f"{path} was changed by hand",
-        f"{task} replaces it, and keeps a copy beside it; to keep the change: {DOCS_LINK}",
+        f"{task} replaces it, and keeps a copy beside it; to keep the change:"
+        f" {DOCS_LINK}",
         target.facts.name,
     )
     return UnmanagedFile(path, reason)
@@ -181,8 +188,10 @@ def _cas_at_risk(target: DesiredHost, pki: MemberPki) -> Iterator[UnmanagedFile]
 
 
 def _was_deployed(target: DesiredHost, path: str, ca: x509.Certificate) -> bool:
-    """Whether etcdops has put this CA there. Then somebody has taken it out of
-    pki.dir."""
+    """Return whether etcdops itself deployed this CA.
+
+    If so, the CA was removed from pki.dir rather than added to the host by hand.
+    """
     facts = target.facts
     named = facts.running.get(CA_VARIABLES[path], "").split(",")
     is_named = fingerprints(to_pem([ca]).decode()).issubset(named)
@@ -225,7 +234,11 @@ def _check_certificate(
 
 
 def reasons(unmanaged: Iterable[UnmanagedFile]) -> list[Reason]:
-    """Hosts with the same loss get the hint of the first, so that they share a line."""
+    """Return the reason for each file.
+
+    Reasons with the same message all get the first one's hint, so that their hosts are
+    reported on a single line.
+    """
     hints: dict[str, str] = {}
     return [
         replace(reason, hint=hints.setdefault(reason.message, reason.hint))

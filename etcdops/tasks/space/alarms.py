@@ -1,4 +1,4 @@
-"""alarms: what `etcdctl alarm list` says, for the whole cluster."""
+"""The alarms task: `etcdctl alarm list` for the whole cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from etcdops.remote.runs.run import Run
 
 
 def alarms(run: Run) -> None:
-    """Show every alarm of the cluster; ``Unhealthy`` if there is any."""
+    """Show the cluster's alarms, and raise ``Unhealthy`` if there are any."""
     views = query_members(run)
     raised = find_alarms(views)
 
@@ -39,7 +39,7 @@ def alarms(run: Run) -> None:
 
 
 def find_alarms(views: Views) -> list[Alarm]:
-    """The alarms of all members. ``Unhealthy`` if no member says which there are."""
+    """Return the alarms of all members, or raise if no member reports its status."""
     if not statuses_of(views):
         if not views:
             views.raise_errors()

@@ -1,5 +1,7 @@
-"""compact: `etcdctl compact` drops old revisions. The space that they took is free only
-after `defrag`."""
+"""The compact task, which discards old revisions with `etcdctl compact`.
+
+The database files do not shrink until they are defragmented.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +17,17 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host, timeout_for_size
 
-COMPACT_TIMEOUT = 600  # seconds; a large database gets more
-# if no database gets smaller for so long, all have dropped the history
+COMPACT_TIMEOUT = 600  # seconds; extended for a large database
+# Compaction counts as finished once no database has shrunk for this long.
 QUIET_SECONDS = 1.0
-# bytes by which a database changes if clients write all the time; etcd drops megabytes
-# in a second
+# Ignore size changes up to this many bytes, which client writes can cause. Compaction
+# frees megabytes per second.
 SIZE_TOLERANCE = 256 << 10
 
 # etcd refuses to read a revision that has been compacted.
 READ_OLD_REVISION = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
-# From then on, `inv snapshot.changes` needs a newer record of the revision.
+# After a compaction, `inv snapshot.changes` needs a newer revision record, so trigger
+# one right away.
 COMPACT = """
 client --command-timeout="$2"s compact --physical "$1" || exit
 systemctl start --no-block etcdops-times.service 2>/dev/null || :
@@ -32,7 +35,10 @@ systemctl start --no-block etcdops-times.service 2>/dev/null || :
 
 
 def compact(run: Run, keep: int) -> None:
-    """Drop the history before the newest ``keep`` revisions. The current keys stay."""
+    """Discard the history before the last ``keep`` revisions.
+
+    The current value of every key is kept.
+    """
     if keep < 0:
         raise UsageError("--keep is a number of revisions, 0 or more")
     views = query_members(run).map(View.without_nospace)
@@ -54,7 +60,7 @@ def compact(run: Run, keep: int) -> None:
         return
 
     def drop_history() -> None:
-        # etcd may have done it by itself meanwhile
+        # Auto-compaction may have reached the target in the meantime.
         if _run_unless_compacted(run, name, COMPACT, target, seconds):
             _wait_until_compacted(run, list(voters), seconds)
         run.ui.result(f"compacted to revision {target}, of {revision}")
@@ -67,8 +73,10 @@ def compact(run: Run, keep: int) -> None:
 def _run_unless_compacted(
     run: Run, name: str, script: str, target: int, seconds: int = COMPACT_TIMEOUT
 ) -> bool:
-    """Run a script that needs the history before the revision ``target``; False if that
-    is compacted already."""
+    """Run a script that needs the history before the revision ``target``.
+
+    Return False if that history has already been compacted.
+    """
 
     def work(host: Host) -> bool:
         failed = f"did not compact to revision {target}: "
@@ -91,10 +99,10 @@ def _run_unless_compacted(
 
 
 def _wait_until_compacted(run: Run, names: list[str], seconds: int) -> None:
-    """Wait until all members have dropped the history.
+    """Wait until all members have finished compacting, for up to ``seconds`` polls.
 
-    etcdctl waits only for the member that it has asked. The others do not tell, but
-    their databases get smaller.
+    etcdctl waits only for the member that it contacted. The others do not report their
+    progress, so poll until their in-use size stops shrinking.
     """
     last: dict[str, int] | None = None
     with run.ui.line_after(2, "waiting: the members still delete old revisions"):

@@ -1,8 +1,8 @@
-"""defrag: `etcdctl defrag` makes the database files smaller.
+"""The defrag task, which shrinks the database files with `etcdctl defrag`.
 
-While a member rewrites its database, it does not answer: 20 s for a gigabyte. etcdctl
-may give up earlier, and etcd continues. So the members are defragmented one after the
-other, the leader last and after it has handed over its lead.
+A member does not respond while it rewrites its database, which takes about 20 s per
+gigabyte, and it continues even if etcdctl times out. Members are therefore defragmented
+one at a time. The leader goes last, after transferring its leadership.
 """
 
 from __future__ import annotations
@@ -31,16 +31,19 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host, timeout_for_size
 
-RESPONSE_TIMEOUT = 3600.0  # until a member answers again after its defragmentation
-# etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
+RESPONSE_TIMEOUT = 3600.0  # seconds to wait for a member after defragmenting it
+# etcd renames the new database into place, but releases before 3.5.37, 3.6.18 and 3.7.5
+# do not fsync the directory.
 SYNC_SNAP_DIR = host_scripts.MEMBER.then(
     'find_member; to_disk "$member_data/member/snap"'
 )
 
 
 def defrag(run: Run, member: str, *, force: bool) -> None:
-    """Shrink the database of ``member``, or all databases; without ``force`` only if
-    enough space is unused."""
+    """Defragment ``member``, or all members if it is ''.
+
+    Unless ``force`` is set, skip databases that have little unused space.
+    """
     if member:
         run.config.member(member)
     sizes = read_databases(run)
@@ -59,8 +62,10 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
 
 
 def read_databases(run: Run) -> dict[str, DatabaseSize]:
-    """The size of every database; ``Refused`` if the cluster is not healthy. A full
-    quota does not matter."""
+    """Return the size of every member's database.
+
+    Refuse if the cluster is unhealthy for any reason other than a NOSPACE alarm.
+    """
     facts = run.fleet.try_all(read_facts)
     views = facts.map(lambda fact: fact.view.without_nospace())
     health = check_health(run.config.names, views)
@@ -82,8 +87,7 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
 
 
 def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
-    """The size of the database of each member that answers, with its quota and the free
-    space on its disk."""
+    """Return the database size, quota and free disk space of each responding member."""
     by_member = {}
     for name, fact in facts.items():
         if status := fact.view.status:
@@ -99,7 +103,7 @@ def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
 def defragment_members(
     run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]
 ) -> None:
-    """Defragment ``names``, each only while the whole cluster is healthy."""
+    """Defragment ``names`` in turn, waiting for a healthy cluster before each."""
     reasons = [
         Refused(
             f"{format_size(sizes[name].free)} free on the disk,"
@@ -128,7 +132,7 @@ def defragment_members(
 
 
 def defrag_order(run: Run, names: Sequence[str]) -> list[str]:
-    """As they would be defragmented now."""
+    """Return ``names`` in defragmentation order, with the current leader last."""
     return leader_last(names, run.fleet.all(query_member, names))
 
 
@@ -151,7 +155,7 @@ def _wait_healthy(run: Run, seconds: float | None = None) -> Mapping[str, View]:
 
 
 def _defragment_member(run: Run, name: str) -> str:
-    """Defragment one member, and return the sizes before and after."""
+    """Defragment one member, and return a summary with its old and new size."""
     views = _wait_healthy(run)
     if views[name].is_leader and len(run.names) > 1:
         leader.hand_over(run, views)
@@ -178,7 +182,7 @@ def _defragment_member(run: Run, name: str) -> str:
 
 
 def _defragment(host: Host, used: int) -> bool:
-    """False if etcdctl gave up waiting."""
+    """Run `etcdctl defrag`, and return False if etcdctl timed out."""
     seconds = round(60 + 20 * used / (1 << 30))
     try:
         etcdctl(host, "defrag", seconds=seconds, failed="did not defragment: ")

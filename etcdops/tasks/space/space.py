@@ -1,8 +1,8 @@
-"""space: the way out of a full quota.
+"""The space task, which recovers a cluster whose quota is full or nearly full.
 
-The alarm ends in one order only: backup, compact, defragment, check the sizes, disarm.
-If it is ended first, the next write raises it again. And if the keys themselves fill
-the database, none of this makes it smaller.
+The order matters: back up, compact, defragment, check the sizes, and only then clear
+the NOSPACE alarm. If the alarm is cleared first, the next write raises it again. None
+of this helps if the current keys alone fill the quota.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.compact import compact
 from etcdops.tasks.space.defrag import defrag_order, defragment_members, read_databases
 
-# etcdctl cannot end a single kind of alarm, so do nothing if another kind is raised.
+# etcdctl can only clear all alarms at once, so fail if CORRUPT is also raised.
 DISARM = r"""
 if ! listed=$(client --command-timeout=10s alarm list 2>&1); then
     echo "$listed" | tail -n 1 >&2
@@ -38,15 +38,19 @@ case $listed in *CORRUPT*) echo 'CORRUPT is raised, too' >&2; exit 1 ;; esac
 client --command-timeout=10s alarm disarm
 """
 
+# upkeep looks for this text in the stored error of its previous run.
 STILL_FULL = "there is still not enough space"
 
 
 def space(run: Run, *, ask: bool = False) -> None:
-    """Show the sizes of the databases. If the quota is nearly full, make space, and end
-    the alarm if there is one. ``ask``: ask first, if clients can still write.
+    """Show the database sizes, and free up space if the quota is nearly full.
 
-    ``Unhealthy`` if there is still not enough space; the alarm stays then.
-    ``NotStored`` after the repair, if its backup is only on the control machine.
+    Any NOSPACE alarm is cleared afterward. With ``ask``, prompt for confirmation first,
+    unless the alarm is already blocking writes.
+
+    Raise ``Unhealthy`` and leave the alarm raised if there is still not enough space.
+    Raise ``NotStored`` after the repair if its backup exists only on the control
+    machine.
     """
     databases, raised = _inspect_databases(run)
     share = max((database.share for database in databases.values()), default=0)
@@ -96,7 +100,7 @@ def _compact(run: Run) -> None:
 
 
 def _clear_alarm(run: Run) -> None:
-    """End the alarm if there is one, and test that every member accepts writes."""
+    """Clear the alarm, if any, and verify that every member accepts writes."""
     databases, raised = _inspect_databases(run)
     if full := members_near_quota(databases):
         stays = ", so the alarm NOSPACE stays" if raised else ""
@@ -111,7 +115,7 @@ def _clear_alarm(run: Run) -> None:
     if raised:
         run.ui.step("End the alarm")
         run.fleet.on(run.names[0], _disarm_nospace)
-    # Without space, a lease is refused like a write. It leaves no key behind.
+    # A lease grant fails under NOSPACE just like a write, but leaves no key behind.
     run.fleet.all(lambda host: etcdctl(host, "lease", "grant", "10"))
     health_gate.wait_healthy(run)
     databases, _ = _inspect_databases(run)
@@ -121,8 +125,10 @@ def _clear_alarm(run: Run) -> None:
 
 
 def _inspect_databases(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
-    """Show the databases and the alarms; ``Refused`` if anything but the quota is
-    wrong."""
+    """Show and return the database sizes and alarms.
+
+    Refuse if the cluster has any problem other than a full quota.
+    """
     raised = find_alarms(query_members(run))
     if any(alarm.kind == CORRUPT for alarm in raised):
         raise Refused(
@@ -142,7 +148,7 @@ def _inspect_databases(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
 
 
 def _disarm_nospace(host: Host) -> None:
-    """End the alarm NOSPACE through one member.
+    """Clear the NOSPACE alarm through one member.
 
     If there is still no space, the next write raises it again.
     """

@@ -1,5 +1,8 @@
-"""`etcdctl downgrade`: while a downgrade is enabled, the members write only what the
-older release can read, and the cluster keeps its version."""
+"""Enable, cancel and wait for a downgrade with `etcdctl downgrade`.
+
+While a downgrade is enabled, the members write only what the older release can read,
+and etcd does not raise the cluster version.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from etcdops.tasks.upgrade.raft_log import VERSION_TIMEOUT
 
 
 def enable(run: Run, step: VersionStep) -> Step:
-    """Enable the downgrade, unless an interrupted run has done that."""
+    """Return the step that enables the downgrade, unless it is already enabled."""
     name = run.names[0]
     older = minor(step.end)
 
@@ -36,7 +39,10 @@ def enable(run: Run, step: VersionStep) -> Step:
 
 
 def conflicting_downgrade(views: Views, target: str) -> str:
-    """The release of an enabled downgrade to another minor than ``target``, or ''."""
+    """Return the target of an enabled downgrade that conflicts with ``target``.
+
+    Return '' if no downgrade is enabled, or if it is to the same minor version.
+    """
     statuses = voters(views).values()
     enabled = {status.downgrade for status in statuses if status.downgrade}
     if minor(target) in map(minor, enabled):
@@ -45,9 +51,9 @@ def conflicting_downgrade(views: Views, target: str) -> str:
 
 
 def cancel(run: Run, views: Views, enabled: str) -> Step:
-    """Cancel the downgrade to the release ``enabled``."""
+    """Return the step that cancels the downgrade to the release ``enabled``."""
     statuses = voters(views)
-    # etcd before 3.6 cannot do it
+    # Use the member with the newest release, since etcd before 3.6 cannot cancel.
     newest = max(statuses, key=lambda name: parse_version(statuses[name].version))
 
     def do() -> None:
@@ -58,7 +64,10 @@ def cancel(run: Run, views: Views, enabled: str) -> Step:
 
 
 def wait_until_finished(run: Run) -> None:
-    """etcd ends a downgrade by itself, once all members run the older release."""
+    """Wait for the downgrade to finish.
+
+    etcd finishes it automatically once all members run the older release.
+    """
     _wait(
         run,
         lambda status: bool(status.downgrade),
@@ -79,7 +88,7 @@ def _wait(
     is_behind: Callable[[EndpointStatus], bool],
     describe: Callable[[EndpointStatus], str],
 ) -> None:
-    """Wait until no voter ``is_behind``."""
+    """Wait until ``is_behind`` is false for every voting member."""
 
     def blockers(views: Views) -> list[Reason]:
         statuses = voters(views).items()

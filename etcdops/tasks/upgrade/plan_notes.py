@@ -1,5 +1,7 @@
-"""What --plan says of each step of an upgrade or downgrade: what happens, what changes
-in the settings, and the way back."""
+"""The notes that --plan shows for each step of an upgrade or downgrade.
+
+They describe what will happen, which settings will change, and how to roll back.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +16,10 @@ from etcdops.tasks.upgrade.target_release import config_for, translate_settings
 
 
 def documents(config: Config, path: Sequence[VersionStep]) -> list[dict[str, Any]]:
-    """Each step for --json. Its notes are on the settings that the step before it
-    leaves."""
+    """Return a JSON document for each step of ``path``.
+
+    A step's notes are based on the settings as the previous step leaves them.
+    """
     hops = []
     for step in path:
         hops.append(
@@ -31,7 +35,7 @@ def documents(config: Config, path: Sequence[VersionStep]) -> list[dict[str, Any
 
 
 def lines(hops: Sequence[dict[str, Any]]) -> Iterator[str]:
-    """The ``documents`` for people."""
+    """Format the result of ``documents`` as lines of text."""
     for hop in hops:
         yield f"{hop['from']} -> {hop['to']}"
         for note in hop["notes"]:

@@ -1,8 +1,9 @@
-"""What an upgrade has to know of each member's raft log, read by raft-snapshot.sh
-on the host.
+"""Check that each member's Raft log and data are safe to upgrade.
 
-A newer etcd cannot always read the log entries of an older one. A raft snapshot, which
-etcd writes at its next start, makes the entries before it unnecessary.
+A newer etcd cannot always read the log entries that an older one wrote. etcd does not
+replay entries from before its last Raft snapshot, so affected members are first
+restarted with their old release to force a new snapshot. raft-snapshot.sh does the work
+on the hosts.
 """
 
 from __future__ import annotations
@@ -26,27 +27,25 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, within
 from etcdops.remote.ssh import Host
 
-# seconds; the hosts tell ages, and a slow one may have been asked that much later
+# In seconds. Hosts report ages, and a slow host may be queried this much later.
 QUERY_SKEW = 60
 VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
 CHECK_V2 = (
     "readlink /opt/etcd/current &&"
     " etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
 )
-WAL_CHECK_VERSION = (
-    3,
-    5,
-    32,
-)  # older releases of etcdutl read only the last Raft snapshot
+# Older etcdutl releases read only the last Raft snapshot.
+WAL_CHECK_VERSION = (3, 5, 32)
 
 
 @dataclass(frozen=True)
 class RaftLog:
-    started: int  # how many seconds ago the process was started
-    # how many seconds ago the newest snapshot was written, at most; None for none
+    started: int  # the age of the etcd process, in seconds
+    # An upper bound on the age of the newest snapshot, in seconds; None if there is
+    # none.
     snapshot: int | None
-    removed: tuple[str, ...]  # ids (hexadecimal) of members that were removed
-    cluster_version: str  # as in the member's journal, '' if that does not have it
+    removed: tuple[str, ...]  # the hexadecimal IDs of removed members
+    cluster_version: str  # from the member's journal, or '' if it is not logged
     unknown_settings: str  # environment variables that this release does not know
 
 
@@ -66,10 +65,10 @@ def parse(text: str) -> RaftLog:
 
 
 def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
-    """The members whose WAL may have entries from before all members were started with
-    their release.
+    """Return the members that have no Raft snapshot since the last member started.
 
-    Their clocks may differ, so ages are compared and not times.
+    Their WAL may still have entries that an older release wrote. Ages are compared
+    instead of timestamps, because the hosts' clocks may differ.
     """
     last_start = min(log.started for log in logs.values()) - QUERY_SKEW
     return [
@@ -82,7 +81,7 @@ def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
 def after_new_snapshots(
     run: Run, step: VersionStep, names: Sequence[str], steps: Sequence[Step]
 ) -> Step:
-    """``new_snapshots`` for these members, and then the ``steps`` that restart them."""
+    """Return a step that runs the restart ``steps`` inside ``new_snapshots``."""
     change = "systemctl restart etcd  (to begin a new WAL, if it has an old one)"
     lines = [f"{name}  {change}" for name in names]
     restarts = within(new_snapshots(run, step, names), steps)
@@ -93,11 +92,11 @@ def after_new_snapshots(
 def new_snapshots(
     run: Run, step: VersionStep, restarted: Collection[str]
 ) -> Iterator[None]:
-    """Restart each member that needs a new snapshot, with the release that it has.
+    """Force a Raft snapshot where needed, by restarting with the current release.
 
-    Until its next restart, such a member writes a snapshot after each entry. So only
-    members that are ``restarted`` within the block take part. If the block fails, the
-    operator is told to restart the others.
+    Until its next restart, such a member writes a snapshot after every entry. Only
+    members that the ``with`` block will restart (``restarted``) are therefore included.
+    If anything fails, warn the operator that those members still need a restart.
     """
     changed: list[str] = []
     try:
@@ -121,7 +120,7 @@ def new_snapshots(
                 lambda host: host.run_with_credentials(host_scripts.RAFT_LOG, "wait"),
             )
         if step.drops_api_v2:
-            # Only now is every v2 write and deletion in the snapshot.
+            # Only at this point do the snapshots include every v2 write and deletion.
             preflight.refuse(members_with_v2_keys(run, V2Content.KEYS_OR_DELETED))
         yield
     except BaseException:
@@ -142,8 +141,10 @@ def _members_needing_snapshot(run: Run, step: VersionStep) -> list[str]:
 
 
 def members_marked_removed(run: Run, ids: Collection[int]) -> list[Refused]:
-    """Data that says that a current member was removed: etcd 3.6 believes it, and that
-    member ends for good."""
+    """Return a refusal for each member whose data lists a current member as removed.
+
+    etcd 3.6 trusts that list and would shut the listed member down permanently.
+    """
     current = {f"{id_:016x}" for id_ in ids}
     return [
         Refused(
@@ -162,12 +163,12 @@ def members_marked_removed(run: Run, ids: Collection[int]) -> list[Refused]:
 
 
 class V2Content(Enum):
-    """What a member's data contains of the v2 API, according to ``CHECK_V2``."""
+    """The v2 API content in a member's data, according to ``CHECK_V2``."""
 
     NONE = auto()
-    # Possibly requests in the WAL. With enable-v2, every /health probe is one.
+    # The WAL may contain v2 requests. With enable-v2, every /health probe adds one.
     UNKNOWN = auto()
-    # Keys in the last Raft snapshot, which a later request may have deleted.
+    # The last Raft snapshot has keys, but a later request may have deleted them.
     KEYS_OR_DELETED = auto()
     KEYS = auto()
 
@@ -205,9 +206,10 @@ def members_with_v2_keys(run: Run, *also_refused: V2Content) -> list[Refused]:
 
 
 def wait_for_cluster_version(run: Run, version: str) -> None:
-    """Wait until the members say that the cluster has this version.
+    """Wait until every member has logged ``version`` as the cluster version.
 
-    With log-level warn a member does not say it.
+    A member with log-level=warn never logs it, so on timeout it is enough that no
+    member reports a different version.
     """
 
     def blockers(logs: HostResults[RaftLog]) -> Sequence[Reason]:

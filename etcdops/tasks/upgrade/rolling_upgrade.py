@@ -1,8 +1,7 @@
-"""One step of an upgrade or downgrade: restart every member with the next release, one
-after the other.
+"""Carry out one step of an upgrade or downgrade as a rolling restart.
 
-Everything that can be checked is checked before the first member stops. If a member
-does not come back, it gets its old release again, and the run ends.
+As much as possible is checked before the first member stops. If a member fails with the
+new release, it is rolled back to the old one where etcd allows that, and the run stops.
 """
 
 from __future__ import annotations
@@ -47,10 +46,10 @@ from etcdops.tasks.upgrade.target_release import (
 
 
 def failed_step(config: Config, facts: Facts) -> VersionStep | None:
-    """Return the unfinished upgrade that has left the only member down, if any.
+    """Return the unfinished upgrade that left a single-member cluster down, if any.
 
-    No other member shows the old release then. config.yaml does, because a step
-    changes it last.
+    No other member can show what the old release was, but config.yaml still has it,
+    because a step updates that file last.
     """
     if len(facts) != 1:
         return None
@@ -66,7 +65,8 @@ def failed_step(config: Config, facts: Facts) -> VersionStep | None:
 class RollingUpgrade:
     """The plan for one ``step`` of an upgrade or downgrade.
 
-    ``config`` and ``facts``: config.yaml and the hosts as the step before leaves them.
+    ``config`` and ``facts`` describe config.yaml and the hosts as the previous step
+    leaves them.
     """
 
     run: Run
@@ -83,16 +83,16 @@ class RollingUpgrade:
     def old(self) -> Run:
         """The run with the configuration for the old release."""
         config = config_for(self.config, self.step.start)
-        # The digest in config.yaml is that of the new release.
+        # The checksum in config.yaml belongs to the new release.
         release = config.release.model_copy(update={"sha256": ""})
         return self.run.with_config(config.model_copy(update={"release": release}))
 
     @cached_property
     def failed(self) -> list[str]:
-        """The member that an interrupted run has left down with the new release.
+        """The member, if any, that an interrupted run left down on the new release.
 
-        A full quota does not count as down. If two members are down, neither is
-        touched.
+        A NOSPACE alarm does not count as being down. If several members are down, the
+        list is empty and none of them is touched.
         """
         if failed_step(self.config, self.facts):
             return [*self.facts]
@@ -106,7 +106,7 @@ class RollingUpgrade:
 
     @cached_property
     def before(self) -> Facts:
-        """The hosts once the ``failed`` member has its old release again."""
+        """The host facts as they will be once the ``failed`` member is rolled back."""
         if not self.failed:
             return self.facts
         reverted = facts_with_release(self.old, self.facts)
@@ -126,7 +126,7 @@ class RollingUpgrade:
 
     @cached_property
     def pending(self) -> list[str]:
-        """The members to restart, the leader last."""
+        """The members to restart, with the leader last."""
         names = [
             name
             for name, fact in self.before.items()
@@ -136,16 +136,16 @@ class RollingUpgrade:
 
     @property
     def pins_version(self) -> bool:
-        """Whether the step needs a ``version_pin`` to have a way back."""
+        """Whether the step needs a ``version_pin`` to make a rollback possible."""
         return len(self.facts) == 1 and self.step.raises_minor
 
     def following(self, step: VersionStep) -> RollingUpgrade:
-        """The plan for the ``step`` after this one."""
+        """Return the plan for ``step``, which comes right after this one."""
         facts = facts_with_release(self.new, self.before)
         return RollingUpgrade(self.run, step, self.new.config, facts)
 
     def steps(self) -> list[Step]:
-        """Bring every member to the new release, and write it to config.yaml."""
+        """Return the steps that change every member's release and then config.yaml."""
         run = self.run
         step = self.step
         done = f"changed to {step.end}"
@@ -173,7 +173,7 @@ class RollingUpgrade:
         ]
 
     def revert_failed_member(self) -> Step:
-        """Return the step that gives the ``failed`` member its old release again."""
+        """Return the step that rolls the ``failed`` member back to its old release."""
         lines = [
             f"{name}  is down with {self.facts[name].installed_version}, and first"
             f" returns to {self.step.start}"
@@ -182,14 +182,16 @@ class RollingUpgrade:
         return Step(lines, self._revert_failed if lines else lambda: None)
 
     def check_start(self) -> None:
-        """For a dry run: refuse as the run would, unless it repairs a member first."""
+        """Run the initial checks in a dry run, unless a member needs repair first."""
         if not self.failed:
             self._require_ready()
             self._require_safe()
 
     def check_release(self) -> None:
-        """For a dry run: the release can be had, and accepts its settings where it is
-        installed already."""
+        """Check in a dry run that the release is available and accepts its settings.
+
+        The settings can be tested only on hosts that already have the release.
+        """
         host_changes.fetch_archives(self.new, self.facts, self.releases)
         testable = {
             name: changes
@@ -230,11 +232,11 @@ class RollingUpgrade:
             ) from None
 
     def _require_ready(self) -> None:
-        """The cluster must be healthy, and the hosts need space for the release."""
+        """Refuse unless the cluster is healthy and the hosts have enough disk space."""
         run = self.run
         facts = run.fleet.all(read_facts)
         mixed = len({minor(fact.installed_version) for fact in facts.values()}) > 1
-        # `inv start` would refuse
+        # In this state `inv start` would refuse, so the hint below would not help.
         if mixed or self.config.cluster.version != self.step.start:
             require_running(run, facts, self.step.start)
         health = check_health(run.config.names, query_members(run))
@@ -248,7 +250,7 @@ class RollingUpgrade:
         preflight.refuse_hosts(facts, has_no_space)
 
     def _install(self) -> None:
-        """Put the new release beside the old one, and let it test its settings."""
+        """Install the new release next to the old one, and validate its settings."""
         host_changes.push(self.new, self.releases, self.facts)
         host_changes.test_config(self.new, self.changes)
 
@@ -264,15 +266,17 @@ class RollingUpgrade:
         run.ui.line(f"backup from before the change: {backup.file}")
 
     def _other_changes(self, facts: Facts) -> Iterator[Refused]:
-        """A restart must not bring anything else: it could not be taken back together
-        with the release."""
+        """Refuse if a restart would also apply changes other than the release.
+
+        Those changes could not be rolled back together with the release.
+        """
         if any(fact.running_version == self.step.end for fact in facts.values()):
-            # The step has begun already, and a setting may have been corrected so that
-            # it can go on.
+            # The step is being resumed, and the operator may have corrected a setting
+            # so that it can continue.
             return
         for name, want in host_changes.desired_states(self.old, facts).items():
             why = desired.restart_reason(want) if facts[name].is_running else ""
-            # A run changes snapshot-count itself, for new raft snapshots.
+            # An upgrade overrides snapshot-count itself, to force Raft snapshots.
             if why and why != "snapshot-count":
                 message = f"a restart would change more than the release: {why}"
                 yield Refused(
@@ -283,8 +287,7 @@ class RollingUpgrade:
                 )
 
     def _require_supported(self, views: Views, pending: Sequence[str]) -> None:
-        """``Refused`` if a member, or the cluster, could not be used with the new
-        release."""
+        """Refuse if the restarts would lose quorum or the data cannot be upgraded."""
         run = self.run
         step = self.step
         if pending and (
@@ -321,12 +324,11 @@ class RollingUpgrade:
     def _restart(
         self, name: str, changes: Sequence[Change], remaining: Sequence[str]
     ) -> None:
-        """Restart one member with the new release, or with the old one if it does not
-        come back."""
+        """Restart one member with the new release, and roll back if that fails."""
         step = self.step
         start = step.start
         end = step.end
-        # while another member has the old minor, the cluster keeps its version
+        # The cluster version cannot rise while another member is on the old minor.
         is_last = all(map(self._has_new_minor, remaining))
         if step.changes_minor and is_last:
             self.run.ui.line(
@@ -356,7 +358,7 @@ class RollingUpgrade:
         )
 
     def _can_commit(self, name: str, version: str) -> bool:
-        """Whether the member runs this release and has a quorum."""
+        """Return whether the member runs ``version`` and can commit writes."""
         view = query_members(self.run, [name]).get(name, View())
         return view.can_commit and bool(view.status and view.status.version == version)
 
@@ -371,11 +373,11 @@ class RollingUpgrade:
             raise HostError(f"it does not know the setting {unknown}")
 
     def _rollback_blocker(self, name: str) -> str:
-        """Why the last member must not get the old release again, or ''.
+        """Return why the last member cannot be rolled back, or '' if it can.
 
-        Once all members have the new release, the leader raises the version of the
-        cluster, and the old release does not start in it any more ("invalid
-        downgrade"). To be certain, ask the others while ``name`` is stopped.
+        Once all members run the new release, the leader raises the cluster version, and
+        the old release then refuses to start ("invalid downgrade"). To get a reliable
+        answer, stop ``name`` before querying the other members.
         """
         run = self.run
         step = self.step
@@ -400,17 +402,17 @@ class RollingUpgrade:
         return f"the cluster version is {minor(step.end)}, or may be"
 
     def _revert(self, name: str) -> None:
-        """Give one member its old release and configuration."""
+        """Roll one member back to its old release and configuration."""
         run = self.old
         self._install_on(name, run)
-        # if it can, it was not restarted yet
+        # A member that still commits with the old release was never restarted.
         if not self._can_commit(name, self.step.start):
             restart_and_wait(run, name)
         version_pin.remove(run)
 
     @staticmethod
     def _install_on(name: str, run: Run) -> None:
-        """Give one member the release and the settings of ``run``."""
+        """Install the release and settings from ``run.config`` on one member."""
         facts = run.fleet.all(read_facts)
         host_changes.push(run, {name: changes_for_release(run, facts)[name]}, facts)
 

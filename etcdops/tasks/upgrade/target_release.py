@@ -1,4 +1,4 @@
-"""config.yaml and the hosts as they are with another release of etcd."""
+"""Derive the configuration and host state for a different etcd release."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from etcdops.remote.runs.steps import Step
 
 
 def translate_settings(config: Config, version: str) -> Translation:
-    """The settings as the other release names them; within a minor they stay."""
+    """Translate cluster.settings to the flag names that ``version`` uses.
+
+    They do not change within a minor version. Refuse if a setting cannot be translated.
+    """
     if minor(version) == config.cluster.minor:
         return Translation(dict(config.cluster.settings))
     translated = translate_flags(config.cluster.settings, version)
@@ -55,8 +58,10 @@ def edit_version(config: Config, version: str) -> Edit:
 
 
 def write_version(run: Run, current_version: str, version: str) -> Step:
-    """The step that writes ``version`` to config.yaml, if that has another one
-    ``current_version``."""
+    """Return the step that writes ``version`` to config.yaml.
+
+    The step does nothing if ``version`` equals ``current_version``.
+    """
 
     def write() -> None:
         edit_version(run.config, version).write()
@@ -68,13 +73,13 @@ def write_version(run: Run, current_version: str, version: str) -> Step:
 
 
 def changes_for_release(run: Run, facts: Facts) -> Changes:
-    """What to change on each host for the release in the configuration of ``run``."""
+    """Return the changes that each host needs for the release in ``run.config``."""
     wanted = host_changes.desired_states(run, facts)
     return host_changes.changes_for(wanted, desired.install, desired.configure)
 
 
 def facts_with_release(run: Run, facts: Facts) -> Facts:
-    """What the hosts will report once their members run the release of ``run``."""
+    """Predict the host facts once the members run the release in ``run.config``."""
     changes = changes_for_release(run, facts)
     executable = f"{paths.RELEASES}/{run.config.cluster.version}/etcd"
     return {

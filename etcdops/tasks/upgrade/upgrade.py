@@ -1,5 +1,4 @@
-"""upgrade and downgrade: change the release of all members, one minor after the
-other."""
+"""The upgrade and downgrade tasks, which move one minor version at a time."""
 
 from __future__ import annotations
 
@@ -41,8 +40,10 @@ VERSION_FORMAT_HINT = "write --to=MAJOR.MINOR.PATCH"
 
 
 def upgrade(run: Run, to: str, *, plan: bool) -> None:
-    """Upgrade every member to release ``to``, '' for the next one; with ``plan`` only
-    show how."""
+    """Upgrade every member to the release ``to``, or to the next one if it is ''.
+
+    With ``plan``, only describe the steps.
+    """
     if to in ("latest", "newest"):
         raise UsageError(
             f"'{to}' is no version; for the newest patch release: `inv upgrade`",
@@ -53,7 +54,8 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     running = _releases(run, facts)
     oldest = running[0]
     newest = running[-1]
-    # with a release in between, an upgrade that was interrupted could not be finished
+    # An interrupted upgrade cannot be completed with a release that is older than some
+    # members already run.
     if oldest != newest and parse_version(target) < parse_version(newest):
         raise Refused(
             f"some members run {newest} already",
@@ -64,8 +66,10 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
 
 
 def downgrade(run: Run, to: str, *, plan: bool) -> None:
-    """Downgrade every member to release ``to``, as far as etcd supports it; with
-    ``plan`` only show how."""
+    """Downgrade every member to the release ``to``, if etcd supports that.
+
+    With ``plan``, only describe the steps.
+    """
     if to in ("previous", "last"):
         raise UsageError(f"'{to}' is no version", hint=_previous_release_hint(run))
     target = _parse_target(
@@ -77,7 +81,7 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
 
 
 def _releases(run: Run, facts: Facts) -> list[str]:
-    """Return the releases from which the members start, the oldest first."""
+    """Return the members' starting releases, oldest first."""
     if failed := failed_step(run.config, facts):
         return [failed.start]
     return sorted(
@@ -86,8 +90,12 @@ def _releases(run: Run, facts: Facts) -> list[str]:
 
 
 def _next_release(run: Run) -> str:
-    """The release of config.yaml if a member has an older one, else the newest patch
-    release; ``UsageError`` if all have that. Both name the releases after it."""
+    """Return the default target of an upgrade.
+
+    That is the release in config.yaml if a member runs an older one, and otherwise the
+    newest patch release. Raise ``UsageError`` if all members already run that. In
+    either case, also tell the operator about any newer releases.
+    """
     try:
         wanted = run.config.cluster.version
     except OpsError:
@@ -115,11 +123,15 @@ def _next_release(run: Run) -> str:
 
 
 def _newer_release_hint(run: Run, than: str = "") -> str:
-    """The command for the newest release of each minor, as far as it is newer ``than``
-    this one, or than that of config.yaml; '' if none is."""
+    """Return a hint with an upgrade command for each newer release, or ''.
+
+    The candidates are the newest patch release of each minor version. They are compared
+    with ``than``, which defaults to the release in config.yaml.
+    """
     try:
         version = parse_version(than or run.config.cluster.version)
     except OpsError:
+        # The hint is optional, so an unreadable config.yaml is not an error here.
         return ""
     flag = " --dry-run" if run.dry_run else ""
     commands = "; or ".join(
@@ -131,7 +143,8 @@ def _newer_release_hint(run: Run, than: str = "") -> str:
 
 
 def _previous_release_hint(run: Run) -> str:
-    """Return a hint with the release that the hosts had before, if that is known."""
+    """Return a hint with the hosts' previous release, if it is known."""
+    # The hint is optional, so fall back to a generic one if a host is unreachable.
     with suppress(OpsError):
         facts = run.fleet.all(read_facts).values()
         newest = max((fact.installed_version for fact in facts), key=parse_version)
@@ -154,15 +167,14 @@ def _parse_target(text: str, usage_hint: str) -> str:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
         reason = str(error.errors()[0]["ctx"]["error"])
-        # it names the newest release of a version such as 3.6
+        # Omit the hint if the reason already suggests a release, as it does for "3.6".
         hint = "" if "such as" in reason else usage_hint
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
     return version
 
 
 def _preflight(run: Run) -> Facts:
-    """Look at every host; ``Refused`` with every reason against a change of the
-    release."""
+    """Read the host facts, and refuse if anything prevents a change of release."""
     run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
     excluded_hosts.require_others(run, facts)
@@ -187,7 +199,7 @@ def _preflight(run: Run) -> Facts:
 def _change_release(
     run: Run, facts: Facts, target: str, path: Sequence[VersionStep], *, plan: bool
 ) -> None:
-    """Go the ``path`` to the release ``target``; with ``plan`` only describe it."""
+    """Follow ``path`` to the release ``target``, or with ``plan`` only describe it."""
     _require_usable_releases(run.config, facts, path)
     hops = plan_notes.documents(run.config, path)
     views = views_of(facts)
@@ -212,7 +224,7 @@ def _change_release(
     if run.dry_run and not run.json:
         for line in plan_notes.lines(hops):
             run.ui.result(line)
-    if not failed:  # the canary needs a member that runs
+    if not failed:  # the canary needs a running member
         steps = [*checks, within(running_canary(run), steps)]
     seconds = execute_plan(
         run, steps, effects=[ClientImpact.RESTARTS], document={"hops": hops}
@@ -234,7 +246,7 @@ def _change_release(
 
 
 def _path_steps(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
-    """All that is done on the way. A dry run also checks what it can of that."""
+    """Return the steps for all of ``path``; in a dry run, also check them."""
     first = RollingUpgrade(run, path[0], run.config, facts)
     upgrades = [*accumulate(path[1:], RollingUpgrade.following, initial=first)]
     if run.dry_run:
@@ -250,7 +262,10 @@ def _path_steps(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Ste
 
 @contextmanager
 def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
-    """A refusal says that nothing was changed, which is not so after the first step."""
+    """Convert a refusal in a later version step into an ordinary failure.
+
+    A refusal means that nothing was changed, which is untrue after the first step.
+    """
     try:
         yield
     except Refused as error:
@@ -262,8 +277,11 @@ def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
 
 
 def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
-    """A run may have restarted the last member, and ended before it checked the
-    cluster."""
+    """Return the final steps, for a cluster that already runs ``target``.
+
+    An earlier run may have been interrupted after its last restart, before it checked
+    the cluster and updated config.yaml.
+    """
     require_running(run, facts, target)
 
     def check() -> None:
@@ -276,8 +294,11 @@ def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
 def _require_usable_releases(
     config: Config, facts: Facts, path: Sequence[VersionStep]
 ) -> None:
-    """``Refused`` if a release on the way has no archive, does not have the settings,
-    or does not suit a member."""
+    """Refuse if any release on ``path`` cannot be used.
+
+    Each release needs its own archive, must support the configured settings, and must
+    work with each member's TLS stage.
+    """
     release = config.release
     others = ", ".join(step.end for step in path if step.end != config.cluster.version)
     is_single_archive = release.archive and "{version}" not in release.archive
@@ -292,7 +313,7 @@ def _require_usable_releases(
             kind="one-archive",
         )
     for step in path:
-        # not written yet: it raises now if it cannot be written later
+        # Prepare the edit without writing it, so that an impossible edit fails early.
         edit_version(config, step.end)
         preflight.refuse_hosts(
             facts, partial(preflight.host.http_is_unreliable, step.end)

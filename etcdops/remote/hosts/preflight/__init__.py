@@ -1,8 +1,9 @@
-"""Reasons to refuse a run, searched on all hosts before anything is changed.
+"""Preflight checks, which run on all hosts before anything is changed.
 
-Each function of the modules here is named by what is wrong, and yields a ``Refused``
-for each place where it is so. The functions ``for_...`` here collect what forbids one
-kind of run.
+A check is a generator named after the problem that it detects. It inspects the host
+facts, without contacting a host, and yields a refusal (``Refused``) for each occurrence
+of the problem. The ``for_...`` functions here combine the checks for one kind of run,
+and ``refuse`` raises all the refusals together.
 """
 
 from __future__ import annotations
@@ -28,9 +29,10 @@ from etcdops.remote.hosts.preflight import (  # noqa: F401
 
 
 def refuse(reasons: Iterable[Refused]) -> None:
-    """Raise one ``Refused`` that holds all ``reasons``, if there are any.
+    """Raise a single ``Refused`` that contains all ``reasons``, if there are any.
 
-    If the hosts are separate clusters, the other reasons only follow from that.
+    If the hosts form separate clusters, report only that, because the other refusals
+    are merely symptoms of it.
     """
     refusals = tuple(reasons)
     split_brain_refusals = [
@@ -47,8 +49,7 @@ def refuse(reasons: Iterable[Refused]) -> None:
 def refuse_hosts(
     facts: Facts, reasons: Callable[[HostFacts], Iterable[Refused]]
 ) -> None:
-    """Raise one ``Refused`` that holds the ``reasons`` of all hosts, if there are
-    any."""
+    """Run the check ``reasons`` on every host, and raise its refusals together."""
     refuse(reason for fact in facts.values() for reason in reasons(fact))
 
 
@@ -57,12 +58,12 @@ def refuse_other_members(config: Config, facts: Facts) -> None:
 
 
 def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
-    """What forbids a deploy: the reasons of each host in ``facts``, then those of the
-    whole cluster."""
+    """Yield the refusals for a deploy: first per host, then for the whole cluster."""
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact)
         yield from host.differs_from_config(config, fact)
-        # Not for a new member: the others may have to follow it.
+        # Adding a member skips this check, because the others may have yet to move to
+        # the new directory.
         yield from host.data_dir_mismatch(config, fact)
         yield from release.changed_since_adopt(fact)
     yield from release.would_never_compact(config, facts)
@@ -80,7 +81,7 @@ def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
-    """What forbids a change between plain http and TLS, or to continue one."""
+    """Yield the refusals for starting or resuming a switch between http and TLS."""
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
         yield from host.minor_version_mismatch(config, fact)
@@ -92,7 +93,7 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
                 " `inv deploy`",
                 kind="no-cluster",
             )
-        # it holds the member's id, which a change of its peer URL needs
+        # Changing the peer URL requires the member ID, which is in identity.json.
         elif not fact.identity:
             yield fact.refused(
                 f"{paths.IDENTITY} is missing",
@@ -114,14 +115,15 @@ def _cluster_checks(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
-    """What forbids a restore.
+    """Yield the refusals for a restore.
 
-    It replaces data, members, etcd version and TLS mode, so these are not compared.
+    A restore replaces the data, membership, etcd version and TLS mode, so these are not
+    compared with config.yaml.
     """
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
         yield from host.member_mismatch(config, fact)
-        if not fact.runtime.in_container:  # which keeps its own settings
+        if not fact.runtime.in_container:  # a container keeps its own settings
             yield from settings.cannot_listen(config, fact)
     yield from cross_host.host_conflicts(config, facts)
     yield from release.known_bad_release(config, facts)
@@ -131,22 +133,24 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
 def for_new_member(
     config: Config, name: str, facts: Facts, ids: Collection[int], token: str
 ) -> Iterator[Refused]:
-    """What forbids to add the member ``name``: its own host must be suitable, and the
-    others must run as config.yaml says.
+    """Yield the refusals for adding the member ``name``.
 
-    During an upgrade, others may already run the next minor version. Until all do, etcd
-    accepts a member with the old one. So a host that is lost during an upgrade can be
-    replaced; without it the upgrade could not go on.
+    Its host must be suitable, and the other members must match config.yaml. As an
+    exception, some of them may already run the next minor version: etcd accepts a
+    member with the old version until all are upgraded. This allows replacing a host
+    that is lost during an upgrade, which could not continue otherwise.
 
-    ``facts`` are those of the hosts that answer, ``ids`` the members of the cluster,
-    ``token`` is the cluster's token.
+    Args:
+        facts: The facts of the reachable hosts.
+        ids: The IDs of the cluster's current members.
+        token: The cluster's token.
     """
     member_facts = facts[name]
     tokens = {token}
-    # given up with the cluster that was restored, so it is set aside
+    # Data from before a restore is obsolete and will be set aside, so accept it.
     if name in member_list.hosts_in_old_cluster(facts):
         tokens.add(member_facts.token)
-    if cross_host.is_copy(member_facts, facts):  # it is set aside, too
+    if cross_host.is_copy(member_facts, facts):  # a clone's data is also set aside
         ids = {*ids} - {int(member_facts.identity["member_id"], 16)}
     yield from host.cannot_join(config, member_facts, ids, tokens)
     yield from data.disk_failure(member_facts)
@@ -168,8 +172,7 @@ def for_new_member(
 def for_moved_member(
     config: Config, old: Member, member: Member, facts: Facts
 ) -> Iterator[Refused]:
-    """What forbids to give ``member`` the new address of its host, which still has all
-    its data."""
+    """Yield the refusals for moving ``member``, with its data, to a new address."""
     member_facts = facts[member.name]
     yield from split_brain.separate_clusters(facts)
     yield from host.unsuitable_host(config, member_facts)

@@ -1,4 +1,4 @@
-"""What is wrong between the hosts: one machine twice, names or clocks that differ."""
+"""Checks that compare hosts: duplicate machines, DNS mismatches and clock skew."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.remote.hosts.facts import Facts, HostFacts
 
-MAX_CLOCK_SKEW = 1.0  # seconds; etcd itself warns above this drift between peers
+MAX_CLOCK_SKEW = 1.0  # seconds; etcd itself warns about more skew between peers
 
 
 def host_conflicts(config: Config, facts: Facts) -> Iterator[Refused]:
-    """Two are one machine, one does not find another by its name, or their clocks
-    differ."""
+    """Run all the cross-host checks."""
     yield from same_machine(facts)
     yield from wrong_dns_names(config, facts)
     yield from clocks_differ(facts)
@@ -22,7 +21,7 @@ def host_conflicts(config: Config, facts: Facts) -> Iterator[Refused]:
 def same_machine(facts: Facts) -> Iterator[Refused]:
     first: dict[object, str] = {}
     for name, fact in facts.items():
-        # Containers on one kernel may share its boot id, but not their addresses.
+        # Containers on one kernel may share a boot ID, but not their addresses.
         other = first.setdefault((fact.boot_id, fact.addresses), name)
         if other != name:
             hint = "each member needs its own host: correct 'ssh'"
@@ -32,9 +31,9 @@ def same_machine(facts: Facts) -> Iterator[Refused]:
 
 
 def is_copy(fact: HostFacts, facts: Facts) -> bool:
-    """Whether the disk of this host is a copy of the disk of a member's host.
+    """Return whether this host's disk is a clone of another member's disk.
 
-    That host still has the member.
+    The original host must still have that member's data.
     """
     original = facts.get(str(fact.identity.get("name")))
     return (
@@ -46,7 +45,7 @@ def is_copy(fact: HostFacts, facts: Facts) -> bool:
 
 
 def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
-    """A host does not find another member by its DNS name, or finds another host."""
+    """Refuse if a host cannot resolve a member's DNS name, or resolves it wrongly."""
     for fact in facts.values():
         for member in config.members:
             own = facts.get(member.name)
@@ -61,7 +60,7 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
                         hint,
                         kind="unresolved-name",
                     )
-                # its own is often 127.0.1.1 in /etc/hosts
+                # Skip the host's own name, which /etc/hosts often maps to 127.0.1.1.
                 elif own and own != fact and not addresses & own.addresses:
                     shown = ", ".join(sorted(addresses))
                     message = (
@@ -72,9 +71,10 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def clocks_differ(facts: Facts) -> Iterator[Refused]:
-    """A clock certainly differs from the one with which most agree.
+    """Refuse hosts whose clock is skewed from the one that most hosts agree with.
 
-    Each is known only within the question's time.
+    Each clock offset is known only to within the duration of the query, so the smallest
+    possible skew is used.
     """
 
     def seconds_apart(first: HostFacts, second: HostFacts) -> float:

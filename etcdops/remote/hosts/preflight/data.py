@@ -1,4 +1,4 @@
-"""What is wrong with the data on the hosts: lost, damaged, or of another cluster."""
+"""Checks for member data that is lost, damaged, or from a different cluster."""
 
 from __future__ import annotations
 
@@ -36,8 +36,7 @@ from etcdops.remote.hosts.preflight.split_brain import separate_clusters
 
 
 def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
-    """A data directory is missing, belongs to another cluster, or is from before this
-    one was restored."""
+    """Refuse if data is missing, is from another cluster, or predates a restore."""
     stale_hosts = hosts_in_old_cluster(facts)
     yield from still_in_old_cluster(facts)
     tokens = {}
@@ -61,7 +60,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         times = {name: token_time(token) for name, token in tokens.items()}
         newest = max(times, key=lambda name: times[name])
         serving = [times[name] for name in times if facts[name].view.has_quorum]
-        # those that serve are the ones that were given up
+        # If a stopped member has newer data, the serving cluster is the abandoned one.
         if serving and times[newest] > max(serving) and not facts[newest].is_running:
             hint = f"{newest} has the newer data; on it: `systemctl start etcd`"
         yield Refused(
@@ -74,10 +73,10 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
-    """The host has been a member, and its data or its write-ahead log is not there.
+    """Refuse if a member that has joined is missing its data or its WAL.
 
-    etcd may still run. ``facts``: of all hosts, because only a majority that has its
-    data can give it to a new member.
+    etcd may still be running. The hint depends on the ``facts`` of all hosts, because a
+    member can be replaced only while a majority still has its data.
     """
     remedy = lost_majority_hint(views_of(facts)) or f"`inv replace-member {fact.name}`"
     if fact.wal_path and (
@@ -106,14 +105,16 @@ def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
 
 
 def disk_failure(fact: HostFacts) -> Iterator[Refused]:
-    """A new member on this host would get the disk that has stopped the old one."""
+    """Refuse to put a new member on the failed disk that stopped the old member."""
     if fact.view.service and (problem := disk_problem(fact.view.service, fact.name)):
         yield fact.refused(*problem, kind="disk-failed")
 
 
 def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
-    """Hosts that were away during a restore or `inv recover`, and are back: together
-    they may serve beside the new cluster."""
+    """Refuse hosts that missed a restore or `inv recover` and have since returned.
+
+    Together they could serve the old data alongside the new cluster.
+    """
     for name in hosts_in_old_cluster(facts):
         yield facts[name].refused(
             IN_OLD_CLUSTER,
@@ -125,8 +126,10 @@ def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
 
 
 def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
-    """The members run in different clusters, for example because some were down during
-    `inv recover`."""
+    """Refuse if the members are running in different clusters.
+
+    This can happen if some of them were down during `inv recover`.
+    """
     if known := [*still_in_old_cluster(facts)] or [*separate_clusters(facts)]:
         yield from known
     elif shown := cluster_id_mismatch(views_of(facts)):
@@ -143,11 +146,11 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
 
 
 def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
-    """A host has no data, but its member has been in the cluster before.
+    """Refuse a host that has no data although its member may have joined before.
 
-    If such a member starts empty with its old id, it votes without the writes that it
-    had acknowledged, and these can be lost. Its own record may be lost with the disk,
-    so the other members are asked.
+    A member that starts empty under its old ID votes without the writes that it had
+    acknowledged, so those writes can be lost. The host's identity.json may have been
+    lost with the disk, so this check relies on the other members.
     """
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_in_cluster(config, facts) if fact.identity]
@@ -179,7 +182,7 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
-    """Too few members have good data, so the cluster cannot come up."""
+    """Refuse if too few members have intact data to form a quorum."""
     views = views_of(facts)
     total = expected_member_count(config, facts)
     if not has_quorum(views) and has_lost_data_quorum(total, views.values()):
@@ -190,11 +193,14 @@ def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def empty_hosts(config: Config, facts: Facts) -> list[str]:
-    """The hosts that have no data and run no etcd, if the cluster is down and the
-    others are a quorum with their data.
+    """Return the empty hosts of a stopped cluster that can start without them.
 
-    None if the hosts know different tokens: an empty one may be of the cluster that
-    `inv recover` has made, and the others of the old one, which must not serve again.
+    An empty host has no data and no running etcd. The result is empty unless the
+    cluster is down and a quorum of members has intact data.
+
+    It is also empty if the hosts have different tokens. An empty host might then belong
+    to a cluster created by `inv recover`, and the others to the old cluster, which must
+    not serve again.
     """
     members = sum(
         fact.may_serve and not fact.view.is_damaged for fact in facts.values()
@@ -215,11 +221,10 @@ def empty_hosts(config: Config, facts: Facts) -> list[str]:
 def quorum_unreachable(
     config: Config, facts: Facts, name: str, voters: int
 ) -> Iterator[Refused]:
-    """The cluster is down, and too few of its ``voters`` can come up together with
-    ``name``.
+    """Refuse if ``name`` and the running members are not a quorum of ``voters``.
 
-    A member whose host has moved does not count: systemd starts it again and again,
-    because etcd cannot listen, so that it seems to run now and then.
+    A member whose host has a new address does not count. Its etcd cannot listen, so
+    systemd keeps restarting it and it intermittently appears to be running.
     """
     others = [fact for other, fact in facts.items() if other != name]
     running = sum(fact.is_running and not fact.has_moved for fact in others) + 1

@@ -1,4 +1,4 @@
-"""What is wrong with one host, or with the etcd on it."""
+"""Checks of a single host and of the etcd on it."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ from etcdops.remote.hosts.preflight import tls
 MOVE_DATA_HINT = (
     f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
-# the first that knows @system-service; an older one would leave etcd no system call
+# The first version that supports @system-service. With an older one, the unit's filter
+# would deny etcd every system call.
 MIN_SYSTEMD_VERSION = 239
-# what a run changes on a host that has a member
+# The paths that a run may rewrite on a host that already has a member.
 REWRITTEN_PATHS = (
     paths.CURRENT,
     paths.CONF,
@@ -31,17 +32,17 @@ REWRITTEN_PATHS = (
     paths.UNPACK_DIR,
 )
 
-# bytes; a first start alone preallocates two 64 MB write-ahead logs
+# In bytes. The first start alone preallocates two 64 MB WAL files.
 SPACE_FOR_DATA = 512 << 20
-SPACE_FOR_RELEASE = 256 << 20  # bytes; archive and unpacked binaries, side by side
+SPACE_FOR_RELEASE = 256 << 20  # bytes; the archive plus the unpacked binaries
 
 
 def unsuitable_host(
     config: Config, facts: HostFacts, written: Collection[str] = ()
 ) -> Iterator[Refused]:
-    """etcd cannot run on this host, or other software uses its ports or paths.
+    """Refuse if etcd cannot run on this host, or its ports or paths are in use.
 
-    ``written``: paths that the run will write, in addition to those that are missing.
+    ``written`` lists the paths that the run will write, in addition to missing files.
     """
     member = config.member(facts.name)
     if architecture(facts.machine) is None:
@@ -54,7 +55,7 @@ def unsuitable_host(
         yield facts.refused(
             "systemd does not run here", "use a host with systemd", kind="no-systemd"
         )
-    # one that runs has a system call filter of its own
+    # If our etcd already runs here, its unit must have a working system call filter.
     elif facts.systemd < MIN_SYSTEMD_VERSION and not facts.is_ours:
         yield facts.refused(
             f"systemd {facts.systemd} is too old, {MIN_SYSTEMD_VERSION} is needed",
@@ -105,7 +106,7 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
         listener_address.port for listener_address in member.extra_listeners
     }
     standard_ports = member_ports | {paths.METRICS_PORT}
-    # one program may listen on IPv4 and IPv6
+    # Deduplicate, since a process may listen on both IPv4 and IPv6.
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
         if is_own or listener.port not in needed:
@@ -140,7 +141,7 @@ def missing_programs(facts: HostFacts) -> Iterator[Refused]:
 
 
 def _new_files(facts: HostFacts) -> list[str]:
-    """What a deploy has yet to put on this host: one path for each folder."""
+    """Return the paths that a deploy has yet to create, one per directory."""
     new = [
         path
         for path in (paths.CURRENT, f"{paths.BIN_DIR}/etcd", paths.CONF, paths.UNIT)
@@ -152,23 +153,22 @@ def _new_files(facts: HostFacts) -> list[str]:
 
 
 def read_only_dirs(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]:
-    """Not even root can write to a folder where ``needed`` paths belong."""
+    """Refuse if any ``needed`` path is in a directory that even root cannot write."""
     directories: dict[str, str] = {}
     for path in needed:
         if path in facts.read_only:
             directories.setdefault(facts.read_only[path], path)
     for directory, path in directories.items():
         yield facts.refused(
-            f"{directory} is read-only, and {path if path != directory else 'it'} must be"
-            " written",
+            f"{directory} is read-only, and {path if path != directory else 'it'} must"
+            " be written",
             "mount it with rw, or mount a writable file system there",
             kind="read-only-folder",
         )
 
 
 def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """The member differs from config.yaml in something that a deploy must not
-    change."""
+    """Refuse if the member differs from config.yaml in a way a deploy cannot fix."""
     yield from interrupted_restore(facts)
     yield from tls.tls_mode_mismatch(config, facts)
     yield from minor_version_mismatch(config, facts)
@@ -177,8 +177,7 @@ def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """The host is a member of another cluster, or another member of this one than
-    config.yaml says."""
+    """Refuse if the host's identity names a different cluster or member."""
     if not facts.identity:
         return
     cluster = facts.identity.get("cluster")
@@ -199,7 +198,7 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
-    """Nobody knows whether the files in the data directory are still needed."""
+    """Refuse if the data directory holds unidentified files that may be needed."""
     if facts.data == "files":
         yield facts.refused(
             f"{paths.DATA_DIR} contains files that are not etcd's",
@@ -218,11 +217,13 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
 def cannot_join(
     config: Config, facts: HostFacts, ids: Collection[int], tokens: Collection[str]
 ) -> Iterator[Refused]:
-    """A new member must not start on this host, because it is unsuitable or holds data
-    that may still be needed.
+    """Refuse a new member's host if it is unsuitable or its data may be needed.
 
-    ``ids`` are the members of the cluster, ``tokens`` those that it has, and had before
-    a restore. The data of a removed member is set aside, and forbids nothing.
+    The data of a removed member is no obstacle, because it will be set aside.
+
+    Args:
+        ids: The IDs of the cluster's current members.
+        tokens: The cluster's token, and any that it had before a restore.
     """
     yield from unsuitable_host(config, facts)
     is_current_member = int(str(facts.identity.get("member_id") or "0"), 16) in ids
@@ -249,11 +250,11 @@ def cannot_join(
 def incomplete_move(
     config: Config, old: Member, member: Member, facts: HostFacts
 ) -> Iterator[Refused]:
-    """The host does not have the member's data, or still has the old address.
+    """Refuse a move if the host has no member data or still has the old address.
 
-    etcd rejects a peer that connects from an address that its certificate does not
-    name, and with two addresses the kernel chooses from which one it connects. But a
-    DNS name usually stands for the address that the host had before.
+    etcd rejects a peer that connects from an address that is not in its certificate,
+    and if the host has both addresses, the kernel picks the source address. A move to a
+    DNS name is exempt, because the name usually resolves to the existing address.
     """
     if not (facts.has_data and facts.identity):
         yield facts.refused(
@@ -272,10 +273,10 @@ def incomplete_move(
 
 
 def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
-    """`inv restore` or `inv recover` was interrupted on this host.
+    """Refuse if `inv restore` or `inv recover` was interrupted on this host.
 
-    `inv recover` first saves data, then replaces it as a restore does. In that second
-    part the two look the same.
+    `inv recover` first saves the data and then runs a restore. An interruption during
+    that second phase is indistinguishable from an interrupted restore.
     """
     id_ = facts.view.restore.unfinished
     if id_ == paths.RECOVERY:
@@ -295,7 +296,7 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
 
 
 def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """`inv start` finds nothing to start, because an earlier step is missing."""
+    """Refuse `inv start` if an earlier deploy step has not been run."""
     if facts.runtime.in_container:
         return
     needed = [
@@ -315,11 +316,11 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def start_over_hint(facts: HostFacts) -> str:
-    """What else to do where the first start has failed: the member has data, but may
-    never have been in a cluster.
+    """Return a hint on how to start over after a failed first start, or ''.
 
-    A cluster that was killed before its members were recorded looks the same, so
-    nothing is moved away for the user.
+    It applies to a member that has data but may never have joined a cluster. A cluster
+    that was killed before its members' identities were recorded looks the same, so
+    etcdops never moves the data away itself.
     """
     if facts.identity or facts.runtime.is_adopted or facts.view.has_quorum:
         return ""
@@ -331,8 +332,7 @@ def start_over_hint(facts: HostFacts) -> str:
 
 
 def data_dir_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
-    """The folder for the data cannot be mounted at /var/lib/etcd, or has files of
-    others."""
+    """Refuse if data_dir cannot be mounted at /var/lib/etcd or has unrelated files."""
     if facts.mount_obstacle == paths.STATE_DIR:
         yield facts.refused(
             f"a disk is mounted at {paths.STATE_DIR}, where {member.data_path} belongs",
@@ -350,7 +350,10 @@ def data_dir_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
 
 
 def state_dir_is_symlink(facts: HostFacts) -> Iterator[Refused]:
-    """systemd does not start a service whose ``StateDirectory`` is a symlink."""
+    """Refuse if /var/lib/etcd is a symlink.
+
+    systemd does not start a service whose ``StateDirectory`` is a symlink.
+    """
     directory = facts.paths.get(paths.STATE_DIR)
     if directory and directory.kind == "link" and not facts.is_running:
         yield facts.refused(
@@ -363,9 +366,10 @@ def state_dir_is_symlink(facts: HostFacts) -> Iterator[Refused]:
 
 
 def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """`data_dir` or `wal_dir` has changed.
+    """Refuse if ``data_dir`` or ``wal_dir`` has changed for an existing member.
 
-    A replaced member gets its data from the others, while clients write.
+    The remedy is to replace the member, which then copies its data from the others
+    while clients keep writing.
     """
     member = config.member(facts.name)
     default_location = "the data directory"
@@ -378,8 +382,8 @@ def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
         )
     for what, key, old, new in misplaced:
         yield facts.refused(
-            f"its {what} is in {old or default_location}, but belongs in {new or default_location} by"
-            f" {config.path.name}",
+            f"its {what} is in {old or default_location}, but belongs in"
+            f" {new or default_location} by {config.path.name}",
             f"one member after the other: `inv replace-member {facts.name}`; or put"
             f" the old {key} back",
             kind="data-in-other-folder",
@@ -406,8 +410,10 @@ def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def minor_version_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """The member has another minor version than config.yaml, which only `inv upgrade`
-    and `inv downgrade` change."""
+    """Refuse if the member's minor version differs from that in config.yaml.
+
+    Use `inv upgrade` or `inv downgrade` to change the minor version.
+    """
     if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
         return
     version = facts.installed_version
@@ -421,15 +427,20 @@ def minor_version_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused
 
 
 def runs_next_minor(config: Config, facts: HostFacts) -> bool:
-    """Whether an upgrade that is under way has already changed this member."""
+    """Return whether the member is one minor version ahead of config.yaml.
+
+    That is the case partway through an upgrade.
+    """
     return (config.cluster.minor, minor(facts.installed_version)) in pairwise(
         SUPPORTED_MINORS
     )
 
 
 def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
-    """The member serves http and https, and would get a release with which http fails
-    after some starts."""
+    """Refuse to install a release that cannot reliably serve both http and https.
+
+    This applies only to a member that currently serves both.
+    """
     serves_both = tls_stage.of_host(facts) in {
         tls_stage.TlsStage.BOTH,
         tls_stage.TlsStage.PEERS,
@@ -450,10 +461,10 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
 
 
 def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
-    """The new release may misread log entries that the old one wrote, and only `inv
-    upgrade` replaces the WAL first.
+    """Refuse a patch release that could misread the member's existing WAL entries.
 
-    An adopted member is not compared: `inv deploy` may change its release at once.
+    Only `inv upgrade` starts a new WAL first. Adopted members are exempt, because
+    `inv deploy` is allowed to change their release directly.
     """
     installed = facts.installed_version
     if (
@@ -465,8 +476,8 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
     step = VersionStep(installed, version)
     if step.needs_new_wal and not step.changes_minor:
         yield facts.refused(
-            f"etcd {version} can misread the WAL of etcd {installed} or older, and treat"
-            " current members as removed",
+            f"etcd {version} can misread the WAL of etcd {installed} or older, and"
+            " treat current members as removed",
             f"set cluster.version back to {installed}, then upgrade, which begins new"
             f" WALs first: `inv upgrade --to={version}`",
             kind="old-wal",

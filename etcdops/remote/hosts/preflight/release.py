@@ -1,4 +1,4 @@
-"""What speaks against the release of etcd in config.yaml, or that of a member."""
+"""Checks of the configured etcd release and the releases that members run."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from etcdops.remote.hosts.facts import Facts, HostFacts
 
 
 def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
-    """config.yaml names a release with a serious bug.
+    """Refuse if config.yaml specifies a release with a known data-loss bug.
 
-    Hosts that already run it are not refused.
+    Hosts that already run that release are exempt.
     """
     version = config.cluster.version
     bug = data_loss_bug(version)
@@ -31,8 +31,11 @@ def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
-    """The tool that still runs an adopted member has upgraded it. A deploy would start
-    the older release on the newer data."""
+    """Refuse if an adopted member's release has changed since its adoption.
+
+    If the tool that still manages the member upgraded it, a deploy would start the
+    older release on newer data.
+    """
     version = facts.view.status.version if facts.view.status else ""
     if facts.runtime.is_adopted and version not in {"", facts.running_version}:
         manager = facts.runtime.manager or "somebody"
@@ -44,8 +47,11 @@ def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
 
 
 def would_never_compact(config: Config, facts: Facts) -> Iterator[Refused]:
-    """``never_compacts``, unless all members run so already: older releases allowed it,
-    and doctor reports it."""
+    """Run ``never_compacts``, unless all members already run in revision mode.
+
+    Earlier etcdops releases allowed the faulty combination, and `inv doctor` reports
+    it.
+    """
     if any(
         fact.running.get("ETCD_AUTO_COMPACTION_MODE") != "revision"
         for fact in facts.values()
@@ -54,8 +60,10 @@ def would_never_compact(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def never_compacts(config: Config) -> Iterator[Refused]:
-    """With the mode revision, etcd takes a time for its number of nanoseconds, and
-    keeps that many revisions."""
+    """Refuse a duration as the retention when auto-compaction-mode is revision.
+
+    etcd would convert the duration to nanoseconds and keep that many revisions.
+    """
     settings = config.cluster.all_settings
     retention = str(settings["auto-compaction-retention"])
     if settings["auto-compaction-mode"] == "revision" and not re.fullmatch(

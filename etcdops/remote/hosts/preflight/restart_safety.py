@@ -1,5 +1,9 @@
-"""Whether each member would come back from a restart, as the same member with the same
-data. `status` and `doctor` report what is wrong, and tasks refuse to restart then."""
+"""Check that each member would survive a restart with its identity and data.
+
+A running member can look healthy although its files or settings have changed so that
+its next start would fail or lose data. `inv status` and `inv doctor` report such risks,
+and other tasks refuse to restart the member.
+"""
 
 from __future__ import annotations
 
@@ -41,9 +45,10 @@ PARTS = {
 
 @dataclass(frozen=True)
 class Risk:
-    """What would go wrong at the next start of one member.
+    """A problem that would occur at a member's next start.
 
-    ``fixed_by_deploy``: a deploy removes the cause before it starts the member.
+    ``fixed_by_deploy`` is true if a deploy removes the cause before starting the
+    member.
     """
 
     refusal: Refused
@@ -59,8 +64,10 @@ class Risk:
 
 
 def risks(states: Mapping[str, RestartState], total: int) -> Iterator[Risk]:
-    """Those of all hosts that answer, in a cluster of ``total`` members. What endangers
-    data comes first."""
+    """Yield the risks of the reachable hosts, with those that endanger data first.
+
+    ``total`` is the number of members in the cluster.
+    """
     intact = sum(not state.lost for state in states.values())
     for name, state in states.items():
         yield from _dangerous_settings(name, state)
@@ -81,8 +88,10 @@ def of_hosts(facts: Facts, total: int = 0) -> list[Risk]:
 def unsafe_restart(
     facts: Facts, names: Collection[str], deployed: Collection[str] = ()
 ) -> Iterator[Refused]:
-    """What forbids to restart ``names``: they would not come back, or the data of any
-    member is in danger. ``deployed``: the hosts that get their files anew before."""
+    """Refuse to restart ``names`` if they would not start or any data is at risk.
+
+    ``deployed`` lists the hosts whose files are rewritten before the restart.
+    """
     for risk in _remaining_risks(facts, deployed) if names else ():
         if risk.endangers_data or risk.refusal.host in names:
             yield risk.refusal
@@ -91,7 +100,7 @@ def unsafe_restart(
 def data_at_risk(
     facts: Facts, names: Collection[str], deployed: Collection[str] = ()
 ) -> Iterator[Refused]:
-    """What forbids to start or to stop ``names``."""
+    """Refuse to start or stop ``names`` if that would endanger their data."""
     for risk in _remaining_risks(facts, deployed):
         if risk.endangers_data and risk.refusal.host in names:
             yield risk.refusal
@@ -109,7 +118,7 @@ def unsafe_reboot(facts: Facts, names: Collection[str]) -> Iterator[Refused]:
 
 
 def dangerous_settings(facts: Facts, deployed: Collection[str]) -> Iterator[Refused]:
-    """What forbids to give members new data: the next start would undo that."""
+    """Refuse to give members new data if a setting would endanger it at startup."""
     for risk in _remaining_risks(facts, deployed):
         if risk.refusal.kind == "dangerous-setting":
             yield risk.refusal
@@ -158,14 +167,14 @@ def _removal_hint(setting: DangerousSetting) -> str:
 
 
 def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
-    """Somebody has changed data-dir or wal-dir on the host."""
+    """Yield a risk if data-dir or wal-dir was changed on the host."""
     known = {
         "data-dir": {state.data_dir},
         "wal-dir": {state.wal_dir, paths.LINKED_WAL_DIR},
     }
     for setting, directories in known.items():
         directory = state.settings.get(setting)
-        # an adopted unit may have a relative path, or a specifier such as %S
+        # An adopted unit may use a relative path or a specifier such as %S.
         if directory.startswith("/") and normpath(directory) not in directories:
             remedy = moved_dir_hint(setting)
             if state.has_second_wal:
@@ -174,8 +183,8 @@ def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
                     f" uses away; {remedy}"
                 )
             refusal = Refused(
-                f"do not start or restart it: {setting} was changed to {directory} on its"
-                " host, where it may not find all that it has acknowledged",
+                f"do not start or restart it: {setting} was changed to {directory} on"
+                " its host, where it may not find all that it has acknowledged",
                 host=name,
                 hint=remedy,
                 kind="dangerous-setting",
@@ -217,7 +226,7 @@ def _lost_files_hint(name: str, intact: int, total: int) -> str:
 
 
 def _obstacles(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
-    """What would keep etcd from starting, and what helps."""
+    """Yield a message and a hint for each problem that would prevent a start."""
     restore_hint = f"to put it back: {DEPLOY}" if state.kind == "own" else "put it back"
     for path in state.missing:
         yield f"{path} is missing", restore_hint
@@ -254,8 +263,11 @@ def _obstacles(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
 
 
 def _foreign_addresses(state: RestartState) -> Iterator[tuple[str, str]]:
-    """If the host has lost the address for the other members, it has moved, and the
-    member is not healthy anyway."""
+    """Yield a problem for each listen address that the host does not have.
+
+    The current peer address is skipped: if the host has lost it, the host has moved and
+    the member is already unhealthy.
+    """
     urls = " ".join(state.settings.get(f"listen-{port}-urls") for port in PORTS)
     for address in state.foreign_addresses:
         url_part = f"//{address}:"
@@ -268,7 +280,7 @@ def _foreign_addresses(state: RestartState) -> Iterator[tuple[str, str]]:
 
 
 def _invalid_settings(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
-    """Settings that were changed on the host since it has started."""
+    """Yield the invalid settings that were introduced since the member started."""
     remedy = f"to write etcd.conf again: {DEPLOY}"
     for setting in state.twice:
         yield (

@@ -1,7 +1,8 @@
-"""What in cluster.settings would keep a member from starting, or from taking writes.
+"""Checks for cluster.settings that would prevent etcd from starting or writing.
 
-etcd's own test of a configuration (test-config.sh) ends before it finds these.
-What a member runs with already is never refused: it works, or it is no new mistake.
+etcd's own validation (test-config.sh) exits before it would detect these problems. A
+listen address or quota that members already use is not refused, because it either works
+or is not a new error.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from etcdops.remote.hosts.facts import Facts, HostFacts
 
 GIB = 1 << 30
 EMPTY_DATABASE = 20 << 10  # bytes
-LOWEST_PORT = 1024  # that an account without privileges may open
-# With one of these keys in cluster.unit, etcd may be allowed more than in our unit.
+LOWEST_PORT = 1024  # the lowest port that an unprivileged account can bind
+# Any of these keys in cluster.unit may give etcd more access than our unit does.
 PRIVILEGE_KEYS = re.compile(
     "User|.*Groups?|.*Capabilit.*|Protect(Home|System)|PrivateTmp|.*Paths|.*Directory"
     "|.*Credential.*"
@@ -31,7 +32,7 @@ HIDDEN_BY_UNIT = ("/root/", "/home/", "/tmp/", "/var/tmp/")  # noqa: S108
 
 
 def invalid_settings(config: Config, facts: Facts) -> Iterator[Refused]:
-    """All reasons against writing cluster.settings to these hosts."""
+    """Run all the checks of cluster.settings against these hosts."""
     for fact in facts.values():
         yield from cannot_listen(config, fact)
     yield from path_outside_sandbox(config.cluster)
@@ -39,8 +40,7 @@ def invalid_settings(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def cannot_listen(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """A setting names an address that the host does not have, or a port that etcd
-    cannot open."""
+    """Refuse if a setting has an address or port that etcd could not listen on."""
     member = config.member(facts.name)
     own_urls = [*member.client_listeners(["http"]), member.peer_listener("http")]
     taken = listeners(",".join(own_urls))
@@ -94,7 +94,11 @@ def has_custom_privileges(cluster: ClusterSection) -> bool:
 
 
 def files_to_read(cluster: ClusterSection) -> list[str]:
-    """The operator's own files that settings name, if the unit's rights are known."""
+    """Return the operator's own files that the settings require etcd to read.
+
+    Return no files if the unit's privileges are customized, since its access is then
+    unknown.
+    """
     if has_custom_privileges(cluster):
         return []
     token = str(cluster.settings.get("auth-token", ""))
@@ -105,7 +109,7 @@ def files_to_read(cluster: ClusterSection) -> list[str]:
 
 
 def path_outside_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
-    """A setting names a file that the unit does not let etcd use."""
+    """Refuse if a setting refers to a file that the unit's sandbox blocks."""
     for path in files_to_read(cluster):
         if path.startswith(HIDDEN_BY_UNIT):
             yield Refused(
@@ -127,7 +131,7 @@ def path_outside_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
 
 
 def new_quota_too_small(config: Config, facts: Facts) -> Iterator[Refused]:
-    """``exceeds_quota``, unless that is the quota which the members have."""
+    """Run ``exceeds_quota``, unless the members already have the configured quota."""
     wanted = quota_and_defrag.quota_in_config(config.cluster.all_settings)
     current_quotas = set()
     sizes = [EMPTY_DATABASE]
@@ -144,11 +148,13 @@ def new_quota_too_small(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
-    """A database of ``size`` bytes exceeds etcd's quota: the members would start, and
-    refuse every write."""
+    """Refuse if a database of ``size`` bytes would fill the configured quota.
+
+    The members would start but reject every write.
+    """
     limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
     if limit and size >= limit:
-        # a quarter more, in GiB
+        # Suggest 25% headroom, rounded up to a whole GiB.
         suggested = max(
             quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
         )

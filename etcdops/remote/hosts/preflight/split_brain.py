@@ -1,7 +1,7 @@
-"""The hosts of one cluster have become separate clusters.
+"""Check whether the hosts of one cluster have split into separate clusters.
 
-That is asked before all else: other checks would take it for lost writes, for members
-that have moved, or for an unfinished change to TLS.
+This check takes precedence over all others, which would misdiagnose a split brain as
+lost writes, moved members or an unfinished switch to TLS.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ DOCS_LINK = "docs/restore.md#separate-clusters"
 
 
 def detect_split(facts: Facts) -> SplitBrain | None:
-    """The split, if all these members were set up for the same cluster.
+    """Return the split brain, if any, among members that share one cluster token.
 
-    Other reasons cover a host of another cluster, and one that has missed a restore.
+    Other checks report hosts that belong to a different cluster or missed a restore.
     """
     tokens = {fact.token for fact in facts.values() if fact.view.status}
     return find_split_brain(views_of(facts)) if len(tokens) == 1 else None
@@ -37,7 +37,7 @@ def separate_clusters(facts: Facts) -> Iterator[Refused]:
 
 def _reunify_hint(split: SplitBrain, facts: Facts) -> str:
     name = split.largest.names[0]
-    # a restore needs every host
+    # A restore needs every host, but a recovery does not.
     has_unreachable_hosts = isinstance(facts, HostResults) and bool(facts.errors)
     task = "recover" if has_unreachable_hosts else "restore"
     if not all(

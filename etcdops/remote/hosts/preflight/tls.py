@@ -1,5 +1,4 @@
-"""What is wrong with the TLS of one member: it differs from config.yaml, or a change of
-it is not finished."""
+"""Checks of a member's TLS mode, certificate names and revocation list."""
 
 from __future__ import annotations
 
@@ -14,8 +13,7 @@ from etcdops.remote.hosts.facts import Facts, HostFacts
 
 
 def tls_mode_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """The member or its entry in the member list has another scheme than config.yaml
-    asks for."""
+    """Refuse if the member or its peer URL uses the wrong scheme."""
     if reasons := [*scheme_mismatch(config, facts)]:
         yield from reasons
     elif not facts.runs_foreign_etcd:
@@ -23,8 +21,7 @@ def tls_mode_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def scheme_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """The member speaks plain http and config.yaml asks for TLS, or the other way
-    round."""
+    """Refuse if the member uses plain http but config.yaml has TLS, or vice versa."""
     if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
         return
     tls = config.cluster.tls
@@ -41,10 +38,11 @@ def scheme_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def restore_changes_scheme(config: Config, facts: Facts) -> Iterator[Refused]:
-    """config.yaml may be older than `inv enable-tls`, and a restore would undo that.
+    """Refuse a restore that would switch the cluster between plain http and TLS.
 
-    Only a restore can change it for two members, and for releases that do not serve
-    both. So it may, there.
+    config.yaml may predate `inv enable-tls`, which the restore would then undo.
+    Two-member clusters and releases that cannot serve both schemes are exempt, because
+    a restore is their only way to switch.
     """
     if len(config.members) != 2 and tls_stage.serves_both(config.cluster.version):
         for fact in facts.values():
@@ -52,8 +50,7 @@ def restore_changes_scheme(config: Config, facts: Facts) -> Iterator[Refused]:
 
 
 def peer_scheme_mismatch(facts: HostFacts) -> Iterator[Refused]:
-    """The member list has http for this member and it listens with https, or the other
-    way round."""
+    """Refuse if the member's peer URL and its listener use different schemes."""
     if correction := tls_stage.corrected_peer_urls(facts):
         id_, urls = correction
         yield facts.refused(
@@ -67,8 +64,10 @@ def peer_scheme_mismatch(facts: HostFacts) -> Iterator[Refused]:
 
 
 def unfinished_tls_change(facts: HostFacts) -> Iterator[Refused]:
-    """The member is between plain http and TLS, so neither scheme is right for its new
-    address."""
+    """Refuse to move a member that is partway between plain http and TLS.
+
+    At that stage, neither scheme is right for its new peer URL.
+    """
     if tls_stage.of_host(facts) is tls_stage.TlsStage.BOTH:
         yield facts.refused(
             "its change between plain http and TLS is not finished",
@@ -82,11 +81,15 @@ def unfinished_tls_change(facts: HostFacts) -> Iterator[Refused]:
 def source_address_not_in_certificate(
     name: str, sources: Mapping[str, str], names: Collection[str], then: str
 ) -> Iterator[Refused]:
-    """The other members reject its connections, because its certificate does not name
-    the address they come from.
+    """Refuse if a member connects from an address that is not in its certificate.
 
-    ``sources``: that address, by the name of the other member; ``names``: those in the
-    certificate; ``then``: what to run once the address is in config.yaml.
+    The other members reject such connections.
+
+    Args:
+        name: The connecting member.
+        sources: The source address that it uses to reach each other member.
+        names: The names and addresses in its certificate.
+        then: The end of the hint: what to run once the address is in config.yaml.
     """
     others: dict[str, list[str]] = {}
     for other, source in sources.items():
@@ -103,8 +106,7 @@ def source_address_not_in_certificate(
 
 
 def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
-    """Other members still reach this one by http, so a new certificate cannot be tested
-    on its peer port."""
+    """Refuse to test a certificate on a peer port that still uses plain http."""
     stage = tls_stage.of_host(facts)
     if stage is not None and stage < tls_stage.TlsStage.PEERS:
         yield facts.refused(
@@ -119,7 +121,10 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
 def revocation_list_lost(
     facts: HostFacts, local_list: bytes | None
 ) -> Iterator[Refused]:
-    """With the list in pki.dir, the member would let revoked clients in again."""
+    """Refuse if the revocation list in pki.dir omits entries that the host has.
+
+    Deploying it would give revoked clients access again.
+    """
     if not facts.revocation_list or facts.revocation_list == local_list:
         return
     if revocation.revoked_only_on_host(facts.revocation_list, local_list):

@@ -1,5 +1,9 @@
-"""What is wrong between pki.dir on the control machine and the CAs that the members
-trust."""
+"""Checks that compare the CAs in pki.dir with those that the members trust.
+
+Several machines can each have a copy of pki.dir. Deploying from the wrong copy, or from
+one that predates a CA rotation, would cut members off from each other and from their
+clients.
+"""
 
 from __future__ import annotations
 
@@ -30,21 +34,20 @@ ROTATION_UNDONE_HINT = (
 
 
 class _Trust(NamedTuple):
-    """The CAs for clients, or those for peers, as fingerprints.
+    """The fingerprints of the client CAs or of the peer CAs.
 
-    ``path`` is the file on the host.
+    ``path`` is the CA file on the host.
     """
 
     path: str
-    issuer: frozenset[str]  # the CA in pki.dir that signs
-    sent: frozenset[str]  # all in the file in pki.dir
-    on_host: frozenset[str]  # all in the file on the host
-    loaded: frozenset[str]  # all that the running etcd has read
+    issuer: frozenset[str]  # the signing CA in pki.dir
+    sent: frozenset[str]  # the CAs that a deploy would send
+    on_host: frozenset[str]  # the CAs in the file on the host
+    loaded: frozenset[str]  # the CAs that the running etcd has loaded
 
 
 def _trust(facts: HostFacts, pki: MemberPki) -> Iterator[_Trust]:
-    """What a member with data trusts, and what it would trust with the files in
-    pki.dir."""
+    """Yield the current and the local CAs for each CA file of a member with data."""
     for path, issuer, sent in (
         (paths.CLIENT_CA, pki.client_issuer, pki.client_ca),
         (paths.PEER_CA, pki.peer_issuer, pki.peer_ca),
@@ -60,7 +63,7 @@ def _trust(facts: HostFacts, pki: MemberPki) -> Iterator[_Trust]:
 
 
 def pki_mismatch(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
-    """The folder belongs to another cluster, or is an older copy."""
+    """Refuse if pki.dir belongs to a different cluster or is a stale copy."""
     yield from (
         [*pki_of_other_cluster(facts, pki)]
         or [*stale_pki(facts, pki)]
@@ -69,12 +72,12 @@ def pki_mismatch(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
 
 
 def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
-    """The member does not trust the CA in pki.dir, so new certificates would cut it off
-    from members and clients.
+    """Refuse if the member does not trust the signing CA in pki.dir.
 
-    `inv rotate-ca` avoids that: every member trusts the old and the new CA before the
-    new one issues anything. A member that is ``member_has_stale_cas`` already needs the new
-    certificates.
+    New certificates would cut it off from members and clients. `inv rotate-ca` avoids
+    this by making every member trust both the old and the new CA before the new one
+    issues anything. A member that is already down with stale CAs is exempt, because it
+    needs the new certificates (see ``member_has_stale_cas``).
     """
     for trust in _trust(facts, pki):
         if not trust.issuer & (
@@ -87,7 +90,8 @@ def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
                 trust.path == paths.PEER_CA
                 and fingerprints((pki.client_issuer or b"").decode()) & trust.on_host
             ):
-                # `inv gen-server-cert` has made a CA for members, as for a new cluster
+                # `inv gen-server-cert` created a separate peer CA, as for a new
+                # cluster.
                 hint = SINGLE_CA_HINT
             message = (
                 f"{trust.path} does not contain the CA in pki.dir"
@@ -97,11 +101,11 @@ def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
 
 
 def stale_pki(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
-    """`inv rotate-ca` has come further with another copy of the folder, and this one
-    would undo a part of it.
+    """Refuse if a CA rotation has progressed further with another copy of pki.dir.
 
-    Either the member trusts a new CA that is nowhere in this folder, or no longer
-    trusts one that this folder replaces.
+    This copy would undo part of the rotation. Either the member trusts a new CA that
+    this copy does not have, or it has already dropped a CA that this copy is still
+    replacing.
     """
     known = fingerprints(pki.known_cas.decode())
     replaced = fingerprints(pki.replaced_cas.decode())
@@ -123,7 +127,10 @@ def stale_pki(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
 
 
 def _new_cas(bundle: str, pki: MemberPki) -> frozenset[str]:
-    """The CAs that `inv rotate-ca` has made after those that sign in pki.dir."""
+    """Return the CAs in ``bundle`` that are newer than the signing CAs in pki.dir.
+
+    Only CAs created by `inv rotate-ca` count.
+    """
     issuers = [pem for pem in (pki.client_issuer, pki.peer_issuer) if pem]
     return (
         fingerprints(cas_created_after(issuers, bundle.encode()).decode())
@@ -133,9 +140,9 @@ def _new_cas(bundle: str, pki: MemberPki) -> frozenset[str]:
 
 
 def member_has_stale_cas(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
-    """Somebody has given the member the files of an older copy during a rotation.
+    """Refuse if a member is down because it was given stale CAs during a rotation.
 
-    Only `inv deploy` brings it back.
+    Only `inv deploy` can repair it.
     """
     if _is_down_with_stale_cas(facts, pki):
         yield facts.refused(
@@ -147,8 +154,10 @@ def member_has_stale_cas(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
 
 
 def _is_down_with_stale_cas(facts: HostFacts, pki: MemberPki) -> bool:
-    """Whether the member is down, and its files have only CAs that this folder
-    replaces."""
+    """Return whether the member is down and one of its CA files is out of date.
+
+    Such a file has only CAs that pki.dir is replacing or that issue nothing here.
+    """
     return facts.unit.active != "active" and any(
         _has_only_stale_cas(trust, pki) for trust in _trust(facts, pki)
     )
@@ -164,10 +173,9 @@ def _has_only_stale_cas(trust: _Trust, pki: MemberPki) -> bool:
 
 
 def new_ca_not_loaded(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
-    """The file on the host has the CA in pki.dir, but the member was started before and
-    does not trust it yet.
+    """Refuse if the host has the signing CA but the running etcd has not loaded it.
 
-    One that does not serve is restarted anyway.
+    An inactive member is exempt, because it will be restarted anyway.
     """
     for trust in _trust(facts, pki):
         if (
