@@ -120,11 +120,11 @@ def _closed_port(
     firewall = _firewall_without_rule(config, host, endpoint.port, sources)
     if firewall:
         sources_note = (
-            f" to {', '.join(sources)}"
+            f" for {', '.join(sources)}"
             if firewall.allowed_sources(endpoint.port)
             else ""
         )
-        message = f"{firewall.name} keeps port {endpoint.port} closed{sources_note}"
+        message = f"{firewall.name} blocks port {endpoint.port}{sources_note}"
     else:
         message = f"{', '.join(sources)} cannot reach {endpoint}: {results[sources[0]]}"
     return ClosedPort(
@@ -167,7 +167,7 @@ def open_port_hint(
         " them"
     )
     if host.firewall:
-        return f"{hint}, and look for a rule of {host.firewall.name} that denies it"
+        return f"{hint}, and look for a {host.firewall.name} rule that denies it"
     return (
         f"{hint} (nftables: tcp dport {port} accept, or iptables -I INPUT -p tcp"
         f" --dport {port} -j ACCEPT)"
@@ -184,7 +184,7 @@ def _firewall_hint(config: Config, host: HostPorts, target: Target) -> str:
         return hint
     if len(config.members) == 1:
         hint += "; or, if all clients run there: `inv config firewall.clients '[]'`"
-    return f"{hint}; or let etcdops keep the rules: docs/hosts.md#firewalls"
+    return f"{hint}; or let etcdops manage the rules: docs/hosts.md#firewalls"
 
 
 def after_boot(config: Config, name: str, host: HostPorts) -> Iterator[Reason]:

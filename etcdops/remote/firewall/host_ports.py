@@ -71,7 +71,7 @@ def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPo
     report = Report(output.stdout)
     if "firewall_unread" in report and not targets:
         raise HostError(
-            f"firewalld does not list its rules{output_suffix(output.stderr, lines=1)}",
+            f"could not list firewalld's rules{output_suffix(output.stderr, lines=1)}",
             host=host.name,
             hint="on that host: `systemctl status firewalld`",
         )
@@ -130,5 +130,5 @@ def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
         seconds = int(took or 0) / 1e6 or None  # 0 if bash is too old to measure it
         return Connection("lossy" if lost else "open", seconds=seconds)
     if exit_code == TIMED_OUT and not why:
-        return Connection("blocked", f"no answer within {CONNECT_TIMEOUT} s")
+        return Connection("blocked", f"no response within {CONNECT_TIMEOUT} s")
     return Connection(STATES.get(why, "blocked"), why)

@@ -23,7 +23,8 @@ from etcdops.remote.ssh import Host
 EMPTY_STEP = Step([], lambda: None)
 ONLY_RULES_ADDED = "so far, only firewall rules were added"
 RULES_PENDING = Reason(
-    "the firewalls are not as config.yaml says", "correct the error, then `inv deploy`"
+    "the firewall rules do not match config.yaml",
+    "correct the error, then `inv deploy`",
 )
 
 
@@ -191,7 +192,9 @@ def _warn_on_failure(run: Run) -> Iterator[None]:
         yield
     except HostsFailed as error:
         details = "; ".join(reason_lines(error.reasons))
-        run.warn_and_continue(f"the firewall has failed: {details}", RULES_PENDING)
+        run.warn_and_continue(
+            f"could not update the firewall rules: {details}", RULES_PENDING
+        )
 
 
 def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
@@ -239,7 +242,9 @@ def remove_all_rules(run: Run, name: str) -> Step:
         try:
             removal.do()
         except HostsFailed as error:
-            run.ui.warn(f"{error.reasons[0]}; so its firewall keeps the rules for etcd")
+            run.ui.warn(
+                f"{error.reasons[0]}; its firewall rules for etcd were not removed"
+            )
 
     return replace(removal, do=remove_or_warn)
 

@@ -143,10 +143,13 @@ def _diagnose_failure(host: Host, script_output: str) -> Reason:
     ).stdout
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if script_output:
-        last = f"; its last message: {service.failure}" if service.failure else ""
+        last = f"; last log message: {service.failure}" if service.failure else ""
         hint = "on the host: `journalctl -u etcd -e`"
         if script_output.startswith("not ready after"):
-            hint += "; if it still loads a large database, raise cluster.start_timeout"
+            hint += (
+                "; if it is still loading a large database, increase"
+                " cluster.start_timeout"
+            )
         return Reason(f"{script_output}{last}", hint)
     # Ignore a running process: it may be a retry by systemd that has yet to fail.
     return why_down.find_cause(

@@ -24,7 +24,7 @@ LAST_MANAGED_VARIABLE = "ETCDOPS_STARTED_WITH"  # in etcd.conf
 MANAGED_VARIABLES = {LAST_MANAGED_VARIABLE, "ETCD_UNSUPPORTED_ARCH"}
 # These unit keys can change with the release of etcd or etcdops, so they are not drift.
 RELEASE_DEPENDENT_KEYS = re.compile("Description|Documentation|Assert.*")
-REMOVAL_NOTICE = "which config.yaml lacks, so it will be removed"
+REMOVAL_NOTICE = "which is not in config.yaml and will be removed"
 
 
 def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
@@ -33,7 +33,7 @@ def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
     if replaced := " and ".join(facts.replaced_by_former_owner):
         yield Reason(
             f"another tool has replaced {replaced}",
-            "take etcd out of that tool, or it will do so again: docs/adopt.md",
+            "stop that tool from managing etcd, or it will do so again: docs/adopt.md",
             facts.name,
         )
     yield from in_file(config, facts, paths.CONF)
@@ -70,10 +70,10 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             )
         elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
             yield (
-                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, and the clients of"
-                " other CAs in that file are locked out",
+                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, locking out the"
+                " clients of any other CAs in that file",
                 (
-                    "to keep them, copy it to the control machine, then"
+                    "to keep them, copy the file to the control machine, then"
                     " `inv trust-ca FILE`"
                 ),
             )
@@ -112,7 +112,7 @@ def _unit_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             continue
         hint = _keep_unit_key_hint(config, section, key, value)
         if re.search(r"\bETCD_|/etcd +-", value):
-            hint = "to keep it, write its settings under cluster.settings"
+            hint = "to keep it, add its settings to cluster.settings"
         yield f"etcd.service has {key}={value}, {REMOVAL_NOTICE}", hint
 
 

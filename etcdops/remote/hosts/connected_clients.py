@@ -25,7 +25,7 @@ def describe(fleet: Fleet) -> str:
     answers = fleet.try_all(query_host)
     addresses = sorted(set().union(*answers.values()))
     unreachable_note = (
-        f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
+        f" (could not check: {', '.join(answers.errors)})" if answers.errors else ""
     )
     return (
         "connected now from other hosts:"

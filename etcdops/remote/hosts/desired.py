@@ -378,7 +378,7 @@ def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
     if paths.UNIT in facts.replaced_by_former_owner:
         return "another tool has replaced its unit"
     if facts.executable.endswith("(deleted)") or REPLACED in facts.executable:
-        return "its program was replaced"
+        return "its binary was replaced"
     if facts.running_version != version:
         return f"etcd {facts.running_version or 'of unknown version'} -> {version}"
     settings = etcd_conf(target)

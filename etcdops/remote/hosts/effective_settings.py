@@ -82,14 +82,14 @@ def read(
     }
     if text is None:
         ignored = {
-            name: "etcd does not know it"
+            name: "etcd does not recognize it"
             for name in variables
             if is_unknown(name, version)
         }
         used = {name: value for name, value in given.items() if name not in ignored}
         return EffectiveSettings(used, ignored)
     ignored = {
-        name: "etcd ignores it, because it has a configuration file"
+        name: "etcd ignores it because it uses a configuration file"
         for name in given
         if name != "config-file"
     }
@@ -103,7 +103,7 @@ def read(
     except YAMLError as error:
         return EffectiveSettings({}, ignored, " ".join(str(error).split()))
     if not isinstance(data, dict):
-        return EffectiveSettings({}, ignored, "it has no keys and values")
+        return EffectiveSettings({}, ignored, "it is not a YAML mapping")
     values: dict[str, str] = {}
     for name, value in _flatten(data):
         if isinstance(value, dict):

@@ -356,17 +356,17 @@ def changes_since(
         fact = current[name]
         old = before.get(name)
         if old is None:
-            yield f"{name} can be reached again"
+            yield f"{name} is reachable again"
         elif fact.view.has_quorum and not old.view.has_quorum:
-            yield f"{name} serves now"
+            yield f"{name} is now serving"
         elif _data_identity(fact) != _data_identity(old):
-            yield f"{name} has other data"
+            yield f"{name} has different data"
         elif (
             fact.view.members
             and old.view.members
             and set(fact.view.members) != set(old.view.members)
         ):
-            yield f"{name} knows other members"
+            yield f"{name} has a different member list"
 
 
 def _data_identity(facts: HostFacts) -> tuple[object, ...]:

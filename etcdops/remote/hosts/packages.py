@@ -40,5 +40,6 @@ def install_hint(programs: Iterable[str], manager: str) -> str:
         return f"install {', '.join(packages)}"
     command = " ".join([install, *packages])
     return (
-        f"on that host: `{command}`; for all in config.yaml: `inv ssh all '{command}'`"
+        f"on that host: `{command}`; on all hosts in config.yaml:"
+        f" `inv ssh all '{command}'`"
     )

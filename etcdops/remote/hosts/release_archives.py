@@ -43,10 +43,8 @@ from etcdops.output import Progress
 # In seconds. Another run may be downloading the same archive over a slow link.
 LOCK_TIMEOUT = 1800.0
 OFFICIAL_SUMS = Path(__file__).with_name("SHA256SUMS")
-_REPLACE_HINT = (
-    "put the official archive for this version and architecture in its place"
-)
-_SET_CHECKSUM_HINT = "write the archive's SHA-256 under release.sha256 in config.yaml"
+_REPLACE_HINT = "replace it with the official archive for this version and architecture"
+_SET_CHECKSUM_HINT = "set release.sha256 in config.yaml to the archive's SHA-256"
 
 TIMEOUT = 30.0  # seconds without receiving any data
 TRIES = 3
@@ -138,7 +136,7 @@ class ReleaseArchives:
         except OSError as error:
             raise UsageError(
                 f"{path}: {error.strerror or error}",
-                hint="release.archive in config.yaml names this file",
+                hint="check release.archive in config.yaml",
             ) from None
         if digest != expected:
             raise checksum_mismatch(str(path), digest, expected)
@@ -183,7 +181,7 @@ def _check_contents(archive: Archive) -> None:
             names = tar.getnames()
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise OpsError(
-            f"{archive.path}: is not a whole tar.gz archive: {error}",
+            f"{archive.path}: is not a valid tar.gz archive: {error}",
             hint=_REPLACE_HINT,
         ) from None
     missing = [name for name in archive.members if name not in names]
@@ -194,10 +192,10 @@ def _check_contents(archive: Archive) -> None:
     other = "arm64" if archive.arch == "amd64" else "amd64"
     if archive_root_dir(archive.version, other) in directories:
         hint = (
-            f"it is for {other}, and a host needs {archive.arch}: put that archive"
-            " beside it, and write {arch} for the architecture in release.archive"
+            f"it is for {other}, but a host needs {archive.arch}: put that archive"
+            " next to it, and use {arch} for the architecture in release.archive"
         )
-    raise OpsError(f"{archive.path}: has no {missing[0]}", hint=hint)
+    raise OpsError(f"{archive.path}: does not contain {missing[0]}", hint=hint)
 
 
 def official_checksums() -> dict[str, str]:
@@ -216,8 +214,8 @@ def _published_checksum(url: str) -> str:
         "::1",
     }:
         message = (
-            f"{url}: anybody on the way can change what comes over plain http, and its"
-            " SHA-256 as well"
+            f"{url}: over plain http, an attacker could replace both the archive and"
+            " its SHA-256"
         )
         raise UsageError(message, hint=f"use https; or {_SET_CHECKSUM_HINT}")
     sums = urllib.parse.urljoin(url, "SHA256SUMS")
@@ -225,9 +223,7 @@ def _published_checksum(url: str) -> str:
         text = fetch_text(sums)
     except NotFound:
         open_url(url).close()  # raises a better error if the release does not exist
-        raise NotFound(
-            f"{sums}: there is no such file", hint=_SET_CHECKSUM_HINT
-        ) from None
+        raise NotFound(f"{sums}: no such file", hint=_SET_CHECKSUM_HINT) from None
     return _find_checksum(_file_name(url), text, sums)
 
 
@@ -253,7 +249,7 @@ def _find_checksum(name: str, text: str, sums: str) -> str:
     for pattern in (exact, other):
         if match := re.search(pattern, text, re.MULTILINE | re.IGNORECASE):
             return match[1].lower()
-    raise OpsError(f"{sums}: has no line for {name}", hint=_SET_CHECKSUM_HINT)
+    raise OpsError(f"{sums}: has no checksum for {name}", hint=_SET_CHECKSUM_HINT)
 
 
 def _file_name(url: str) -> str:
@@ -292,7 +288,7 @@ def _read(url: str, progress: Callable[[int, int], None]) -> bytes:
                 data += chunk
                 progress(len(data), total)
             if total and len(data) != total:
-                raise EOFError(f"only {len(data)} of {total} bytes came")
+                raise EOFError(f"received only {len(data)} of {total} bytes")
         except (EOFError, OSError, http.client.HTTPException) as error:
             raise DownloadInterrupted(
                 f"{url}: the download was interrupted: {_reason(error)}",
@@ -320,8 +316,8 @@ def open_url(url: str, seconds: float = 0) -> Any:
             raise NotFound(
                 message,
                 hint=(
-                    "check cluster.version and release.url: no such release, or not for"
-                    " this architecture"
+                    "check cluster.version and release.url: the release may not exist,"
+                    " or not for this architecture"
                 ),
             ) from None
         raise OpsError(
@@ -335,7 +331,7 @@ def open_url(url: str, seconds: float = 0) -> Any:
         if isinstance(reason, ssl.SSLCertVerificationError):
             hint = _TLS_TRUST_HINT
         raise OpsError(
-            f"{url}: cannot be reached: {_reason(error)}", hint=hint
+            f"{url}: could not be reached: {_reason(error)}", hint=hint
         ) from None
 
 
@@ -348,9 +344,9 @@ def checksum_mismatch(where: str, digest: str, expected: str) -> OpsError:
     return OpsError(
         f"{where}: its SHA-256 is {digest}, but it should be {expected}",
         hint=(
-            "do not use this file, which may be a page from a proxy: download it again"
-            " from a source that you trust; if it is your own build of etcd, write its"
-            " SHA-256 under release.sha256 in config.yaml"
+            "do not use this file, which may be an error page from a proxy: download"
+            " it again from a source that you trust; if it is your own build of etcd,"
+            " set release.sha256 in config.yaml to its SHA-256"
         ),
     )
 

@@ -79,7 +79,7 @@ class DataDirMount:
         return "" if facts.data_path == self.directory else f"was {facts.data_path}"
 
     def __str__(self) -> str:
-        return f"the data is in {self.directory}"
+        return f"store the data in {self.directory}"
 
 
 @dataclass(frozen=True)
@@ -96,7 +96,7 @@ class WalDir:
         return "" if facts.wal_path == self.path else "new"
 
     def __str__(self) -> str:
-        return f"the write-ahead log is in {self.path}"
+        return f"store the write-ahead log in {self.path}"
 
 
 @dataclass(frozen=True)
@@ -192,7 +192,7 @@ class Release:
     def why(self, facts: HostFacts) -> str:
         if self.version in facts.overwritten:
             other = facts.overwritten[self.version]
-            return f"its program is that of {other}" if other else "it does not run"
+            return f"its binary is from {other}" if other else "it does not run"
         installed = facts.releases.get(self.version)
         if not installed:
             return "new"
@@ -222,7 +222,7 @@ class Takeover:
         return ", ".join(steps)
 
     def __str__(self) -> str:
-        return "take over the etcd that runs there"
+        return "take over the existing etcd"
 
 
 @dataclass(frozen=True)

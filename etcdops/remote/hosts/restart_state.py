@@ -25,7 +25,7 @@ CONTAINER = "its container"
 
 # The settings that endanger data, and what a member would do with each of them.
 DANGEROUS_EFFECTS = {
-    "force-new-cluster": "throw out the other members, and lose their newest writes",
+    "force-new-cluster": "remove the other members and lose their newest writes",
     "unsafe-no-fsync": "acknowledge writes that are not on its disk",
 }
 # Matches one of these settings as a flag, variable or YAML key, outside a comment.

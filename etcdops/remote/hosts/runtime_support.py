@@ -89,7 +89,7 @@ def require(task: str, runtime: Runtime, member: str) -> None:
         raise container_refusal(task, runtime)
     # Name the member, because an interrupted deploy may have taken over only some.
     raise WrongRuntime(
-        f"the etcd of {member} was adopted, and still runs with its old setup",
+        f"etcd on {member} was adopted and still runs with its old setup",
         hint=runtime.change_hint,
         kind="not-taken-over",
     )
@@ -100,17 +100,17 @@ def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
     manager = runtime.manager
     if task.startswith("restore"):
         return WrongRuntime(
-            f"etcd runs in a container of {manager}, with its data in"
+            f"etcd runs in a container managed by {manager}, with its data in"
             f" {runtime.data_dir}",
             hint=(
                 "to restore keys there: `inv restore-keys PREFIX`; for all data: stop"
-                " its containers, and replace that folder by one of etcdutl snapshot"
-                " restore"
+                " its containers, and replace that directory with the output of"
+                " etcdutl snapshot restore"
             ),
             kind="runs-in-container",
         )
     return WrongRuntime(
-        f"{manager} runs this etcd, and only {manager} changes it",
+        f"{manager} runs this etcd, and only {manager} can change it",
         hint=runtime.change_hint,
         kind="managed-elsewhere",
     )

@@ -232,7 +232,7 @@ def unfinished_change(
         verb = "uses" if len(mismatched) == 1 else "use"
         return UnfinishedChange(
             f"{', '.join(mismatched)} {verb} {known[mismatched[0]]}, but config.yaml"
-            f" asks for {wanted}",
+            f" specifies {wanted}",
             f"to change that: `inv {'enable' if tls else 'disable'}-tls`",
         )
     if tls and min(known.values()) >= TlsStage.PEERS:
@@ -249,8 +249,8 @@ def unfinished_change(
     ]
     if not tls:
         return UnfinishedChange(
-            "members use plain http between them, and clients can still use https on"
-            f" {', '.join(names)}",
+            "members use plain http with each other, and clients can still use https"
+            f" on {', '.join(names)}",
             "when no client needs https: `inv disable-tls --close-https`; to return to"
             " TLS: `inv enable-tls`",
             waits_for_clients=len(names) == len(known),

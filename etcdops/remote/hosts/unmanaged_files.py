@@ -127,8 +127,8 @@ def _find_in_change(
         and path.startswith(paths.CONF_DIR)
     ):
         reason = Reason(
-            f"{path} was given to {fact.owner} with mode {fact.mode:o} by hand, and"
-            " another program may need that",
+            f"{path} was changed by hand to owner {fact.owner} and mode {fact.mode:o},"
+            " which another program may rely on",
             (
                 "to give a program its own files: `inv client.add NAME`; to set it"
                 " back: `inv deploy`"
@@ -148,7 +148,7 @@ def _is_only_damaged(target: DesiredHost, path: str) -> bool:
 def _manual_edit(target: DesiredHost, path: str, task: str = "deploy") -> UnmanagedFile:
     reason = Reason(
         f"{path} was changed by hand",
-        f"{task} replaces it, and keeps a copy beside it; to keep the change:"
+        f"{task} replaces it and keeps a copy next to it; to keep the change:"
         f" {DOCS_LINK}",
         target.facts.name,
     )
@@ -171,8 +171,8 @@ def _cas_at_risk(target: DesiredHost, pki: MemberPki) -> Iterator[UnmanagedFile]
                 continue
             name = ca.subject.rfc4514_string()
             message = (
-                f"{path} has the CA {name}, which {target.config.pki.dir} lacks: deploy"
-                f" would remove it, and lock out the {who} of that CA"
+                f"{path} has the CA {name}, which is not in {target.config.pki.dir}:"
+                f" deploy would remove it and lock out the {who} of that CA"
             )
             if ca not in in_file:
                 message = (
@@ -211,8 +211,8 @@ def _check_certificate(
     lost_names = sorted(set(info.sans) - pki.names) if path != paths.CLIENT else []
     if not any(signed_by(leaf, ca) for ca in certificates_in(pki.known_cas)):
         reason = Reason(
-            f"{path} is of the CA {leaf.issuer.rfc4514_string()}: deploy would replace"
-            " it, and lock out those who trust only that CA",
+            f"{path} was issued by the CA {leaf.issuer.rfc4514_string()}: deploy would"
+            " replace it and lock out clients that trust only that CA",
             (
                 "to move to that CA, after which all other clients need new files:"
                 " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
@@ -223,8 +223,8 @@ def _check_certificate(
     elif lost_names:
         names = json.dumps([*(target.config.pki.names or ()), *lost_names])
         reason = Reason(
-            f"{path} is also for {', '.join(lost_names)}: deploy would replace it, and"
-            " lock out those who connect by that name",
+            f"{path} is also valid for {', '.join(lost_names)}: deploy would replace"
+            " it and lock out clients that connect by that name",
             f"to keep it: `inv config pki.names {shlex.quote(names)}`",
             facts.name,
         )

@@ -40,7 +40,7 @@ def compact(run: Run, keep: int) -> None:
     The current value of every key is kept.
     """
     if keep < 0:
-        raise UsageError("--keep is a number of revisions, 0 or more")
+        raise UsageError("--keep must be a number of revisions, 0 or more")
     views = query_members(run).map(View.without_nospace)
     voters = quorum_and_leader.voters(views)
     if not voters:
@@ -56,16 +56,19 @@ def compact(run: Run, keep: int) -> None:
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
         if keep:
-            run.ui.line(f"--keep={keep} keeps so many revisions, of {revision}")
+            run.ui.line(
+                f"--keep={keep} retains all remaining history; the current revision is"
+                f" {revision}"
+            )
         return
 
     def drop_history() -> None:
         # Auto-compaction may have reached the target in the meantime.
         if _run_unless_compacted(run, name, COMPACT, target, seconds):
             _wait_until_compacted(run, list(voters), seconds)
-        run.ui.result(f"compacted to revision {target}, of {revision}")
+        run.ui.result(f"compacted to revision {target} of {revision}")
 
-    change = f"etcdctl compact {target}, of {revision}"
+    change = f"etcdctl compact {target}  (current revision: {revision})"
     step = Step.on([name], change, drop_history)
     execute_plan(run, [step], effects=[ClientImpact.COMPACTION])
 
@@ -79,7 +82,7 @@ def _run_unless_compacted(
     """
 
     def work(host: Host) -> bool:
-        failed = f"did not compact to revision {target}: "
+        failed = f"could not compact to revision {target}: "
         try:
             run_client(
                 host,
@@ -105,7 +108,7 @@ def _wait_until_compacted(run: Run, names: list[str], seconds: int) -> None:
     progress, so poll until their in-use size stops shrinking.
     """
     last: dict[str, int] | None = None
-    with run.ui.line_after(2, "waiting: the members still delete old revisions"):
+    with run.ui.line_after(2, "waiting: the members are still deleting old revisions"):
         for _ in range(seconds):
             views = query_members(run, names)
             used = {

@@ -54,7 +54,7 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
         if force or database.is_worth_defragmenting:
             names.append(name)
         else:
-            run.ui.line(f"{name}: {database}: too little to defragment")
+            run.ui.line(f"{name}: {database}: too little unused space to defragment")
     if names:
         defragment_members(run, sizes, names)
     else:
@@ -75,8 +75,7 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
         if 0 < len(lost) < quorum(len(views.names)):
             options = [
                 f"if {name} is lost, first `inv replace-member {name}`; or, to"
-                " continue with one copy of the data fewer:"
-                f" `inv remove-member {name}`"
+                f" continue with one less copy of the data: `inv remove-member {name}`"
                 for name in lost
             ]
             hint = health.hint("`inv start`", *options)
@@ -139,8 +138,8 @@ def defrag_order(run: Run, names: Sequence[str]) -> list[str]:
 def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
     if quorum(len(run.names)) == len(run.names):
         run.ui.warn(
-            "nobody can write while a member is defragmented: there is no quorum"
-            " without it"
+            "clients cannot write while a member is being defragmented: there is no"
+            " quorum without it"
         )
     views = _wait_healthy(run)
     for name in run.interrupts.one_by_one(leader_last(names, views), "defragmented"):
@@ -166,8 +165,8 @@ def _defragment_member(run: Run, name: str) -> str:
     finished = run.fleet.on(name, lambda host: _defragment(host, before.db_in_use))
     if not finished:
         run.ui.warn(
-            f"{name}: etcdctl stopped waiting, but etcd still defragments; this run"
-            " waits until it answers"
+            f"{name}: etcdctl timed out, but etcd is probably still defragmenting;"
+            " waiting until it responds"
         )
     after = _wait_healthy(run, RESPONSE_TIMEOUT + timeout_for_size(before.db_size))[
         name
@@ -185,7 +184,7 @@ def _defragment(host: Host, used: int) -> bool:
     """Run `etcdctl defrag`, and return False if etcdctl timed out."""
     seconds = round(60 + 20 * used / (1 << 30))
     try:
-        etcdctl(host, "defrag", seconds=seconds, failed="did not defragment: ")
+        etcdctl(host, "defrag", seconds=seconds, failed="could not defragment: ")
     except EtcdctlFailed as error:
         if messages.TIMED_OUT not in error.why:
             raise

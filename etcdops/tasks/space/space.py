@@ -59,8 +59,8 @@ def space(run: Run, *, ask: bool = False) -> None:
         return
     if ask and not raised:
         run.confirm(
-            f"{100 * share:.0f} % of the quota is used. To free up space, this makes a"
-            " backup and deletes all old revisions; the present values stay"
+            f"{100 * share:.0f} % of the quota is used. To free up space, this takes a"
+            " backup and deletes all old revisions; the current values are kept"
         )
     names = list(databases)
     first = names[0]
@@ -85,7 +85,7 @@ def space(run: Run, *, ask: bool = False) -> None:
             lambda: defragment_members(run, read_databases(run), names),
         ),
         Step(
-            [f"{first}  etcdctl alarm disarm, if there is enough space then"],
+            [f"{first}  etcdctl alarm disarm, if there is enough space by then"],
             lambda: _clear_alarm(run),
         ),
     ]
@@ -103,17 +103,17 @@ def _clear_alarm(run: Run) -> None:
     """Clear the alarm, if any, and verify that every member accepts writes."""
     databases, raised = _inspect_databases(run)
     if full := members_near_quota(databases):
-        stays = ", so the alarm NOSPACE stays" if raised else ""
+        stays = ", so the NOSPACE alarm remains" if raised else ""
         sizes = "; ".join(f"{name} {text}" for name, text in full.items())
         raise Unhealthy(
             f"{STILL_FULL}{stays}: {sizes}",
             hint=(
-                "to see which keys take it: `inv snapshot.sizes latest`; delete some,"
-                " then repeat: `inv space`; see docs/upkeep.md#space"
+                "to see which keys use the space: `inv snapshot.sizes latest`; delete"
+                " some, then repeat: `inv space`; see docs/upkeep.md#space"
             ),
         )
     if raised:
-        run.ui.step("End the alarm")
+        run.ui.step("Clear the alarm")
         run.fleet.on(run.names[0], _disarm_nospace)
     # A lease grant fails under NOSPACE just like a write, but leaves no key behind.
     run.fleet.all(lambda host: etcdctl(host, "lease", "grant", "10"))
@@ -132,7 +132,7 @@ def _inspect_databases(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
     raised = find_alarms(query_members(run))
     if any(alarm.kind == CORRUPT for alarm in raised):
         raise Refused(
-            "the alarm CORRUPT is raised: the members have different data",
+            "the CORRUPT alarm is raised: the members have different data",
             hint="`inv check-data`",
             kind="corrupt-alarm",
         )
@@ -152,9 +152,9 @@ def _disarm_nospace(host: Host) -> None:
 
     If there is still no space, the next write raises it again.
     """
-    if CORRUPT in run_client(host, DISARM, failed="the alarm was not ended: "):
+    if CORRUPT in run_client(host, DISARM, failed="could not clear the alarm: "):
         raise HostError(
-            "the alarm CORRUPT was raised at the same moment, and was ended together"
+            "the CORRUPT alarm was raised at the same moment, and was cleared together"
             " with NOSPACE",
             hint=health_gate.ALARM_HINTS[CORRUPT],
         )

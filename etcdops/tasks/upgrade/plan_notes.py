@@ -43,11 +43,11 @@ def lines(hops: Sequence[dict[str, Any]]) -> Iterator[str]:
 
 
 def _notes(config: Config, step: VersionStep) -> Iterator[str]:
-    yield "a backup first; then one member at a time, the leader last"
+    yield "take a backup; then restart one member at a time, the leader last"
     if step.needs_new_wal:
         yield (
             "before that, each member with an old WAL restarts once with its old"
-            " release, to begin a new one"
+            " release, to start a new WAL"
         )
     if step.drops_api_v2:
         yield (
@@ -65,4 +65,4 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
     yield from translate_settings(config, step.end).lines
     for bug in known_bugs(step.end, config.cluster.settings):
         yield f"{step.end} {bug.what}; {bug.fixed_in} does not"
-    yield f"way to return once all members run it: {step.rollback_hint}"
+    yield f"rollback once all members run it: {step.rollback_hint}"

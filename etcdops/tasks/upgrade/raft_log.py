@@ -82,7 +82,7 @@ def after_new_snapshots(
     run: Run, step: VersionStep, names: Sequence[str], steps: Sequence[Step]
 ) -> Step:
     """Return a step that runs the restart ``steps`` inside ``new_snapshots``."""
-    change = "systemctl restart etcd  (to begin a new WAL, if it has an old one)"
+    change = "systemctl restart etcd  (to start a new WAL, if it has an old one)"
     lines = [f"{name}  {change}" for name in names]
     restarts = within(new_snapshots(run, step, names), steps)
     return Step([*lines, *restarts.lines], restarts.do)
@@ -111,9 +111,7 @@ def new_snapshots(
                     name, lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "begin")
                 )
 
-            run.ui.step(
-                f"Restart {name} with its old release, so that it begins a new WAL"
-            )
+            run.ui.step(f"Restart {name} with its old release to start a new WAL")
             restart_member(run, name, rest, prepare)
             run.fleet.on(
                 name,
@@ -127,7 +125,7 @@ def new_snapshots(
         if changed:
             run.ui.warn(
                 f"{', '.join(changed)} may be slow until the next restart, because"
-                " etcd writes a raft snapshot after each entry: run the same command"
+                " etcd writes a Raft snapshot after each entry: run the same command"
                 " again soon, or `inv restart`"
             )
         raise
@@ -148,8 +146,8 @@ def members_marked_removed(run: Run, ids: Collection[int]) -> list[Refused]:
     current = {f"{id_:016x}" for id_ in ids}
     return [
         Refused(
-            f"its data lists {', '.join(wrong)} as removed, but they are members: etcd"
-            " 3.6 would stop them for good",
+            f"its data lists {', '.join(wrong)} as removed, but they are current"
+            " members: etcd 3.6 would stop them permanently",
             host=name,
             hint=(
                 "stop all writers; `inv backup`; then rewrite the data, losing any"
@@ -195,7 +193,7 @@ def members_with_v2_keys(run: Run, *also_refused: V2Content) -> list[Refused]:
     """Return a refusal for each member that has v2 keys or ``also_refused`` content."""
     return [
         Refused(
-            "it has keys of the v2 API, with which etcd 3.6 does not start",
+            "it has v2 API keys, which prevent etcd 3.6 from starting",
             host=name,
             hint=DELETE_V2_KEYS,
             kind="v2-data",

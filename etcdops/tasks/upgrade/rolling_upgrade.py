@@ -175,8 +175,8 @@ class RollingUpgrade:
     def revert_failed_member(self) -> Step:
         """Return the step that rolls the ``failed`` member back to its old release."""
         lines = [
-            f"{name}  is down with {self.facts[name].installed_version}, and first"
-            f" returns to {self.step.start}"
+            f"{name}  is down with {self.facts[name].installed_version}; roll it back"
+            f" to {self.step.start} first"
             for name in self.failed
         ]
         return Step(lines, self._revert_failed if lines else lambda: None)
@@ -217,7 +217,7 @@ class RollingUpgrade:
         (name,) = self.failed
         old = self.step.start
         new = self.facts[name].installed_version
-        self.run.ui.step(f"{name} is down with {new}: return it to {old}")
+        self.run.ui.step(f"Roll {name} back to {old}, because it is down with {new}")
         try:
             self._revert(name)
         except OpsError as error:
@@ -225,8 +225,9 @@ class RollingUpgrade:
                 raise
             self._install_on(name, self.run.with_config(config_for(self.config, new)))
             raise HostError(
-                f"cannot return to etcd {old}, because the cluster version is already"
-                f" {minor(new)}; {new} is installed again, and the data is unchanged",
+                f"cannot roll back to etcd {old}, because the cluster version is"
+                f" already {minor(new)}; {new} was reinstalled, and the data is"
+                " unchanged",
                 host=name,
                 hint=f"to find out why {new} does not run: `inv logs {name}`",
             ) from None
@@ -297,7 +298,7 @@ class RollingUpgrade:
         ):
             hint = (
                 "with two members, add a third one first:"
-                " `inv add-member NAME ADDRESS`; remove it afterwards"
+                " `inv add-member NAME ADDRESS`; remove it afterward"
             )
             raise Refused(unsafe, host=pending[0], hint=hint, kind="would-lose-quorum")
         if not step.raises_minor:
@@ -332,7 +333,7 @@ class RollingUpgrade:
         is_last = all(map(self._has_new_minor, remaining))
         if step.changes_minor and is_last:
             self.run.ui.line(
-                f"{name} is the last member; way to return after it:"
+                f"{name} is the last member; rollback after its restart:"
                 f" {step.rollback_hint}"
             )
         self.run.ui.step(f"Restart {name} ({step})")
@@ -370,7 +371,7 @@ class RollingUpgrade:
         if status.version != self.step.end:
             raise HostError(f"it runs etcd {status.version}, not {self.step.end}")
         if unknown := raft_log.read(host).unknown_settings:
-            raise HostError(f"it does not know the setting {unknown}")
+            raise HostError(f"it does not recognize the setting {unknown}")
 
     def _rollback_blocker(self, name: str) -> str:
         """Return why the last member cannot be rolled back, or '' if it can.
@@ -388,7 +389,7 @@ class RollingUpgrade:
         ):
             return ""
         others = [other for other in run.names if other != name]
-        run.ui.step(f"Stop {name}, and ask the others for the cluster version")
+        run.ui.step(f"Stop {name} and query the others for the cluster version")
         stopped = run.fleet.try_all(
             lambda host: apply.control_etcd(host, "stop", seconds=run.timeout), [name]
         )
@@ -399,7 +400,7 @@ class RollingUpgrade:
         run.fleet.try_all(
             lambda host: apply.control_etcd(host, "start", seconds=run.timeout), [name]
         )
-        return f"the cluster version is {minor(step.end)}, or may be"
+        return f"the cluster version may already be {minor(step.end)}"
 
     def _revert(self, name: str) -> None:
         """Roll one member back to its old release and configuration."""

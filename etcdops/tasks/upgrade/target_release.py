@@ -66,7 +66,7 @@ def write_version(run: Run, current_version: str, version: str) -> Step:
     def write() -> None:
         edit_version(run.config, version).write()
         run.reload_config()
-        run.ui.line(f"{run.path.name} has cluster.version: {version} now")
+        run.ui.line(f"set cluster.version to {version} in {run.path.name}")
 
     places = ["here"] if current_version != version else []
     return Step.on(places, f"{run.path.name}: cluster.version {version}", write)

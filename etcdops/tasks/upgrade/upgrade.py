@@ -36,7 +36,7 @@ from etcdops.tasks.upgrade.target_release import (
     write_version,
 )
 
-VERSION_FORMAT_HINT = "write --to=MAJOR.MINOR.PATCH"
+VERSION_FORMAT_HINT = "use --to=MAJOR.MINOR.PATCH"
 
 
 def upgrade(run: Run, to: str, *, plan: bool) -> None:
@@ -46,7 +46,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     """
     if to in ("latest", "newest"):
         raise UsageError(
-            f"'{to}' is no version; for the newest patch release: `inv upgrade`",
+            f"'{to}' is not a version; for the newest patch release: `inv upgrade`",
             hint=_newer_release_hint(run) or VERSION_FORMAT_HINT,
         )
     target = _parse_target(to or _next_release(run), VERSION_FORMAT_HINT)
@@ -58,7 +58,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     # members already run.
     if oldest != newest and parse_version(target) < parse_version(newest):
         raise Refused(
-            f"some members run {newest} already",
+            f"some members already run {newest}",
             hint=f"`inv upgrade --to={newest}`; or `inv downgrade`",
             kind="newer-release-runs",
         )
@@ -71,7 +71,7 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
     With ``plan``, only describe the steps.
     """
     if to in ("previous", "last"):
-        raise UsageError(f"'{to}' is no version", hint=_previous_release_hint(run))
+        raise UsageError(f"'{to}' is not a version", hint=_previous_release_hint(run))
     target = _parse_target(
         to, VERSION_FORMAT_HINT if to else _previous_release_hint(run)
     )
@@ -106,17 +106,17 @@ def _next_release(run: Run) -> str:
     oldest = min(installed, key=parse_version, default=wanted)
     reasons = {
         newest: f"the newest release of {minor(wanted)}",
-        wanted: f"which {run.path.name} asks for",
+        wanted: f"which {run.path.name} specifies",
     }
     for release in (wanted, newest):
         if parse_version(release) > parse_version(oldest):
-            run.ui.line(f"to {release}, {reasons[release]}")
+            run.ui.line(f"target: {release}, {reasons[release]}")
             if others := _newer_release_hint(run, than=release):
                 run.ui.line(others)
             return release
     raise UsageError(
-        f"--to is missing, and this etcdops knows no release of {minor(oldest)} after"
-        f" {oldest}",
+        f"--to is missing, and this version of etcdops knows of no {minor(oldest)}"
+        f" release after {oldest}",
         hint=_newer_release_hint(run, than=oldest)
         or "if etcd has a newer one: `inv upgrade VERSION`",
     )
@@ -156,7 +156,7 @@ def _previous_release_hint(run: Run) -> str:
         ]
         if older:
             before = max(older, key=parse_version)
-            return f"the hosts had {before} before: `inv downgrade {before}`"
+            return f"the hosts previously had {before}: `inv downgrade {before}`"
     return VERSION_FORMAT_HINT
 
 
@@ -238,7 +238,7 @@ def _change_release(
     elif failed:
         what = f"etcd {failed.end} -> {failed.start}"
     elif conflicting:
-        what = f"the downgrade to {conflicting} is cancelled: {target} runs"
+        what = f"the downgrade to {conflicting} is canceled: {target} runs"
     run.emit(
         {"hops": hops, "seconds": round(seconds, 1), "canary": run.canary_report},
         f"{what} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
@@ -270,7 +270,7 @@ def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
         yield
     except Refused as error:
         raise OpsError(
-            f"all members run {step.start} now, and the next step was refused:"
+            f"all members now run {step.start}, but the next step was refused:"
             f" {error.summary}",
             hint=error.hint,
         ) from None
@@ -304,11 +304,12 @@ def _require_usable_releases(
     is_single_archive = release.archive and "{version}" not in release.archive
     if others and (is_single_archive or release.sha256):
         raise Refused(
-            f"release in {config.path.name} names one archive, but {others} is needed",
+            f"the release section of {config.path.name} specifies a single archive,"
+            f" but this change needs {others}",
             hint=(
-                "write {version} into release.archive in place of the version number,"
-                " and remove release.sha256 (the published SHA-256 is checked anyway);"
-                " or upgrade one step at a time"
+                "replace the version number in release.archive with {version}, and"
+                " remove release.sha256 (the published SHA-256 is checked anyway); or"
+                " upgrade one step at a time"
             ),
             kind="one-archive",
         )

@@ -53,7 +53,7 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
                 addresses = fact.resolved.get(dns_name)
                 if addresses is None:
                     continue
-                hint = "correct it in the DNS, or in /etc/hosts of every host"
+                hint = "correct it in DNS, or in /etc/hosts on every host"
                 if not addresses:
                     yield fact.refused(
                         f"cannot resolve {dns_name}, the address of {member.name}",
@@ -64,8 +64,8 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
                 elif own and own != fact and not addresses & own.addresses:
                     shown = ", ".join(sorted(addresses))
                     message = (
-                        f"{dns_name} is {shown} here, and {member.name} does not have"
-                        " that address"
+                        f"{dns_name} resolves to {shown} here, but {member.name} does"
+                        " not have that address"
                     )
                     yield fact.refused(message, hint, kind="wrong-dns-name")
 
@@ -93,6 +93,6 @@ def clocks_differ(facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 f"its clock differs by at least {skew:.1f} s from that of"
                 f" {reference.name}",
-                "synchronise the clocks (chrony, systemd-timesyncd)",
+                "synchronize the clocks (chrony, systemd-timesyncd)",
                 kind="clocks-differ",
             )

@@ -64,7 +64,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         if serving and times[newest] > max(serving) and not facts[newest].is_running:
             hint = f"{newest} has the newer data; on it: `systemctl start etcd`"
         yield Refused(
-            f"the hosts hold data of different clusters ({shown})",
+            f"the hosts hold data from different clusters ({shown})",
             hint=hint,
             kind="data-of-different-clusters",
         )
@@ -90,7 +90,7 @@ def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
     elif fact.view.has_lost_wal:
         yield fact.refused(LOST_WAL, remedy, kind="wal-missing")
     elif fact.view.needs_new_data:
-        message = "a part of its data is lost, and it must not start with the rest"
+        message = "part of its data is lost, and it must not start with the rest"
         yield fact.refused(
             message, f"`inv replace-member {fact.name}`", kind="data-gone"
         )
@@ -98,7 +98,7 @@ def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
         is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
         first = moved_dir_hint("data-dir") if is_moved else "mount the disk"
         yield fact.refused(
-            f"has been a member, but {paths.DATA_DIR} is empty or not mounted",
+            f"was a member, but {paths.DATA_DIR} is empty or not mounted",
             f"{first}; if the data is lost: {remedy}",
             kind="data-gone",
         )
@@ -155,7 +155,10 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_in_cluster(config, facts) if fact.identity]
     with_data = sum(fact.has_data for fact in facts.values())
-    remedy = "if most are lost, with any writes that only they had: `inv recover`"
+    remedy = (
+        "if most members are lost, along with any writes that only they had:"
+        " `inv recover`"
+    )
     if with_data >= quorum(len(config.members)):
         remedy = "otherwise start the others first: `systemctl start etcd`"
     for name, fact in facts.items():
@@ -167,14 +170,14 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
             for member in live or ()
         ):
             yield fact.refused(
-                "is a member of the running cluster, but has no data here: it was lost"
-                " with the disk or the host",
+                "is a member of the running cluster, but has no data: it was probably"
+                " lost with the disk or the host",
                 f"do not start it without its data: `inv replace-member {name}`",
                 kind="data-lost",
             )
         elif live is None and joined:
             yield fact.refused(
-                "has no data, and the cluster is down, so it is not known whether this"
+                "has no data, and the cluster is down, so it is unknown whether this"
                 f" host was a member like {', '.join(joined)}",
                 f"mount its disk if it is not mounted; {remedy}",
                 kind="data-maybe-lost",
@@ -231,15 +234,15 @@ def quorum_unreachable(
     if running >= quorum(voters):
         return
     hint = (
-        "start the others first; if most of them are lost for good, or have new"
-        f" addresses, too: write the new addresses into {config.path.name}; then,"
-        " without any writes that only lost members had: `inv recover`"
+        "start the others first; if most of them are permanently lost or also have new"
+        f" addresses: put the new addresses in {config.path.name}; then, losing any"
+        " writes that only the lost members had: `inv recover`"
     )
     if too_many_have_moved(config, facts):
         hint = new_addresses_hint(config, facts)
     yield Refused(
-        f"even with {name}, only {running} of {voters} members run, and"
-        f" {quorum(voters)} must",
+        f"even with {name}, only {running} of {voters} members would be running, but a"
+        f" quorum needs {quorum(voters)}",
         hint=hint,
         kind="stays-without-quorum",
     )

@@ -53,13 +53,14 @@ def unsuitable_host(
         )
     if not facts.systemd:
         yield facts.refused(
-            "systemd does not run here", "use a host with systemd", kind="no-systemd"
+            "systemd is not running", "use a host with systemd", kind="no-systemd"
         )
     # If our etcd already runs here, its unit must have a working system call filter.
     elif facts.systemd < MIN_SYSTEMD_VERSION and not facts.is_ours:
         yield facts.refused(
-            f"systemd {facts.systemd} is too old, {MIN_SYSTEMD_VERSION} is needed",
-            "use a host with a newer one",
+            f"systemd {facts.systemd} is too old: {MIN_SYSTEMD_VERSION} or later is"
+            " required",
+            "use a host with a newer systemd",
             kind="old-systemd",
         )
     yield from missing_programs(facts)
@@ -68,8 +69,8 @@ def unsuitable_host(
         if not facts.has_address(address):
             yield facts.refused(
                 f"{address} is not an address of this host, which has {host_addresses}",
-                f"correct it in config.yaml, or 'ssh' of {member.name} if this is"
-                " another host",
+                "correct the address in config.yaml, or the 'ssh' setting of"
+                f" {member.name} if this is the wrong host",
                 kind="not-own-address",
             )
     yield from data_dir_in_use(member, facts)
@@ -80,7 +81,7 @@ def unsuitable_host(
     yield from _ports_taken(member, facts)
     if facts.runs_foreign_etcd:
         yield facts.refused(
-            f"an etcd that etcdops did not set up runs here ({facts.executable},"
+            f"runs an etcd that etcdops did not set up ({facts.executable},"
             f" {facts.unit.fragment})",
             "if it belongs to this cluster: `inv adopt`; otherwise stop it, and move"
             " its unit and data directory away",
@@ -94,7 +95,7 @@ def _unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
         fact = facts.paths.get(path)
         if fact and fact.kind != "link" and not facts.was_adopted:
             yield facts.refused(
-                f"{path} was not put there by etcdops",
+                f"{path} was not installed by etcdops",
                 f"move it away: `mv {path} {path}.old`",
                 kind="foreign-program",
             )
@@ -117,7 +118,7 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
                 f" (pid {listener.pid})",
                 "stop it; etcd needs this port"
                 if listener.port in standard_ports
-                else "name another port under cluster.settings in config.yaml",
+                else "choose a different port under cluster.settings in config.yaml",
                 kind="port-taken",
             )
         else:
@@ -160,9 +161,9 @@ def read_only_dirs(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]
             directories.setdefault(facts.read_only[path], path)
     for directory, path in directories.items():
         yield facts.refused(
-            f"{directory} is read-only, and {path if path != directory else 'it'} must"
-            " be written",
-            "mount it with rw, or mount a writable file system there",
+            f"{directory} is read-only, but {path if path != directory else 'it'} must"
+            " be writable",
+            "remount it read-write, or mount a writable file system there",
             kind="read-only-folder",
         )
 
@@ -185,7 +186,9 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if cluster != config.cluster.name:
         hint = "use another host, or correct cluster.name"
         if not facts.is_running:
-            hint += f"; to give it up: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
+            hint += (
+                f"; to abandon that cluster: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
+            )
         yield facts.refused(
             f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
         )
@@ -201,14 +204,14 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
     """Refuse if the data directory holds unidentified files that may be needed."""
     if facts.data == "files":
         yield facts.refused(
-            f"{paths.DATA_DIR} contains files that are not etcd's",
+            f"{paths.DATA_DIR} contains files that do not belong to etcd",
             MOVE_DATA_HINT,
             kind="foreign-files",
         )
     elif facts.has_data and not facts.token:
         yield facts.refused(
-            f"{paths.DATA_DIR} has data, but there is no {paths.CONF} that says of"
-            " which cluster",
+            f"{paths.DATA_DIR} has data, but there is no {paths.CONF} to identify its"
+            " cluster",
             MOVE_DATA_HINT,
             kind="unknown-data",
         )
@@ -241,7 +244,7 @@ def cannot_join(
     elif facts.has_data and facts.token not in tokens:
         hint = f"`systemctl stop etcd`; {MOVE_DATA_HINT}"
         yield facts.refused(
-            f"{paths.DATA_DIR} holds data of another cluster",
+            f"{paths.DATA_DIR} holds data from a different cluster",
             hint,
             kind="data-of-other-cluster",
         )
@@ -258,8 +261,8 @@ def incomplete_move(
     """
     if not (facts.has_data and facts.identity):
         yield facts.refused(
-            "this host has no member's data",
-            f"if it is lost: `inv replace-member {member.name}`",
+            "this host has no member data",
+            f"if the data is lost: `inv replace-member {member.name}`",
             kind="no-data",
         )
     moved = is_ip_address(member.address) and old.address != member.address
@@ -289,7 +292,7 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"restore {id_} was interrupted here",
             "run the same restore again to continue; to put the old data back:"
-            " `inv restore-undo`; if it was a recovery, or a host is lost for good,"
+            " `inv restore-undo`; if it was a recovery, or a host is permanently lost,"
             " repeat: `inv recover`",
             kind="restore-cut-short",
         )
@@ -335,15 +338,16 @@ def data_dir_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
     """Refuse if data_dir cannot be mounted at /var/lib/etcd or has unrelated files."""
     if facts.mount_obstacle == paths.STATE_DIR:
         yield facts.refused(
-            f"a disk is mounted at {paths.STATE_DIR}, where {member.data_path} belongs",
-            f"to have the data on that disk, write data_dir: {paths.STATE_DIR} for"
-            f" {facts.name} in config.yaml; or unmount it, if it has no data",
+            f"a disk is mounted at {paths.STATE_DIR}, where {member.data_path} must be"
+            " mounted",
+            f"to keep the data on that disk, set data_dir: {paths.STATE_DIR} for"
+            f" {facts.name} in config.yaml; or unmount the disk if it has no data",
             kind="disk-in-the-way",
         )
     elif facts.mount_obstacle:
         yield facts.refused(
             f"{member.data_path} is not empty: {facts.mount_obstacle}",
-            "the data needs a folder of its own, such as data_dir:"
+            "the data needs its own directory, such as data_dir:"
             f" {member.data_path}/etcd",
             kind="folder-not-empty",
         )
@@ -357,10 +361,10 @@ def state_dir_is_symlink(facts: HostFacts) -> Iterator[Refused]:
     directory = facts.paths.get(paths.STATE_DIR)
     if directory and directory.kind == "link" and not facts.is_running:
         yield facts.refused(
-            f"{paths.STATE_DIR} is a symlink to {directory.target}, and systemd needs a"
-            " folder there",
-            f"on that host: `rm {paths.STATE_DIR}`; and name that folder as data_dir"
-            " in config.yaml",
+            f"{paths.STATE_DIR} is a symlink to {directory.target}, but systemd needs"
+            " a directory there",
+            f"on that host: `rm {paths.STATE_DIR}`; then set data_dir in config.yaml"
+            " to the symlink's target",
             kind="data-is-symlink",
         )
 
@@ -383,9 +387,9 @@ def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     for what, key, old, new in misplaced:
         yield facts.refused(
             f"its {what} is in {old or default_location}, but belongs in"
-            f" {new or default_location} by {config.path.name}",
-            f"one member after the other: `inv replace-member {facts.name}`; or put"
-            f" the old {key} back",
+            f" {new or default_location} according to {config.path.name}",
+            f"one member at a time: `inv replace-member {facts.name}`; or change {key}"
+            " back",
             kind="data-in-other-folder",
         )
 
@@ -419,9 +423,9 @@ def minor_version_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused
     version = facts.installed_version
     if version and minor(version) != config.cluster.minor:
         yield facts.refused(
-            f"runs etcd {version}, but config.yaml asks for {config.cluster.version}",
-            "if the release should change, run `inv upgrade`; or `inv downgrade`; else"
-            f" set cluster.version to a {minor(version)} release",
+            f"runs etcd {version}, but config.yaml specifies {config.cluster.version}",
+            "if the release should change, run `inv upgrade`; or `inv downgrade`;"
+            f" otherwise set cluster.version to a {minor(version)} release",
             kind="other-minor",
         )
 
@@ -452,8 +456,8 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
         and not tls_stage.serves_both(version)
     ):
         yield facts.refused(
-            f"serves both http and https, and with etcd {version} http does not work"
-            " after some starts",
+            f"serves both http and https, but with etcd {version} http sometimes fails"
+            " after a start",
             "first run `inv enable-tls --close-http`; or"
             " `inv disable-tls --close-https`; or use a newer patch release",
             kind="http-unreliable",
@@ -478,7 +482,7 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"etcd {version} can misread the WAL of etcd {installed} or older, and"
             " treat current members as removed",
-            f"set cluster.version back to {installed}, then upgrade, which begins new"
+            f"set cluster.version back to {installed}, then upgrade, which starts new"
             f" WALs first: `inv upgrade --to={version}`",
             kind="old-wal",
         )

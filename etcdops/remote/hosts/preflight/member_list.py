@@ -133,13 +133,13 @@ def _address_mismatch_error(
 ) -> Refused:
     member = config.member(name)
     hint = (
-        "put the old one back into config.yaml; or, to change it in the cluster:"
+        "put the old address back in config.yaml; or, to change it in the cluster:"
         f" `inv move-member {name} --address={member.address}`"
     )
     if listed.has_default_peer_url:
         hint = (
             "it was probably restored by hand; to recreate the cluster from this"
-            f" member's data, in place of that of any other: `inv restore {name}`"
+            f" member's data, replacing the data of all others: `inv restore {name}`"
         )
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"
@@ -163,7 +163,7 @@ def _not_in_config_error(config: Config, listed: ClusterMember) -> Refused:
         f"member {listed.name or 'without a name'} ({', '.join(listed.peer_urls)}) is"
         " in the running cluster, but not in config.yaml",
         hint=(
-            f"{add}; or, to remove it for good, and with it one copy of the data:"
+            f"{add}; or, to remove it permanently, leaving one less copy of the data:"
             f" `inv remove-member {listed.name_or_id}`"
         ),
         kind="not-in-config",
@@ -186,7 +186,8 @@ def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
         if fact.has_data and known and known != wanted:
             shown = ", ".join(sorted(known ^ wanted))
             yield fact.refused(
-                f"has data of a cluster with other members than config.yaml ({shown})",
+                "has data from a cluster whose members differ from config.yaml"
+                f" ({shown})",
                 hint or "; ".join(filter(None, [revert_hint, start_over_hint(fact)])),
                 kind="other-initial-members",
             )
@@ -296,13 +297,13 @@ def member_address_mismatches(config: Config, facts: Facts) -> Iterator[Refused]
         if others and 2 * len(others) >= len(known):
             yield Refused(
                 f"its address is {', '.join(sorted(others[0]))} in the cluster, but"
-                f" {member.peer_endpoint} in config.yaml, and it would go on there"
-                " with the old data",
+                f" {member.peer_endpoint} in config.yaml, so it would keep running at"
+                " the cluster's address with the old data",
                 host=member.name,
                 hint=(
-                    "use the newest config.yaml, or write that address into it; if that"
-                    " host is lost for good, take the member out of config.yaml, or"
-                    " give the new host another name"
+                    "use the newest config.yaml, or put the cluster's address in it;"
+                    " if that host is permanently lost, remove the member from"
+                    " config.yaml, or give the new host a different name"
                 ),
                 kind="other-address",
             )

@@ -38,7 +38,7 @@ def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
     """
     version = facts.view.status.version if facts.view.status else ""
     if facts.runtime.is_adopted and version not in {"", facts.running_version}:
-        manager = facts.runtime.manager or "somebody"
+        manager = facts.runtime.manager or "someone"
         yield facts.refused(
             f"{manager} has changed its release to {version} since it was adopted",
             "`inv adopt`; then run the same command again",
@@ -70,9 +70,9 @@ def never_compacts(config: Config) -> Iterator[Refused]:
         r"\+?[0-9]*", retention
     ):
         yield Refused(
-            "auto-compaction-mode is revision, and auto-compaction-retention is"
-            f" {retention}, which is no number of revisions: etcd would never compact,"
-            " and its quota would fill up",
+            "auto-compaction-mode is revision, but auto-compaction-retention is"
+            f" {retention}, which is not a number of revisions: etcd would never"
+            " compact, and its quota would fill up",
             hint=(
                 "in config.yaml, set cluster.settings.auto-compaction-retention to a"
                 " number, such as 10000"

@@ -150,7 +150,7 @@ def _removal_hint(setting: DangerousSetting) -> str:
     variable = variable_for_flag(setting.name)
     reload = "systemctl daemon-reload"
     if setting.source == restart_state.CONTAINER or setting.source.startswith("/proc/"):
-        return "take it out of the manifest or the command that starts the container"
+        return "remove it from the manifest or the command that starts the container"
     if setting.source == restart_state.MANAGER:
         return host_command_hint(
             f"systemctl unset-environment {variable}", RECHECK_HINT
@@ -179,12 +179,12 @@ def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
             remedy = moved_dir_hint(setting)
             if state.has_second_wal:
                 remedy = (
-                    f"{state.data_dir} has a WAL, too: move the one that it no longer"
-                    f" uses away; {remedy}"
+                    f"{state.data_dir} also has a WAL: move away the one that etcd no"
+                    f" longer uses; {remedy}"
                 )
             refusal = Refused(
                 f"do not start or restart it: {setting} was changed to {directory} on"
-                " its host, where it may not find all that it has acknowledged",
+                " its host, where writes that it has acknowledged may be missing",
                 host=name,
                 hint=remedy,
                 kind="dangerous-setting",
@@ -194,9 +194,9 @@ def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
 
 def moved_dir_hint(setting: str) -> str:
     return (
-        f"if its files were moved there, write {setting.replace('-', '_')} into"
-        " config.yaml, as docs/config.md#a-disk-for-the-data says; then put the"
-        f" setting back: {DEPLOY}"
+        f"if its files were moved there, set {setting.replace('-', '_')} in"
+        " config.yaml (see docs/config.md#a-disk-for-the-data); then put the setting"
+        f" back: {DEPLOY}"
     )
 
 
@@ -218,10 +218,7 @@ def _lost_files_hint(name: str, intact: int, total: int) -> str:
             " `inv restore latest`"
         )
     if intact < quorum(total):
-        return (
-            "`inv backup`; then, one member after the other:"
-            f" `inv replace-member {name}`"
-        )
+        return f"`inv backup`; then, one member at a time: `inv replace-member {name}`"
     return f"`inv replace-member {name}`"
 
 
@@ -241,10 +238,10 @@ def _obstacles(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
             )
             remedy = host_command_hint(repair_command, RECHECK_HINT)
         if not state.read_only:
-            yield f"its account may not use {path}", remedy
+            yield f"its account cannot access {path}", remedy
     if state.read_only:
         yield (
-            f"{state.read_only} is read-only, as after errors of its disk",
+            f"{state.read_only} is read-only, possibly because of disk errors",
             (
                 "repair the disk, or use another host:"
                 f" `inv replace-member {name} ADDRESS`"
@@ -253,8 +250,8 @@ def _obstacles(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
     full = [item for item in state.free_bytes.items() if item[1] < WAL_FILE_SIZE]
     for directory, free in full[:1]:
         yield (
-            f"{directory} has only {format_size(free)} left, or no inodes, and the next"
-            " writes may stop it, too",
+            f"{directory} has only {format_size(free)} left, or no free inodes, and"
+            " further writes may also stop the running member",
             "free some space there; to list old data: `inv snapshot.list --set-aside`",
         )
     if state.kind == "own" and state.running.values:
@@ -273,19 +270,20 @@ def _foreign_addresses(state: RestartState) -> Iterator[tuple[str, str]]:
         url_part = f"//{address}:"
         if url_part in urls and url_part not in state.running.get("listen-peer-urls"):
             yield (
-                f"it is to listen at {address}, which its host does not have",
-                f"to write etcd.conf again: {DEPLOY}; if config.yaml has that address,"
+                f"it is configured to listen on {address}, which its host does not"
+                " have",
+                f"to rewrite etcd.conf: {DEPLOY}; if config.yaml has that address,"
                 " correct it there first",
             )
 
 
 def _invalid_settings(name: str, state: RestartState) -> Iterator[tuple[str, str]]:
     """Yield the invalid settings that were introduced since the member started."""
-    remedy = f"to write etcd.conf again: {DEPLOY}"
+    remedy = f"to rewrite etcd.conf: {DEPLOY}"
     for setting in state.twice:
         yield (
-            f"{setting} is both a flag and a variable, which etcd refuses",
-            "take the flag out of its unit; to list the drop-ins: `inv doctor`",
+            f"{setting} is set as both a flag and a variable, which etcd rejects",
+            "remove the flag from its unit; to list the drop-ins: `inv doctor`",
         )
     for setting, value in state.settings.values.items():
         if value == state.running.get(setting):
@@ -294,4 +292,4 @@ def _invalid_settings(name: str, state: RestartState) -> Iterator[tuple[str, str
         if has_unit or flag_values.invalid_value_hint(setting, value):
             yield f"etcd does not accept {setting}={value}", remedy
         elif setting == "name" and value != name:
-            yield f"it would have the name {value}", remedy
+            yield f"its name would change to {value}", remedy

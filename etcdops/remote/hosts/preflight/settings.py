@@ -53,7 +53,7 @@ def cannot_listen(config: Config, facts: HostFacts) -> Iterator[Refused]:
             taken.append(address_port)
             if problem and urls != facts.running.get(variable_for_flag(name)):
                 yield facts.refused(
-                    f"etcd could not listen on {address_port} ({name}): {problem}",
+                    f"etcd cannot listen on {address_port} ({name}): {problem}",
                     "correct it under cluster.settings in config.yaml, where {address}"
                     " stands for the address of each member",
                     kind="cannot-listen",
@@ -71,7 +71,7 @@ def _listen_error(
     if not _is_local(address_port.host, facts):
         return "this host does not have that address"
     if 0 < address_port.port < LOWEST_PORT and not has_custom_privileges(cluster):
-        return f"it may not open a port below {LOWEST_PORT}"
+        return f"it is not allowed to bind a port below {LOWEST_PORT}"
     for other in taken:
         hosts = {address_port.host, other.host}
         if address_port.port == other.port and (
@@ -113,8 +113,9 @@ def path_outside_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
     for path in files_to_read(cluster):
         if path.startswith(HIDDEN_BY_UNIT):
             yield Refused(
-                f"cluster.settings names {path}, and the unit hides that from etcd",
-                hint=f"copy it to {paths.CONF_DIR} on each host, and name it there",
+                f"cluster.settings refers to {path}, which the unit's sandbox hides"
+                " from etcd",
+                hint=f"copy it to {paths.CONF_DIR} on each host, and use that path",
                 kind="outside-of-sandbox",
             )
     outputs = str(cluster.all_settings["log-outputs"]).split(",")
@@ -123,7 +124,8 @@ def path_outside_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
         is_allowed = path in {"", *LOG_STREAMS} or path.startswith(writable)
         if not is_allowed and not has_custom_privileges(cluster):
             yield Refused(
-                f"log-outputs is {path}, and the unit lets etcd write only to its data",
+                f"log-outputs is {path}, but the unit lets etcd write only to its data"
+                " directory",
                 hint="for a log in /var/log/etcd, set LogsDirectory: etcd under"
                 " cluster.unit.Service",
                 kind="outside-of-sandbox",
@@ -159,8 +161,8 @@ def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
             quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
         )
         yield Refused(
-            f"the data has {format_size(size)}, and with a quota of"
-            f" {format_size(limit)} etcd would refuse every write",
+            f"the data takes up {format_size(size)}, so with a quota of"
+            f" {format_size(limit)} etcd would reject every write",
             hint=(
                 "set quota-backend-bytes under cluster.settings in config.yaml, for"
                 f" example to {suggested}"

@@ -44,10 +44,15 @@ def _reunify_hint(split: SplitBrain, facts: Facts) -> str:
         runtime_support.is_supported(task, fact.runtime) for fact in facts.values()
     ):
         return f"see {DOCS_LINK}"
-    effect = f"saves the data of each, and makes one cluster with that of {name}"
+    effect = (
+        f"saves each cluster's data, and creates one cluster from the data of {name}"
+    )
     if has_unreachable_hosts:
         return (
             f"bring the other hosts back; if they are lost, a recovery {effect}:"
             " `inv recover`"
         )
-    return f"a restore {effect}: `inv restore {name}`; to keep other data: {DOCS_LINK}"
+    return (
+        f"a restore {effect}: `inv restore {name}`; to keep another member's data:"
+        f" {DOCS_LINK}"
+    )

@@ -29,7 +29,7 @@ def scheme_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if stage is not None and not tls_stage.matches_config(stage, tls):
         current, wanted = ("plain http", "TLS") if tls else ("TLS", "plain http")
         yield facts.refused(
-            f"runs with {current}, but config.yaml asks for {wanted}",
+            f"runs with {current}, but config.yaml specifies {wanted}",
             "to change that, one member at a time:"
             f" `inv {'enable' if tls else 'disable'}-tls`; or set cluster.tls:"
             f" {str(not tls).lower()}, as it was",
@@ -72,7 +72,7 @@ def unfinished_tls_change(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             "its change between plain http and TLS is not finished",
             "finish with `inv enable-tls`; or `inv disable-tls --close-https`; if both"
-            " refuse, because a host has a new address already:"
+            " refuse because a host already has a new address:"
             " `inv replace-member NAME --address=ADDRESS`",
             kind="tls-change-unfinished",
         )
@@ -97,8 +97,8 @@ def source_address_not_in_certificate(
             others.setdefault(source, []).append(other)
     for source, peers in others.items():
         yield Refused(
-            f"connects to {', '.join(peers)} from {source}, which its certificate does"
-            " not name, so etcd rejects it",
+            f"connects to {', '.join(peers)} from {source}, which is not in its"
+            " certificate, so etcd rejects it",
             host=name,
             hint=f"add {source} to 'names' of {name} in config.yaml, then {then}",
             kind="unnamed-source-address",
@@ -110,8 +110,8 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
     stage = tls_stage.of_host(facts)
     if stage is not None and stage < tls_stage.TlsStage.PEERS:
         yield facts.refused(
-            "the other members still reach it by plain http, so its peer port"
-            " has no certificate to test",
+            "the other members still reach it over plain http, so its peer port has no"
+            " certificate to test",
             "finish the change to TLS first: `inv enable-tls`; or return to plain"
             " http: `inv disable-tls`",
             kind="peer-port-without-tls",
@@ -129,9 +129,10 @@ def revocation_list_lost(
         return
     if revocation.revoked_only_on_host(facts.revocation_list, local_list):
         yield facts.refused(
-            f"{paths.REVOKED} names revoked certificates that revoked.crl in pki.dir on"
-            " the control machine lacks, and they would give access again",
-            "use the newest copy of the pki folder; or copy the list of this host to"
+            f"{paths.REVOKED} lists revoked certificates that are missing from"
+            " revoked.crl in pki.dir on the control machine, so they would regain"
+            " access",
+            "use the newest copy of the pki directory; or copy this host's list to"
             " pki.dir",
             kind="revocation-list-lost",
         )

@@ -19,16 +19,16 @@ from etcdops.remote.hosts.preflight import tls
 from etcdops.remote.hosts.preflight.host import start_over_hint
 
 NEWEST_PKI_HINT = (
-    "use the newest copy of this cluster's pki folder; if it is lost:"
+    "use the newest copy of this cluster's pki directory; if it is lost:"
     " docs/certificates.md#if-pki-is-lost"
 )
 SINGLE_CA_HINT = (
-    "the members of this cluster trust ca.pem alone: move peer-ca.pem and"
-    " peer-ca-key.pem out of the pki folder"
+    "the members of this cluster trust only ca.pem: move peer-ca.pem and"
+    " peer-ca-key.pem out of the pki directory"
 )
 ROTATION_UNDONE_HINT = (
     "if the old CAs have expired, replace them, after which every client needs new"
-    " files: `inv rotate-ca`; if somebody has used an older copy of the pki folder:"
+    " files: `inv rotate-ca`; if someone used an older copy of the pki directory:"
     " docs/certificates.md#undo"
 )
 
@@ -146,9 +146,9 @@ def member_has_stale_cas(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """
     if _is_down_with_stale_cas(facts, pki):
         yield facts.refused(
-            "is down, and has the CAs of an older copy of the pki folder: the other"
-            " members refuse it",
-            "to give it the newer ones, and start it: `inv deploy`",
+            "is down and has the CAs from an older copy of the pki directory, so the"
+            " other members reject it",
+            "to install the newer CAs and start it: `inv deploy`",
             kind="member-has-older-cas",
         )
 
