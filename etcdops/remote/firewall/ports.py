@@ -118,7 +118,7 @@ def check(
     """Refuse if a harmful port is closed and ``plan_rules`` would not open it.
 
     ``member`` limits the refusal to ports that affect that member. If nothing is
-    refused, warn about the remaining closed ports.
+    refused, or with ``only_warn``, warn about the remaining closed ports.
     """
     closed = [port for port in find_closed(run, names) if not port.opened_by_deploy]
     if not only_warn:

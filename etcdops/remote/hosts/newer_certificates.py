@@ -27,6 +27,7 @@ def on_host(
     A certificate qualifies if etcdops installed it, it is newer than the local one and
     was not issued from ``directory`` (pki.dir), and it is a valid substitute: signed by
     the same CA, currently valid, not revoked, and covering at least the same names.
+    None is kept on a host without member data.
     """
     newer = set()
     for path, local_pair, issuer in (

@@ -70,7 +70,7 @@ class RestartState:
     has_seen_files: bool = False  # whether its open files could be inspected
     # The parts of its data that a start would not find: "log", "database", "snapshot".
     lost: tuple[str, ...] = ()
-    missing: tuple[str, ...] = ()  # other required files that are missing
+    missing: tuple[str, ...] = ()  # other missing files, or its missing account
     denied: tuple[str, ...] = ()  # files that its account cannot access
     foreign_addresses: tuple[str, ...] = ()  # in its settings but not on its host
     is_masked: bool = False

@@ -212,7 +212,7 @@ def _check_certificate(
     if not any(signed_by(leaf, ca) for ca in certificates_in(pki.known_cas)):
         reason = Reason(
             f"{path} was issued by the CA {leaf.issuer.rfc4514_string()}: deploy would"
-            " replace it and lock out clients that trust only that CA",
+            " replace it and lock out anything that trusts only that CA",
             (
                 "to move to that CA, after which all other clients need new files:"
                 " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
@@ -224,7 +224,7 @@ def _check_certificate(
         names = json.dumps([*(target.config.pki.names or ()), *lost_names])
         reason = Reason(
             f"{path} is also valid for {', '.join(lost_names)}: deploy would replace"
-            " it and lock out clients that connect by that name",
+            " it and lock out anything that connects by that name",
             f"to keep it: `inv config pki.names {shlex.quote(names)}`",
             facts.name,
         )

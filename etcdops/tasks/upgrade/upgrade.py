@@ -167,7 +167,7 @@ def _parse_target(text: str, usage_hint: str) -> str:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
         reason = str(error.errors()[0]["ctx"]["error"])
-        # Omit the hint if the reason already suggests a release, as it does for "3.6".
+        # Omit the hint if the reason suggests a release, as for any malformed version.
         hint = "" if "such as" in reason else usage_hint
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
     return version

@@ -169,7 +169,7 @@ def read_only_dirs(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]
 
 
 def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    """Refuse if the member differs from config.yaml in a way a deploy cannot fix."""
+    """Refuse if the member differs from config.yaml in a way deploy must not fix."""
     yield from interrupted_restore(facts)
     yield from tls.tls_mode_mismatch(config, facts)
     yield from minor_version_mismatch(config, facts)
@@ -186,9 +186,7 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     if cluster != config.cluster.name:
         hint = "use another host, or correct cluster.name"
         if not facts.is_running:
-            hint += (
-                f"; to abandon that cluster: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
-            )
+            hint += f"; to abandon that member: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
         yield facts.refused(
             f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
         )
