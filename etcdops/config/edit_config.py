@@ -7,29 +7,163 @@ for, and nothing else changes.
 from __future__ import annotations
 
 import os
+import re
 import stat
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from ruamel.yaml.error import YAMLError
 
 from etcdops import atomic_file, file_encoding
-from etcdops.config import yaml_edit
+from etcdops.config import values, yaml_edit
 from etcdops.config.load import (
     ConfigError,
+    Problem,
     check_values,
-    parse_config,
     parse_values,
     read_file,
 )
 from etcdops.config.settings import Config, Member
-from etcdops.config.values import with_value
+from etcdops.config.values import Values, is_within
+from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 
 # why an edit is not possible
 SIDE_EFFECT = "another setting would change as well"
 UNSUPPORTED_SYNTAX = "it is written in a way that etcdops cannot edit"
+# A section has only one of these stores.
+OTHER_STORE = {"s3": "sftp", "sftp": "s3"}
+
+
+@dataclass(frozen=True)
+class Draft:
+    """The ``values`` that the file ``path`` is to get. ``content`` is what it has."""
+
+    path: Path
+    values: Values
+    content: bytes = b""
+
+    @classmethod
+    def read(cls, path: Path) -> Draft:
+        """``ConfigError`` only if the file is no valid YAML."""
+        return cls.parse(read_file(path), path)
+
+    @classmethod
+    def parse(cls, content: bytes, path: Path) -> Draft:
+        return cls(path, parse_values(file_encoding.decode(content), path), content)
+
+    @cached_property
+    def config(self) -> Config | None:
+        """None if it has mistakes."""
+        return None if self.problems else self.valid_config
+
+    @cached_property
+    def valid_config(self) -> Config:
+        """The configuration. Raises ``ConfigError`` if the draft has errors."""
+        return check_values(self.values, self.path)
+
+    @property
+    def valid_part(self) -> Config | None:
+        """Without the settings that have mistakes; None if these are needed."""
+        remaining = self.values
+        for problem in self.problems:
+            remaining = values.without(remaining, problem.key)
+        return replace(self, values=remaining).config
+
+    @cached_property
+    def problems(self) -> list[Problem]:
+        try:
+            check_values(self.values, self.path)
+        except ConfigError as error:
+            return error.problems
+        return []
+
+    def with_typed(self, key: str, typed: str) -> Draft:
+        """Take ``typed`` as a number, a list and so on if it looks like one, and if the
+        setting takes that; otherwise as text. ``UsageError`` if it is not valid."""
+        try:
+            return self.with_value(key, parse_value(typed))
+        except UsageError:
+            with suppress(UsageError):
+                return self.with_value(key, typed)
+            raise
+
+    def with_value(self, key: str, value: object) -> Draft:
+        return self.with_values({key: value})
+
+    def with_values(self, changes: Mapping[str, object]) -> Draft:
+        """Set several keys. An S3 store replaces an SFTP store, and vice versa.
+
+        Raise ``UsageError`` if a value is invalid. Only the final result is validated.
+        """
+        new = self.values
+        for key, value in changes.items():
+            new = values.with_value(new, key, value)
+            if store := re.match(r"(\w+)\.(s3|sftp)\b", key):
+                new = values.without(new, f"{store[1]}.{OTHER_STORE[store[2]]}")
+        return self._checked(new, changes)
+
+    def without(self, key: str) -> Draft:
+        """Remove ``key``, or raise ``UsageError`` if the other settings require it."""
+        return self._checked(values.without(self.values, key), [key])
+
+    def _checked(self, new: Values, keys: Collection[str]) -> Draft:
+        draft = replace(self, values=new)
+        errors = [
+            problem.text
+            for problem in draft.problems
+            if problem not in self.problems
+            or any(is_within(problem.key, key) for key in keys)
+        ]
+        if errors:
+            raise UsageError("; ".join(errors))
+        return draft
+
+    def with_text_edit(self, action: str, change: Callable[[str], str]) -> Draft:
+        """Return the draft that results from applying ``change`` to ``content``.
+
+        Pending changes to ``values`` are discarded, and the result is not validated.
+        Raise ``UsageError`` if the text cannot be edited. ``action`` describes the edit
+        in that error, as in "add etcd04".
+        """
+        try:
+            text = change(file_encoding.decode(self.content))
+            return Draft.parse(file_encoding.encode(text, self.content), self.path)
+        except (ConfigError, LookupError, ValueError, YAMLError):
+            raise edit_error(self.path, action, UNSUPPORTED_SYNTAX) from None
+
+    def render(self, action: str) -> bytes:
+        """Return ``content``, edited to match ``values``.
+
+        Raise ``UsageError`` if that is impossible without changing other settings.
+        """
+        old = Draft.parse(self.content, self.path).values
+        new = self.with_text_edit(
+            action, lambda text: yaml_edit.rewrite(text, old, self.values)
+        )
+        if new.values != self.values:
+            raise edit_error(self.path, action, SIDE_EFFECT)
+        return new.content
+
+    def write(self, action: str, *, check_only: bool = False) -> None:
+        """Write the changes to the file, or only check that this is possible."""
+        target = self.path.resolve()
+        _require_writable(target)
+        new = self.render(action)
+        if not check_only:
+            replace_file(target, self.content, new)
+
+
+def parse_value(typed: str) -> object:
+    """The number, truth, list or mapping that ``typed`` looks like, else the text."""
+    if re.fullmatch(r"-?(0|[1-9]\d*)|true|false|\[.*\]|\{.*\}", typed):
+        # It may be a command for the shell: [ -e a ] && b [c]
+        with suppress(YAMLError, TypeError, ValueError):
+            return values.plain(new_reader().load(typed))
+    return typed
 
 
 @dataclass(frozen=True)
@@ -129,18 +263,9 @@ def change_release(
 def change_settings(config: Config, changes: Mapping[str, object]) -> Edit:
     """Set the values of these keys, such as ``backup.dir``. ``UsageError`` if one is
     not valid."""
-    old = new = parse_values(file_encoding.decode(read_file(config.path)), config.path)
-    for key, value in changes.items():
-        new = with_value(new, key, value)
-    try:
-        expected = check_values(new, config.path)
-    except ConfigError as error:
-        errors = [problem.text for problem in error.problems]
-        raise UsageError("; ".join(errors)) from None
-    action = f"set {', '.join(changes)}"
-    return _edit(
-        config, expected, action, lambda text: yaml_edit.rewrite(text, old, new)
-    )
+    draft = _read(config).with_values(changes)
+    new = draft.render(f"set {', '.join(changes)}")
+    return Edit(config.path.resolve(), draft.content, new, draft.valid_config)
 
 
 def _require_unique(new: Member, members: Sequence[Member]) -> None:
@@ -165,18 +290,12 @@ def _edit(
 
     ``action`` is for that error: what was to be done.
     """
-    path = config.path.resolve()
-    old = _read(config, path)
-    try:
-        text = change(file_encoding.decode(old))
-        if parse_config(text, config.path) == expected:
-            return Edit(path, old, file_encoding.encode(text, old), expected)
-        reason = SIDE_EFFECT
-    except (ConfigError, LookupError, ValueError, YAMLError) as error:
-        reason = UNSUPPORTED_SYNTAX
-        if isinstance(error, ConfigError) and error.problems[0].key:
-            reason = error.problems[0].message
-    raise edit_error(config.path, action, reason)
+    old = _read(config)
+    new = old.with_text_edit(action, change)
+    if new.config != expected:
+        reason = new.problems[0].message if new.problems else SIDE_EFFECT
+        raise edit_error(config.path, action, reason)
+    return Edit(config.path.resolve(), old.content, new.content, expected)
 
 
 def edit_error(path: Path, action: str, reason: str) -> UsageError:
@@ -186,23 +305,23 @@ def edit_error(path: Path, action: str, reason: str) -> UsageError:
     )
 
 
-def _read(config: Config, path: Path) -> bytes:
+def _read(config: Config) -> Draft:
     """Read the file.
 
     It must still mean ``config``, and this user must be allowed to replace it.
     """
+    path = config.path.resolve()
     try:
-        data = path.read_bytes()
-        is_unchanged = parse_config(file_encoding.decode(data), config.path) == config
-    except (OSError, ConfigError):
-        is_unchanged = False
-    if not is_unchanged:
+        draft = Draft.read(config.path)
+    except UsageError:
+        raise _concurrent_change_error(path) from None
+    if draft.config != config:
         raise _concurrent_change_error(path)
-    require_writable(path)
-    return data
+    _require_writable(path)
+    return draft
 
 
-def require_writable(path: Path) -> None:
+def _require_writable(path: Path) -> None:
     """``UsageError`` if this user may not replace the file."""
     if (
         os.geteuid() not in (0, path.stat().st_uid)

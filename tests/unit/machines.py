@@ -11,7 +11,7 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from etcdops.config.draft import Draft
+from etcdops.config.edit_config import Draft
 from etcdops.config.settings import AgeSection
 from etcdops.errors import Refused
 from etcdops.formats.etcd_files.verify import RecordedMember

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 
 from etcdops.config import keys
-from etcdops.config.draft import Draft
+from etcdops.config.edit_config import Draft
 from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
@@ -189,8 +189,8 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
         if not is_within(name, key):
             removed = quoted(keys.format_value(name, before[name]))
             run.ui.line(f"this removes {name}: {removed}")
-    for error in new.errors:
-        run.ui.warn(f"{run.path.name} has another mistake: {error}")
+    for problem in new.problems:
+        run.ui.warn(f"{run.path.name} has another mistake: {problem.text}")
     _warn(run, key, old.valid_part, new.valid_part)
 
 

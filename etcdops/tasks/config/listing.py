@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from etcdops.config import keys
-from etcdops.config.draft import Draft
+from etcdops.config.edit_config import Draft
 from etcdops.config.values import Values, is_within, leaves, plain, with_value
 from etcdops.formats.etcd.default_settings import default_settings
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdops.config import keys, security, yaml_edit
-from etcdops.config.draft import Draft, parse_value
+from etcdops.config.edit_config import Draft, parse_value
 from etcdops.config.load import MISSING
 from etcdops.config.search import describe_setting, search
 from etcdops.config.values import as_text, find, is_within

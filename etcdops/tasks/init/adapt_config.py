@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from pathlib import Path, PurePath
 from typing import Any
 
-from ruamel.yaml.error import YAMLError
-
 from etcdops.config import yaml_edit
-from etcdops.config.load import ConfigError, member_from_options, parse_config
+from etcdops.config.edit_config import Draft
+from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.recovery.store.address import with_login
@@ -19,88 +17,84 @@ from etcdops.recovery.store.address import with_login
 HOST_SPECIFIC_DEFAULTS = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
 
 
-@dataclass(frozen=True)
-class ConfigText:
-    """The text that ``path`` is to get. Each method changes only what differs."""
+def with_store(draft: Draft, store: Mapping[str, Any]) -> Draft:
+    """Point ``backup`` to ``store``, which is a result of ``parse_address``.
 
-    text: str
-    path: Path
+    If the kind of store stays the same, settings that the address omits, such as the
+    region, are kept.
+    """
+    config = draft.valid_config
+    ((kind, location),) = store.items()
+    if kind == "dir":
+        local = draft.without("backup.s3").without("backup.sftp")
+        return _with_path(local, "backup.dir", config.backup.dir, Path(location))
+    section = getattr(config.backup, kind)
+    if section is None:
+        return draft.with_value(f"backup.{kind}", location)
+    if kind == "s3":
+        location = {"prefix": ""} | location
+    else:  # the login may depend on the host
+        moved = section.model_copy(update={"host": location["host"]})
+        login = with_login(moved, config.ssh)
+        section = login.model_copy(update={"host": section.host})
+    return draft.with_values(
+        {
+            f"backup.{kind}.{key}": value
+            for key, value in location.items()
+            if getattr(section, key) != value
+        }
+    )
 
-    @property
-    def config(self) -> Config:
-        return parse_config(self.text, self.path)
 
-    def with_value(self, key: str, value: object) -> ConfigText:
-        return replace(self, text=yaml_edit.set_value(self.text, key.split("."), value))
+def with_identity(draft: Draft, identity: Path | None) -> Draft:
+    age = draft.valid_config.backup.age
+    if not age or not identity:
+        return draft
+    return _with_path(draft, "backup.age.identity", age.identity, identity)
 
-    def with_path(self, key: str, old: str, new: Path) -> ConfigText:
-        if old and self.config.resolve(old).resolve() == new.resolve():
-            return self
-        directory = self.path.parent
-        shown = new.relative_to(directory) if new.is_relative_to(directory) else new
-        return self.with_value(key, str(shown))
 
-    def with_store(self, store: Mapping[str, Any]) -> ConfigText:
-        """``store``: as ``address.parse_address`` returns it. Of a store of the same
-        kind, what the address does not say stays, such as the region."""
-        backup = self.config.backup
-        new = self
-        for kind in ("s3", "sftp"):
-            if getattr(backup, kind) and kind not in store:
-                new = replace(
-                    new, text=yaml_edit.remove_value(new.text, ["backup", kind])
-                )
-        ((kind, location),) = store.items()
-        if kind == "dir":
-            return new.with_path("backup.dir", backup.dir, Path(location))
-        section = getattr(backup, kind)
-        if section is None:
-            return new.with_value(f"backup.{kind}", location)
-        if kind == "sftp":  # the login may depend on the host
-            moved = section.model_copy(update={"host": location["host"]})
-            login = with_login(moved, self.config.ssh)
-            section = login.model_copy(update={"host": section.host})
-        for key, value in (
-            {"prefix": ""} | location if kind == "s3" else location
-        ).items():
-            if getattr(section, key) != value:
-                new = new.with_value(f"backup.{kind}.{key}", value)
-        return new
+def _with_path(draft: Draft, key: str, old: str, new: Path) -> Draft:
+    if old and draft.valid_config.resolve(old).resolve() == new.resolve():
+        return draft
+    directory = draft.path.parent
+    shown = new.relative_to(directory) if new.is_relative_to(directory) else new
+    return draft.with_value(key, str(shown))
 
-    def with_identity(self, identity: Path | None) -> ConfigText:
-        age = self.config.backup.age
-        if not age or not identity:
-            return self
-        return self.with_path("backup.age.identity", age.identity, identity)
 
-    def with_pki_inside(self) -> ConfigText:
-        """Keep a stored pki.dir from leading out of the new directory."""
-        parts = PurePath(self.config.pki.dir).parts
-        escapes = not parts or any(part[0] in "./~" for part in parts)
-        return self.with_value("pki.dir", "pki") if escapes else self
+def with_pki_inside(draft: Draft) -> Draft:
+    """Reset a stored pki.dir that could point outside the new directory."""
+    parts = PurePath(draft.valid_config.pki.dir).parts
+    escapes = not parts or any(part[0] in "./~" for part in parts)
+    return draft.with_value("pki.dir", "pki") if escapes else draft
 
-    def with_hosts(self, logins: Sequence[str]) -> ConfigText:
-        """``logins``: the members' hosts, as ADDRESS or USER@ADDRESS."""
-        old = self.config.members
-        try:
-            members = [*_reassign_members(self.config, logins)] or old
-            if members == old:
-                return self
-            text = self.text
-            for member in members:
-                text = yaml_edit.add_member(text, member)
-            for _ in old:
-                text = yaml_edit.remove_member(text, 0)
-            parse_config(text, self.path)
-        except ConfigError as error:
-            errors = "; ".join(problem.message for problem in error.problems)
-            raise UsageError(f"--hosts: {errors}") from None
-        except (LookupError, YAMLError):
-            raise UsageError(
-                "the members in the stored config.yaml cannot be edited",
-                hint="leave the addresses out, and write them into the file afterwards",
-            ) from None
-        return replace(self, text=text)
+
+def with_hosts(draft: Draft, logins: Sequence[str]) -> Draft:
+    """Move the members to the hosts in ``logins``, each ADDRESS or USER@ADDRESS.
+
+    This edits the text, so it must precede any other change to ``draft``.
+    """
+    old = draft.valid_config.members
+    members = [*_reassign_members(draft.valid_config, logins)] or old
+    if members == old:
+        return draft
+
+    def replace_members(text: str) -> str:
+        for member in members:
+            text = yaml_edit.add_member(text, member)
+        for _ in old:
+            text = yaml_edit.remove_member(text, 0)
+        return text
+
+    try:
+        new = draft.with_text_edit("replace the members", replace_members)
+    except UsageError:
+        raise UsageError(
+            "the members in the stored config.yaml cannot be edited",
+            hint="leave the addresses out, and write them into the file afterwards",
+        ) from None
+    if errors := "; ".join(problem.message for problem in new.problems):
+        raise UsageError(f"--hosts: {errors}")
+    return new
 
 
 def _reassign_members(config: Config, logins: Sequence[str]) -> Iterator[Member]:

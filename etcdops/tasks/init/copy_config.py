@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from etcdops.config.edit_config import Draft
 from etcdops.config.load import parse_config
 from etcdops.config.settings import (
     LISTEN_SETTINGS,
@@ -25,7 +26,7 @@ from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import new_config
-from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.adapt_config import with_identity
 from etcdops.tasks.init.fetch import warn_of_missing_files
 from etcdops.tasks.init.from_store import StoredProject, read_source
 
@@ -83,26 +84,31 @@ def copy_text(
 ) -> str:
     """The config.yaml of the copy."""
     original = parse_config(source.text, path)
-    copy = ConfigText(new_config.render_initial_config(path, logins, name), path)
-    _reject_shared_hosts(original, copy.config)
+    initial = new_config.render_initial_config(path, logins, name)
+    copy = Draft.parse(initial.encode(), path)
+    _reject_shared_hosts(original, copy.valid_config)
     overridden = {"cluster.name"}
     if any("@" in login for login in logins):
         overridden.add("ssh.user")
-    for key, value in _inherited(original):
-        if key not in overridden:
-            copy = copy.with_value(key, value)
-    config = copy.config
+    copy = copy.with_values(
+        {key: value for key, value in _inherited(original) if key not in overridden}
+    )
+    config = copy.valid_config
     own_store = config.resolve(config.backup.dir).resolve()
     if "dir" in source.store and Path(source.store["dir"]).resolve() == own_store:
         copy = copy.with_value("backup.dir", f"{config.backup.dir}-{name}")
     copy_of = {"cluster": original.cluster.name, **source.store}
-    return copy.with_value("copy_of", copy_of).with_identity(source.identity).text
+    copy = with_identity(copy.with_value("copy_of", copy_of), source.identity)
+    return copy.render("add the inherited settings").decode()
 
 
 def _inherited(original: Config) -> Iterator[tuple[str, object]]:
     for section, keys in INHERITED.items():
         values = getattr(original, section).model_dump(
-            mode="json", exclude_unset=True, include=None if keys is True else keys
+            mode="json",
+            exclude_unset=True,
+            exclude_none=True,
+            include=None if keys is True else keys,
         )
         if section == "cluster":
             for path in excluded_keys(original.cluster):

@@ -13,8 +13,9 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from etcdops import atomic_file, file_encoding
+from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
+from etcdops.config.edit_config import Draft
 from etcdops.config.settings import Config
 from etcdops.errors import NeedsAttention, OpsError, Refused
 from etcdops.output import count
@@ -27,7 +28,12 @@ from etcdops.recovery.project_dir.sync import Syncer, sync_lock
 from etcdops.recovery.project_dir.three_way import describe
 from etcdops.recovery.project_dir.update import Update
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.adapt_config import (
+    with_hosts,
+    with_identity,
+    with_pki_inside,
+    with_store,
+)
 from etcdops.tasks.init.from_store import StoredProject, existing_config, read_source
 from etcdops.tasks.init.new_config import parse_logins
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
@@ -54,18 +60,17 @@ def fetch_directory(
         )
 
     def adapted(content: bytes) -> bytes:
-        text = ConfigText(file_encoding.decode(content), run.path)
-        text = text if existing else text.with_pki_inside()
-        text = text.with_store(source.store).with_identity(source.identity)
-        return file_encoding.encode(text.with_hosts(parse_logins(hosts)).text, content)
+        draft = with_hosts(Draft.parse(content, run.path), parse_logins(hosts))
+        draft = draft if existing else with_pki_inside(draft)
+        draft = with_identity(with_store(draft, source.store), source.identity)
+        return draft.render("adapt the stored settings to this machine")
 
     if not source.record:
         config = NewFile(run.path, adapted(source.files[CONFIG]), 0o644)
         atomic_file.write([*wrapper_if_missing(run.path), config])
         return source
-    directory = ProjectDir(
-        existing or ConfigText(source.text, run.path).with_pki_inside().config
-    )
+    stored = Draft.parse(source.files[CONFIG], run.path)
+    directory = ProjectDir(existing or with_pki_inside(stored).valid_config)
     update = Update.plan(directory, source.history, source.record, source.keys)
     if not existing:  # the file may be the unchanged example
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})

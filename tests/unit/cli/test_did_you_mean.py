@@ -11,7 +11,7 @@ import pytest
 import tasks
 from etcdops.cli import did_you_mean
 from etcdops.cli.task import is_destructive
-from etcdops.config.draft import Draft
+from etcdops.config.edit_config import Draft
 from etcdops.config.load import load_config
 from etcdops.output.markup import plain
 

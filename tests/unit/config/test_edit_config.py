@@ -13,7 +13,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from etcdops.config import edit_config, yaml_edit
-from etcdops.config.draft import Draft
+from etcdops.config.edit_config import Draft
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError

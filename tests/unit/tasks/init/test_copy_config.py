@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from etcdops.config.edit_config import Draft
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import copy_config
-from etcdops.tasks.init.adapt_config import ConfigText
 from etcdops.tasks.init.copy_config import copy_text, write_copy
 from etcdops.tasks.init.from_store import StoredProject
 
@@ -74,7 +74,7 @@ def test_addresses_and_hooks_are_left_out_and_named(
     tmp_path: Path, monkeypatch, capsys
 ) -> None:
     run = Run(tmp_path / "config.yaml")
-    production = ConfigText(PRODUCTION, run.path)
+    production = Draft.parse(PRODUCTION.encode(), run.path)
     leading_there = {
         "cluster.listen": ["10.0.0.100"],
         "cluster.settings.listen-metrics-urls": "http://10.0.0.11:2381",
@@ -83,9 +83,8 @@ def test_addresses_and_hooks_are_left_out_and_named(
         "cluster.unit.Unit.OnFailure": "page.service",
     }
     own = {"cluster.settings.listen-client-http-urls": "https://{address}:2382"}
-    for key, value in (leading_there | own).items():
-        production = production.with_value(key, value)
-    source = StoredProject(BUCKET, None, {CONFIG: production.text.encode()})
+    content = production.with_values(leading_there | own).render("add the settings")
+    source = StoredProject(BUCKET, None, {CONFIG: content})
     monkeypatch.setattr(copy_config, "read_source", lambda *_: source)
     write_copy(run, "s3://backups/prod", "", "prod", "10.0.9.11", "staging")
     assert "10.0.0." not in run.path.read_text().replace("10.0.0.0", "")

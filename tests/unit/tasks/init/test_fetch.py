@@ -12,7 +12,8 @@ import pyrage
 import pytest
 
 from etcdops import atomic_file
-from etcdops.config.load import ConfigError, load_config, parse_config
+from etcdops.config.edit_config import Draft
+from etcdops.config.load import ConfigError, parse_config
 from etcdops.errors import NeedsAttention, Refused, Unhealthy, UsageError
 from etcdops.pki import passwords, revocation
 from etcdops.pki.ca import LeafRequest
@@ -25,7 +26,7 @@ from etcdops.recovery.project_dir.records import ProjectRecord
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.address import parse_address, store_address
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.adapt_config import with_store
 from etcdops.tasks.init.fetch import fetch_directory
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.stale_directory import StaleDirectory
@@ -385,11 +386,12 @@ def test_wrong_input_is_named(machines: Machines) -> None:
     ],
 )
 def test_an_address_leads_to_its_store(machines: Machines, address: str) -> None:
-    text = ConfigText(machines.text, load_config(machines.run("first").path).path)
-    elsewhere = text.with_store(parse_address("sftp://other/place")[0])
-    assert (
-        store_address(elsewhere.with_store(parse_address(address)[0]).config) == address
-    )
+    path = machines.run("first").path
+    content = machines.text.encode()
+    for store in ("sftp://other/place", address):
+        draft = with_store(Draft.parse(content, path), parse_address(store)[0])
+        content = draft.render("set the store")
+    assert store_address(parse_config(content.decode(), path)) == address
 
 
 @pytest.mark.parametrize(
@@ -402,10 +404,11 @@ def test_an_sftp_address_has_the_login_that_is_used(
     machines.write("home/.ssh/config", ssh_config)
     monkeypatch.setenv("HOME", str(machines.root / "home"))
     text = machines.text.replace("dir: ../store", "sftp: {host: store, path: prod}")
-    old = ConfigText(text, machines.run("first").path).with_value("ssh.user", "ops")
+    old = Draft.parse(text.encode(), machines.run("first").path)
+    old = old.with_value("ssh.user", "ops")
     address = store_address(old.config)
     assert address == f"sftp://{login}/prod"
-    assert old.with_store(parse_address(address)[0]) == old
+    assert with_store(old, parse_address(address)[0]) == old
 
     machines.write("home/.ssh/config", "")  # as on a new machine
-    assert store_address(old.with_store(parse_address(address)[0]).config) == address
+    assert store_address(with_store(old, parse_address(address)[0]).config) == address
