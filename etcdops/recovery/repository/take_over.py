@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from etcdops.config.settings import Config, ContinuousSection
+from etcdops.config.settings import ContinuousSection
 from etcdops.errors import OpsError, Refused
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.store.address import store_address
+from etcdops.recovery.store.address import init_command
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
 DEFAULT_SEGMENT_INTERVAL = timedelta(seconds=10)  # between two segments
@@ -32,8 +31,9 @@ def check_take_over(repository: Repository) -> None:
     catalog = repository.catalog()
     name = catalog.cluster
     copy_hint = (
-        "to rehearse, or for a copy, in a new folder: `etcdops init"
-        f" {_store_flags(run.config)} --of-cluster={name} --name=staging ADDRESS...`"
+        "to rehearse, or for a copy, in a new folder: `etcdops"
+        f" {init_command(run.config, absolute=True)} --of-cluster={name}"
+        " --name=staging ADDRESS...`"
     )
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
         if id_ == repository.id_:  # its hosts have got new addresses
@@ -51,14 +51,6 @@ def check_take_over(repository: Repository) -> None:
             f"this is no rehearsal: in the store, it replaces {name} at {addresses},"
             f" whose backups stop if it still runs; {copy_hint}"
         )
-
-
-def _store_flags(config: Config) -> str:
-    flags = [f"--from={store_address(config)}"]
-    if age := config.backup.age:
-        identity = config.resolve(age.identity) if age.identity else "FILE"
-        flags.append(f"--identity={identity}")
-    return shlex.join(flags)
 
 
 def watch_duration(

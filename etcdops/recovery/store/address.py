@@ -7,6 +7,7 @@ s3://bucket/prod?endpoint=https://s3.example.net:9000&region=eu
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
@@ -32,6 +33,24 @@ def store_address(config: Config) -> str:
         port = f":{sftp.port}" if sftp.port else ""
         return f"sftp://{user}{host}{port}/{quote(sftp.path.lstrip('/'))}"
     return str(config.resolve(config.backup.dir))
+
+
+def init_command(config: Config, address: str = "", *, absolute: bool = False) -> str:
+    """Return the ``init --from`` command for the store, without the program's name.
+
+    Args:
+        address: The address to use instead of the configured store's.
+        absolute: Use an absolute path for the identity, so that the command also works
+            in a different directory.
+    """
+    command = f"init --from={shlex.quote(address or store_address(config))}"
+    if not (age := config.backup.age):
+        return command
+    identity = config.display_path(age.identity) if age.identity else "FILE"
+    # Shells do not expand a tilde after '='.
+    if age.identity and (absolute or identity.startswith("~")):
+        identity = str(config.resolve(age.identity))
+    return f"{command} --identity={shlex.quote(identity)}"
 
 
 def with_login(sftp: SftpSection, ssh: SshSection) -> SftpSection:
