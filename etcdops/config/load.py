@@ -25,6 +25,7 @@ from etcdops.config import security, syntax_hints
 from etcdops.config.keys import section_in
 from etcdops.config.settings import (
     MANAGED_SETTINGS,
+    BackupSection,
     ClusterSection,
     Config,
     Member,
@@ -146,6 +147,19 @@ def check_values(data: Values, path: Path) -> Config:
         for item in error.errors():
             problems.append(_problem(data, item["loc"], _describe_error(item)))
     raise ConfigError(path, problems)
+
+
+def check_backup_section(values: Values, path: Path) -> BackupSection:
+    """Validate a ``backup`` section on its own, or raise ``ConfigError``."""
+    try:
+        return BackupSection.model_validate(values, context=path.absolute())
+    except ValidationError as error:
+        problems = []
+        for item in error.errors():
+            item["loc"] = ("backup", *item["loc"])
+            message = _describe_error(item)
+            problems.append(_problem({"backup": values}, item["loc"], message))
+        raise ConfigError(path, problems) from None
 
 
 def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:

@@ -47,6 +47,11 @@ def listeners(urls: str) -> list[types.HostPort]:
     return [types.HostPort(host, int(port)) for host, port in matches]
 
 
+def resolve_path(config_path: Path, name: str) -> Path:
+    """Return ``name`` as an absolute path, starting at the config file's directory."""
+    return (config_path.parent / Path(name).expanduser()).absolute()
+
+
 class Section(BaseModel):
     """A mapping in the file, which cannot be changed later.
 
@@ -517,7 +522,7 @@ class Config(Section):
 
         Relative ones start at the file's folder.
         """
-        return (self.path.parent / Path(name).expanduser()).absolute()
+        return resolve_path(self.path, name)
 
     def display_path(self, name: str) -> str:
         """A path in the file, as it is reached from the current folder."""

@@ -14,11 +14,6 @@ from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Reason, UsageError
 from etcdops.extras import missing_extra_error
 
-IDENTITY_HINT = (
-    "set backup.age.identity in config.yaml to the file with the secret key, as"
-    " age-keygen writes it"
-)
-
 
 class NoMatchingKey(OpsError):
     """A file is for none of the secret keys here. A damaged header looks the same."""
@@ -28,7 +23,11 @@ class AgeKeys:
     """Without ``recipients``, nothing is to be encrypted."""
 
     def __init__(
-        self, section: AgeSection | None, resolve: Callable[[str], Path]
+        self,
+        section: AgeSection | None,
+        resolve: Callable[[str], Path],
+        *,
+        identity_setting: str = "backup.age.identity in config.yaml",
     ) -> None:
         """``UsageError`` if pyrage is not installed."""
         # config.yaml has been checked: each is a valid one
@@ -37,6 +36,7 @@ class AgeKeys:
             for key in (section.recipients if section else ())
         ]
         self.public_keys = tuple(sorted({str(key) for key in self.recipients}))
+        self._identity_setting = identity_setting
         self._identity = (
             resolve(section.identity) if section and section.identity else None
         )
@@ -81,10 +81,14 @@ class AgeKeys:
         """All secret keys in the file that backup.age.identity names, to read the
         file ``name``."""
         path = self._identity
+        hint = (
+            f"set {self._identity_setting} to the file with the secret key, as"
+            " age-keygen writes it"
+        )
         if path is None:
             raise UsageError(
                 f"{name} is encrypted, and no secret key is configured",
-                hint=IDENTITY_HINT,
+                hint=hint,
             )
         pyrage = load_pyrage()
         try:
@@ -92,15 +96,15 @@ class AgeKeys:
         except OSError as error:
             raise UsageError(
                 f"{path}: the secret key of age cannot be read: {error.strerror}",
-                hint=IDENTITY_HINT,
+                hint=hint,
             ) from None
         if text.startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED FILE")):
             raise UsageError(
                 f"{path}: the secret key is protected by a passphrase, which etcdops"
                 " cannot ask for",
                 hint=(
-                    f"age -d {path} > FILE; set backup.age.identity to FILE, and delete"
-                    " FILE afterwards"
+                    f"age -d {path} > FILE; set {self._identity_setting} to FILE, and"
+                    " delete FILE afterwards"
                 ),
             )
         identities = []
@@ -128,7 +132,7 @@ class AgeKeys:
             )
         raise UsageError(
             f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)",
-            hint=IDENTITY_HINT,
+            hint=hint,
         )
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
+from pathlib import Path
 
-from etcdops.config.settings import Config
+from etcdops.config.settings import BackupSection, Config, SshSection
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.s3 import S3Store
@@ -17,16 +19,21 @@ def open_store(config: Config) -> closing[Store]:
 
 
 def create_store(config: Config) -> Store:
+    return store_from_sections(config.backup, config.ssh, config.resolve)
+
+
+def store_from_sections(
+    backup: BackupSection, ssh: SshSection, resolve: Callable[[str], Path]
+) -> Store:
     """The store that config.yaml describes.
 
     It connects, and creates its folder, only when that is needed.
     """
-    backup = config.backup
     store: Store
     if backup.s3:
         store = S3Store(backup.s3)
     elif backup.sftp:
-        store = SftpStore(backup.sftp, config.ssh, config.resolve)
+        store = SftpStore(backup.sftp, ssh, resolve)
     else:
-        store = LocalStore(config.resolve(backup.dir))
-    return CompressedStore(store, backup, config.resolve)
+        store = LocalStore(resolve(backup.dir))
+    return CompressedStore(store, backup, resolve)

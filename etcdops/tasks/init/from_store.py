@@ -5,15 +5,21 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from etcdops import file_encoding
-from etcdops.config.load import ConfigError, load_config, parse_config
-from etcdops.config.settings import AgeSection, Config
+from etcdops.config.load import (
+    ConfigError,
+    check_backup_section,
+    load_config,
+    parse_config,
+)
+from etcdops.config.settings import AgeSection, Config, SshSection, resolve_path
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
@@ -26,7 +32,7 @@ from etcdops.recovery.project_dir.records import (
 )
 from etcdops.recovery.store.address import ADDRESS_FORMATS, parse_address
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.factory import store_from_sections
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
@@ -74,7 +80,7 @@ def read_source(
         f"{address} has no backup", hint=f"check the address: {ADDRESS_FORMATS}"
     )
     for settings in parse_address(address):
-        with open_store(_store_config(run.path, settings)) as store:
+        with closing(_create_store(run.path, settings)) as store:
             try:
                 backups = store.manifests()
             except OpsError as error:
@@ -106,31 +112,21 @@ def _keys(identity: Path | None) -> AgeKeys:
     if identity is None:
         return AgeKeys(None, Path)
     section = AgeSection.model_construct(recipients=[], identity=str(identity))
-    keys = AgeKeys(section, Path)
-    try:
-        keys.identities("")
-    except UsageError as error:
-        hint = error.hint.replace("backup.age.identity in config.yaml", "--identity")
-        raise UsageError(error.message, hint=hint) from None
+    keys = AgeKeys(section, Path, identity_setting="--identity")
+    keys.identities("")  # fail early if the file is unusable
     return keys
 
 
-def _store_config(path: Path, store: Mapping[str, Any]) -> Config:
-    """A configuration that is only good for opening the store. SSH is set up as in the
-    config.yaml that is here, if there is one."""
-    data = {
-        "cluster": {"name": "unknown", "version": LATEST_PATCHES["3.6"]},
-        "members": [{"name": "unknown", "address": "192.0.2.1"}],
-        "backup": store,
-    }
+def _create_store(path: Path, settings: dict[str, Any]) -> Store:
+    """Return the store, with the SSH settings of the config.yaml at ``path`` if any."""
     try:
-        config = parse_config(json.dumps(data), path)
+        backup = check_backup_section(settings, path)
     except ConfigError as error:
-        errors = [f"{problem.key}: {problem.message}" for problem in error.problems]
-        raise UsageError(f"--from: {'; '.join(errors)}", hint=ADDRESS_FORMATS) from None
-    if existing := existing_config(path):
-        return config.model_copy(update={"ssh": existing.ssh})
-    return config
+        errors = "; ".join(problem.text for problem in error.problems)
+        raise UsageError(f"--from: {errors}", hint=ADDRESS_FORMATS) from None
+    existing = existing_config(path)
+    ssh = existing.ssh if existing else SshSection()
+    return store_from_sections(backup, ssh, partial(resolve_path, path))
 
 
 def existing_config(path: Path) -> Config | None:
