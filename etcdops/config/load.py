@@ -33,7 +33,7 @@ from etcdops.config.settings import (
 )
 from etcdops.config.types import certificate_name
 from etcdops.config.values import Values, plain
-from etcdops.config.yaml_reader import MAX_SIZE, TOO_LARGE, RefusedYAML, new_reader
+from etcdops.config.yaml_reader import MAX_SIZE, MAX_SIZE_TEXT, RefusedYAML, new_reader
 from etcdops.errors import UsageError
 from etcdops.formats.etcd import flag_values, flags
 
@@ -104,7 +104,7 @@ def read_file(path: Path) -> bytes:
         raise UsageError(f"{path}: {reason}", hint=hint) from None
     if len(data) > MAX_SIZE:
         raise UsageError(
-            f"{path}: {TOO_LARGE}, the limit for a config.yaml",
+            f"{path}: is larger than {MAX_SIZE_TEXT}, the limit for a config.yaml",
             hint="shorten it; or name another file with -f or ETCDOPS_CONFIG",
         )
     return data

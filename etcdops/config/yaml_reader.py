@@ -18,7 +18,7 @@ from etcdops.output import KIB
 # aliases that name each other.
 MAX_SIZE = 256 * KIB
 MAX_DEPTH = 20
-TOO_LARGE = f"is larger than {MAX_SIZE // KIB} KiB"
+MAX_SIZE_TEXT = f"{MAX_SIZE // KIB} KiB"
 TOO_DEEP = f"lists and mappings are nested more than {MAX_DEPTH} levels deep"
 
 
@@ -105,5 +105,5 @@ def _limit_violation(extent: _Extent | None) -> str:
     if not extent:
         return "an alias stands inside the value that it names"
     if extent.size > MAX_SIZE:
-        return f"with its aliases written out, this {TOO_LARGE}"
+        return f"with its aliases written out, this is larger than {MAX_SIZE_TEXT}"
     return TOO_DEEP if extent.depth > MAX_DEPTH else ""
