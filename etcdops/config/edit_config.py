@@ -1,7 +1,11 @@
-"""Edit config.yaml: add, remove or move a member, change a setting.
+"""Edit config.yaml while preserving its comments and layout.
 
-``yaml_edit`` changes the text. The new text is accepted only if it means what was asked
-for, and nothing else changes.
+A ``Draft`` holds the file's content and the values that it should have. It uses
+``yaml_edit`` to change the text, and then parses the result to check that no other
+setting changed.
+
+Tasks that start from a valid ``Config`` use ``add_member``, ``change_settings`` and the
+like. These return an ``Edit``, which a task can prepare while planning and write later.
 """
 
 from __future__ import annotations
@@ -31,16 +35,25 @@ from etcdops.config.values import Values, is_within
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 
-# why an edit is not possible
+# Reasons why an edit is impossible.
 SIDE_EFFECT = "another setting would change as well"
 UNSUPPORTED_SYNTAX = "it is written in a way that etcdops cannot edit"
-# A section has only one of these stores.
+# A section can have only one of these kinds of store.
 OTHER_STORE = {"s3": "sftp", "sftp": "s3"}
 
 
 @dataclass(frozen=True)
 class Draft:
-    """The ``values`` that the file ``path`` is to get. ``content`` is what it has."""
+    """A config.yaml that is being edited, and that may contain errors.
+
+    Changing a value is rejected only if it introduces an error or the changed key is
+    still invalid, so a broken file can be repaired one setting at a time.
+
+    Attributes:
+        path: The location of the file, which need not exist yet.
+        values: The values that the file should have after the edit.
+        content: The bytes that the edit starts from.
+    """
 
     path: Path
     values: Values
@@ -48,7 +61,10 @@ class Draft:
 
     @classmethod
     def read(cls, path: Path) -> Draft:
-        """``ConfigError`` only if the file is no valid YAML."""
+        """Read the file without validating its settings.
+
+        Raise ``UsageError`` if it is unreadable or cannot be parsed as a YAML mapping.
+        """
         return cls.parse(read_file(path), path)
 
     @classmethod
@@ -57,7 +73,7 @@ class Draft:
 
     @cached_property
     def config(self) -> Config | None:
-        """None if it has mistakes."""
+        """The configuration, or None if the draft has errors."""
         return None if self.problems else self.valid_config
 
     @cached_property
@@ -67,7 +83,7 @@ class Draft:
 
     @property
     def valid_part(self) -> Config | None:
-        """Without the settings that have mistakes; None if these are needed."""
+        """The configuration minus its invalid settings; None if they are required."""
         remaining = self.values
         for problem in self.problems:
             remaining = values.without(remaining, problem.key)
@@ -82,8 +98,11 @@ class Draft:
         return []
 
     def with_typed(self, key: str, typed: str) -> Draft:
-        """Take ``typed`` as a number, a list and so on if it looks like one, and if the
-        setting takes that; otherwise as text. ``UsageError`` if it is not valid."""
+        """Set ``key`` to a value that was typed on the command line.
+
+        Try ``typed`` as a number, Boolean, list or mapping if it looks like one, and
+        then as a string. Raise ``UsageError`` if the setting accepts neither.
+        """
         try:
             return self.with_value(key, parse_value(typed))
         except UsageError:
@@ -158,9 +177,12 @@ class Draft:
 
 
 def parse_value(typed: str) -> object:
-    """The number, truth, list or mapping that ``typed`` looks like, else the text."""
+    """Parse ``typed`` if it looks like an integer, Boolean, list or mapping.
+
+    Return any other text unchanged.
+    """
     if re.fullmatch(r"-?(0|[1-9]\d*)|true|false|\[.*\]|\{.*\}", typed):
-        # It may be a command for the shell: [ -e a ] && b [c]
+        # A shell command can look like a list without being one: [ -e a ] && b [c]
         with suppress(YAMLError, TypeError, ValueError):
             return values.plain(new_reader().load(typed))
     return typed
@@ -168,21 +190,21 @@ def parse_value(typed: str) -> object:
 
 @dataclass(frozen=True)
 class Edit:
-    """The new content of the file, checked but not written yet."""
+    """A change to config.yaml that has been checked but not yet written."""
 
     path: Path  # the target if config.yaml is a symbolic link
     old: bytes
     new: bytes
-    config: Config  # what the new content means
+    config: Config  # the parsed form of ``new``
 
     def write(self) -> None:
         replace_file(self.path, self.old, self.new)
 
 
 def replace_file(path: Path, old: bytes, new: bytes) -> None:
-    """Replace the file, and keep its mode and owner.
+    """Replace the file atomically, preserving its mode and owner.
 
-    ``Refused`` if it no longer has the content ``old``.
+    Raise ``Refused`` if its current content differs from ``old``.
     """
     with atomic_file.locked(path.parent):
         if not path.exists() or path.read_bytes() != old:
@@ -194,7 +216,7 @@ def replace_file(path: Path, old: bytes, new: bytes) -> None:
 
 
 def add_member(config: Config, member: Member) -> Edit:
-    """Add ``member`` after the others."""
+    """Append ``member`` to the list of members."""
     _require_unique(member, config.members)
     return _edit(
         config,
@@ -205,9 +227,9 @@ def add_member(config: Config, member: Member) -> Edit:
 
 
 def remove_member(config: Config, name: str) -> Edit:
-    """Remove the lines of a member, with the comments on them.
+    """Remove a member's lines, including their trailing comments.
 
-    Comments on lines of their own stay.
+    Comment lines before and after the member are kept.
     """
     index = config.names.index(name)
     others = [member for member in config.members if member.name != name]
@@ -220,9 +242,10 @@ def remove_member(config: Config, name: str) -> Edit:
 
 
 def replace_member(config: Config, name: str, member: Member) -> Edit:
-    """Replace the member ``name`` by ``member``.
+    """Replace the member called ``name`` with ``member``.
 
-    If only the address differs, the lines stay in their place.
+    If only the address differs, the entry is edited in place. Otherwise the new member
+    goes at the end of the list.
     """
     index = config.names.index(name)
     before = config.members[:index]
@@ -247,9 +270,10 @@ def replace_member(config: Config, name: str, member: Member) -> Edit:
 def change_release(
     config: Config, wanted: Config, replaced: Mapping[str, Sequence[tuple[str, object]]]
 ) -> Edit:
-    """Change the version and the settings to those of ``wanted``.
+    """Change the etcd version and settings to match ``wanted``.
 
-    ``replaced`` has the new settings for each old one.
+    ``replaced`` maps the name of each old setting to the (name, value) pairs that
+    replace it.
     """
     version = wanted.cluster.version
     return _edit(
@@ -261,15 +285,14 @@ def change_release(
 
 
 def change_settings(config: Config, changes: Mapping[str, object]) -> Edit:
-    """Set the values of these keys, such as ``backup.dir``. ``UsageError`` if one is
-    not valid."""
+    """Set keys such as ``backup.dir``; raise ``UsageError`` if a value is invalid."""
     draft = _read(config).with_values(changes)
     new = draft.render(f"set {', '.join(changes)}")
     return Edit(config.path.resolve(), draft.content, new, draft.valid_config)
 
 
 def _require_unique(new: Member, members: Sequence[Member]) -> None:
-    """``UsageError`` if one of ``members`` has the name or the address of ``new``."""
+    """Raise ``UsageError`` if the name or address of ``new`` is already in use."""
     for member in members:
         if member.name == new.name:
             message = f"there is a member {member.name} already, at {member.address}"
@@ -285,10 +308,10 @@ def _edit(
     action: str,
     change: Callable[[str], str],
 ) -> Edit:
-    """Let ``change`` edit the text. ``UsageError`` if the file is not writable, or the
-    result does not mean ``expected``.
+    """Apply ``change`` to the file's text, and check the result against ``expected``.
 
-    ``action`` is for that error: what was to be done.
+    Raise ``UsageError`` if the file is not writable or the result differs. ``action``
+    describes the edit in the error message.
     """
     old = _read(config)
     new = old.with_text_edit(action, change)
@@ -306,10 +329,7 @@ def edit_error(path: Path, action: str, reason: str) -> UsageError:
 
 
 def _read(config: Config) -> Draft:
-    """Read the file.
-
-    It must still mean ``config``, and this user must be allowed to replace it.
-    """
+    """Read the file, checking that it still matches ``config`` and is writable."""
     path = config.path.resolve()
     try:
         draft = Draft.read(config.path)
@@ -322,7 +342,7 @@ def _read(config: Config) -> Draft:
 
 
 def _require_writable(path: Path) -> None:
-    """``UsageError`` if this user may not replace the file."""
+    """Raise ``UsageError`` if the current user cannot replace the file."""
     if (
         os.geteuid() not in (0, path.stat().st_uid)
         or not os.access(path, os.W_OK)

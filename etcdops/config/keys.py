@@ -1,6 +1,7 @@
-"""The keys of config.yaml by their whole names, with their examples and their secrets.
+"""Look up the keys of config.yaml by dotted name, and redact their secrets.
 
-All of it is read from the sections in ``settings``, so a new key needs no entry here.
+The keys, examples and secret markers all come from the models in ``settings``, so a new
+key needs no entry here.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ PASSWORD = re.compile(r":[^/\s]+@")  # as in https://ada:secret@proxy.example.ne
 
 
 def section_in(field: FieldInfo) -> type[Section] | None:
-    """The section in the type of a field, such as S in ``S | None`` and ``list[S]``."""
+    """Return the section class in a field's type: S in ``S | None`` or ``list[S]``."""
     for kind in (field.annotation, *get_args(field.annotation)):
         if isinstance(kind, type) and issubclass(kind, Section):
             return kind
@@ -38,44 +39,46 @@ def _fields(section: type[Section], prefix: str) -> Iterator[tuple[str, FieldInf
             yield prefix + name, field
 
 
-# by names such as backup.keep.last and members[].ssh
+# Indexed by names such as backup.keep.last and members[].ssh.
 FIELDS = dict(_fields(Config, ""))
 
 
 def all_keys(version: str) -> list[str]:
-    """Every key but those of the members, with the settings of this etcd release."""
+    """Return every key outside ``members``, including the flags of etcd ``version``."""
     own = [key for key in FIELDS if not is_within(key, "members")]
     return [*own, *(f"{ETCD_SETTINGS}.{name}" for name in sorted(flags.known(version)))]
 
 
 def full_key(key: str) -> str:
-    """A setting of etcd needs no section: snapshot-count is
-    cluster.settings.snapshot-count."""
+    """Prefix a bare etcd flag such as snapshot-count with ``cluster.settings``."""
     return f"{ETCD_SETTINGS}.{key}" if flags.is_setting(key) else key
 
 
 def field_name(key: str) -> str:
-    """The name in ``FIELDS`` that ``key`` belongs to, or '': cluster.unit for
-    cluster.unit.Service.Nice, and members[].ssh for members[0].ssh."""
+    """Return the name in ``FIELDS`` that ``key`` belongs to, or ''.
+
+    For example, cluster.unit.Service.Nice belongs to cluster.unit, and members[0].ssh
+    to members[].ssh.
+    """
     generic_key = re.sub(r"^members\[\d+\]", "members[]", key)
     return next((name for name in FIELDS if is_within(generic_key, name)), "")
 
 
 def is_known(key: str) -> bool:
-    """Whether ``key`` is a setting or a section."""
+    """Return whether ``key`` names a setting or a section."""
     if any(is_within(name, key) for name in FIELDS):
         return bool(key)
     name = field_name(key)
     if name == ETCD_SETTINGS:
         return flags.is_setting(key.removeprefix(f"{name}."))
-    # the keys in a mapping, such as cluster.unit, are in no list of ours
+    # Free-form mappings such as cluster.unit have no list of keys to check against.
     return bool(name) and any(
         isinstance(example, dict) for example in _examples_of(name)
     )
 
 
 def required_examples(section: str) -> Values:
-    """An example for each value without which ``section`` is not valid."""
+    """Return an example value for each required key of ``section``."""
     return {
         name.rpartition(".")[2]: _examples_of(name)[0]
         for name, field in FIELDS.items()
@@ -84,7 +87,7 @@ def required_examples(section: str) -> Values:
 
 
 def _examples_of(name: str) -> list[Any]:
-    """A key that has a default needs no other example."""
+    """Return a field's examples, falling back to its default value."""
     field = FIELDS[name]
     if field.examples:
         return field.examples
@@ -92,7 +95,7 @@ def _examples_of(name: str) -> list[Any]:
 
 
 def redact_secrets(key: str, value: Any) -> Any:
-    """``value`` with ``HIDDEN`` for each part that may have a password or a token."""
+    """Replace each part of ``value`` that may contain a secret with ``HIDDEN``."""
     if isinstance(value, dict):
         return {
             name: redact_secrets(f"{key}.{name}", item) for name, item in value.items()
@@ -106,7 +109,7 @@ def _may_be_secret(key: str, value: object) -> bool:
     if not value or not isinstance(value, str):
         return False
     name = field_name(key)
-    if not name:  # a mistake in the file, such as backup.s3.secret_key
+    if not name:  # an unknown key, such as backup.s3.secret_key
         return True
     markers = (marker for marker in FIELDS[name].metadata if isinstance(marker, Secret))
     is_marked = any(not re.fullmatch(marker.unless, value) for marker in markers)
@@ -114,5 +117,5 @@ def _may_be_secret(key: str, value: object) -> bool:
 
 
 def format_value(key: str, value: Any) -> str:
-    """``value`` as text, without its secrets."""
+    """Format ``value`` for display, with its secrets redacted."""
     return "not set" if value in (None, "") else as_text(redact_secrets(key, value))

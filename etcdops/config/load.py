@@ -1,4 +1,4 @@
-"""Read config.yaml, and report all its mistakes at once, each with line and key."""
+"""Read and validate config.yaml, reporting all errors with their line and key."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ from etcdops.config.yaml_reader import MAX_SIZE, MAX_SIZE_TEXT, RefusedYAML, new
 from etcdops.errors import UsageError
 from etcdops.formats.etcd import flag_values, flags
 
-Location = tuple[int | str, ...]  # of a value in the file
+Location = tuple[int | str, ...]  # the path to a value in the file
 MISSING = "is missing"
 NOT_A_MAPPING = "must be a mapping"
-MAX_PROBLEMS_SHOWN = 20  # mistakes; with more, it is probably another kind of file
-DIR_SETTING_HINTS = {  # settings that users expect to work, and why they do not
+MAX_PROBLEMS_SHOWN = 20  # more errors suggest that it is not a config.yaml at all
+DIR_SETTING_HINTS = {  # etcd flags that have their own key in config.yaml
     "data-dir": "write cluster.data_dir instead",
     "wal-dir": "write cluster.wal_dir instead",
 }
@@ -49,9 +49,11 @@ DIR_SETTING_HINTS = {  # settings that users expect to work, and why they do not
 
 @dataclass(frozen=True)
 class Problem:
-    """A mistake in the file.
+    """An error in config.yaml.
 
-    Lines count from 1. ``key`` is '' if the mistake is about the whole file.
+    Attributes:
+        line: The line number, starting at 1.
+        key: The offending key, or '' if the error does not concern a particular key.
     """
 
     line: int
@@ -60,7 +62,7 @@ class Problem:
 
     @property
     def text(self) -> str:
-        """It without the line."""
+        """The key and message, without the line number."""
         return f"{self.key}: {self.message}" if self.key else self.message
 
     def __str__(self) -> str:
@@ -68,7 +70,7 @@ class Problem:
 
 
 class ConfigError(UsageError):
-    """The file has mistakes. ``problems`` has all of them, in the order of the file."""
+    """An invalid config.yaml. ``problems`` lists all errors in file order."""
 
     def __init__(self, path: Path, problems: list[Problem]) -> None:
         self.problems = sorted(problems, key=attrgetter("line", "key"))
@@ -79,15 +81,15 @@ class ConfigError(UsageError):
 
 
 def load_config(path: Path) -> Config:
-    """Read and check ``path``.
+    """Read and validate the file at ``path``.
 
-    ``ConfigError`` if it has mistakes, ``UsageError`` if it cannot be read.
+    Raise ``ConfigError`` if it is invalid, and ``UsageError`` if it is unreadable.
     """
     return parse_config(file_encoding.decode(read_file(path)), path)
 
 
 def read_file(path: Path) -> bytes:
-    """The content of the config.yaml ``path``; ``UsageError`` if it cannot be read."""
+    """Return the file's bytes; raise ``UsageError`` if unreadable or too large."""
     try:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
@@ -110,12 +112,12 @@ def read_file(path: Path) -> bytes:
     return data
 
 
-# a run reads the file again when it has the lock, and it has rarely changed
+# Cached because a run rereads the file after taking the lock, usually unchanged.
 @lru_cache(maxsize=1)
 def parse_config(text: str, path: Path) -> Config:
-    """Check ``text``, the content of ``path``.
+    """Parse and validate ``text``, the content of ``path``.
 
-    Relative paths in it start at the folder of ``path``.
+    Relative paths in the settings start at the directory of ``path``.
     """
     data, problems = _parse(text, path)
     try:
@@ -128,7 +130,10 @@ def parse_config(text: str, path: Path) -> Config:
 
 
 def parse_values(text: str, path: Path) -> Values:
-    """The values in ``text``, unchecked. ``ConfigError`` if it is no valid YAML."""
+    """Parse ``text`` without validating the settings.
+
+    Raise ``ConfigError`` unless it is a well-formed YAML mapping.
+    """
     data, problems = _parse(text, path)
     if problems:
         raise ConfigError(path, _with_syntax_hints(text, problems))
@@ -137,7 +142,7 @@ def parse_values(text: str, path: Path) -> Values:
 
 
 def check_values(data: Values, path: Path) -> Config:
-    """What ``data`` means in the file ``path``, or ``ConfigError``."""
+    """Validate ``data`` as the content of ``path``, or raise ``ConfigError``."""
     problems = [_problem(data, *conflict) for conflict in _cross_field_errors(data)]
     try:
         config = Config.model_validate(data, context=path.absolute())
@@ -163,7 +168,7 @@ def check_backup_section(values: Values, path: Path) -> BackupSection:
 
 
 def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
-    """The values with their lines, and the mistakes that do not stop the parser."""
+    """Return the values, with their line numbers, and any nonfatal parse errors."""
     yaml = new_reader()
     yaml.Constructor = _Constructor
     try:
@@ -176,7 +181,7 @@ def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
         raise ConfigError(path, [Problem(line, "", reason)]) from None
     if not isinstance(data, dict):
         problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
-        # An explanation quotes the text, and another kind of file may be a password.
+        # Syntax hints quote the text, and an unrelated file may contain a password.
         is_config = re.search(r"\b(cluster|members)\b", text)
         raise ConfigError(
             path, _with_syntax_hints(text, [problem]) if is_config else [problem]
@@ -185,7 +190,7 @@ def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
 
 
 def _line_of(error: Exception, text: str) -> int:
-    """The line at which the parser has stopped, counted from 1."""
+    """Return the 1-based number of the line at which the parser stopped."""
     if mark := getattr(error, "problem_mark", None):
         return int(mark.line) + 1
     position = getattr(error, "position", 0)
@@ -195,10 +200,9 @@ def _line_of(error: Exception, text: str) -> int:
 def member_from_options(
     cluster: ClusterSection, name: str, address: str, ssh: str = ""
 ) -> Member:
-    """A member of ``cluster`` from the options of a task. ``UsageError`` if it is not
-    valid.
+    """Build a member from command-line options; raise ``UsageError`` if invalid.
 
-    ``ssh`` may end with a port: ``127.0.0.1:2201``.
+    ``ssh`` may end with a port, as in ``127.0.0.1:2201``.
     """
     port = 0
     if with_port := re.fullmatch(r"([^:]+):([0-9]+)", ssh):
@@ -217,8 +221,10 @@ def member_from_options(
 
 
 class _Constructor(RoundTripConstructor):
-    """Collects mistakes in keys in ``problems``, while ruamel.yaml's own constructor
-    stops at the first one."""
+    """A constructor that collects duplicate and non-string keys in ``problems``.
+
+    ruamel.yaml's own constructor stops at the first duplicate key.
+    """
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -243,26 +249,25 @@ class _Constructor(RoundTripConstructor):
     def construct_object(self, node: Any, deep: bool = False) -> Any:
         try:
             return super().construct_object(node, deep)
-        # such as !!int x, or `<<` with an empty mapping
+        # Raised for input such as !!int x, or `<<` with an empty mapping.
         except (ValueError, KeyError, AttributeError) as error:
             raise ConstructorError(
                 problem=f"{error}", problem_mark=node.start_mark
             ) from None
 
 
-# No key of config.yaml is a date, so text that looks like one stays text.
+# No setting takes a date, so text that looks like one stays a string.
 _Constructor.add_constructor(
     "tag:yaml.org,2002:timestamp", RoundTripConstructor.construct_yaml_str
 )
-# Else `&anchor true` would be a number.
+# The round-trip constructor would turn `&anchor true` into an integer.
 _Constructor.add_constructor(
     "tag:yaml.org,2002:bool", SafeConstructor.construct_yaml_bool
 )
 
 
 def _with_syntax_hints(text: str, problems: list[Problem]) -> list[Problem]:
-    """``problems``, with one message for each line that has a typing mistake, instead
-    of all that follow from it."""
+    """Replace the errors that a typo caused with one hint for the mistyped line."""
     lines = text.split("\n")
     hints_by_line = {
         problem.line: syntax_hints.explain(lines[problem.line - 1])
@@ -279,8 +284,11 @@ def _with_syntax_hints(text: str, problems: list[Problem]) -> list[Problem]:
 
 
 def _problem(data: Any, location: Location, message: str) -> Problem:
-    """A mistake at ``location``, without its parts that are not in the file: pydantic
-    adds the branch of a union."""
+    """Build the ``Problem`` for ``location``, looking up its line and key in ``data``.
+
+    Parts of ``location`` that are not in the file are skipped, because pydantic also
+    includes the branch of a union.
+    """
     line = 1
     node = data
     key = ""
@@ -289,7 +297,7 @@ def _problem(data: Any, location: Location, message: str) -> Problem:
             value = node[part]
         except (KeyError, IndexError, TypeError):
             continue
-        # a key may come from another mapping, through `<<`
+        # There is no line number in plain values, or for a key merged in with `<<`.
         with suppress(AttributeError, KeyError):
             if isinstance(part, int):
                 line = node.lc.item(part)[0] + 1
@@ -311,7 +319,7 @@ def _key(part: int | str) -> str:
 
 
 def _describe_error(item: Any) -> str:
-    """What is wrong, from an error of pydantic."""
+    """Translate a pydantic error into a message for the user."""
     kind = item["type"]
     value = item["input"]
     location = item["loc"]
@@ -358,9 +366,9 @@ _TYPE_DESCRIPTIONS = {
 
 
 def _section(location: Location) -> type[Section]:
-    """The section at ``location``, which has the keys allowed there.
+    """Return the model of the section at ``location``.
 
-    Indexes and branches of a union are ignored.
+    List indexes and union branches in ``location`` are ignored.
     """
     section: type[Section] = Config
     for part in location:
@@ -370,13 +378,15 @@ def _section(location: Location) -> type[Section]:
 
 
 def _cross_field_errors(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
-    """Mistakes in the combination of values in ``data``, which may be of wrong types,
-    too."""
+    """Yield the errors that involve more than one value.
+
+    ``data`` has not been validated, so any value may have the wrong type.
+    """
     cluster = _mapping(data, "cluster")
     members = data.get("members")
     if not isinstance(members, list):
         members = []
-    # one that is no mapping is a mistake of its own
+    # pydantic reports the members that are not mappings.
     members = [member if isinstance(member, dict) else {} for member in members]
     yield from _duplicate_members(members)
     for key, value in _mapping(cluster, "settings").items():
@@ -384,8 +394,8 @@ def _cross_field_errors(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
             yield ("cluster", "settings", key), error
     service = _mapping(_mapping(cluster, "unit"), "Service")
     for key in ("Environment", "PassEnvironment"):
-        # Such variables can override etcd.conf, and then nobody knows whether a restart
-        # is needed.
+        # These variables can override etcd.conf, which would make it impossible to tell
+        # whether a restart is needed.
         if re.search(r"\bETCD_", str(service.get(key))):
             advice = "write settings of etcd under cluster.settings instead"
             yield ("cluster", "unit", "Service", key), advice
@@ -402,14 +412,14 @@ def _cross_field_errors(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
 
 
 def _duplicate_members(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:
-    """Names and addresses that two members have."""
+    """Yield an error for each name or address that an earlier member already has."""
     for field in ("name", "address"):
         first: dict[str, int] = {}
         for index, member in enumerate(members):
             value = member.get(field)
             if not isinstance(value, str):
                 continue
-            if field == "address":  # two spellings of an address are the same
+            if field == "address":  # normalize: an address has several spellings
                 with suppress(ValueError):
                     value = certificate_name(value.strip())
             first_index = first.setdefault(value, index)
@@ -421,8 +431,7 @@ def _duplicate_members(members: list[dict[str, Any]]) -> Iterator[tuple[Location
 def _port_conflicts(
     cluster: dict[str, Any], where: Location, section: dict[str, Any]
 ) -> Iterator[tuple[Location, str]]:
-    """Ports in ``section`` that clients, members and metrics cannot share on one
-    host."""
+    """Yield an error if ``section`` makes the client, peer or metrics ports collide."""
     defaults = {"client_port": paths.CLIENT_PORT, "peer_port": paths.PEER_PORT}
     own = [key for key in defaults if key in section]
     values = {**defaults, **cluster, **section}
@@ -434,7 +443,7 @@ def _port_conflicts(
 
 
 def _setting_error(cluster: dict[str, Any], key: str, value: Any) -> str:
-    """What is wrong with a line of cluster.settings, or ''."""
+    """Return the error in an entry of cluster.settings, or '' if it is valid."""
     if not re.fullmatch(r"[a-z][a-z0-9-]*", key):
         return "write the name of an etcd flag, such as heartbeat-interval"
     if key in DIR_SETTING_HINTS:
@@ -460,6 +469,6 @@ def _setting_error(cluster: dict[str, Any], key: str, value: Any) -> str:
 
 
 def _mapping(node: dict[str, Any], key: str) -> dict[str, Any]:
-    """The mapping at ``key``; an empty one if something else is there."""
+    """Return the mapping at ``key``, or an empty one if the value is not a mapping."""
     value = node.get(key)
     return value if isinstance(value, dict) else {}

@@ -1,7 +1,8 @@
-"""Reads notify.url, which may name a variable or a file in the place of the URL.
+"""Resolve notify.url, which may refer to an environment variable or a file.
 
-config.yaml says where the URL is, so that a run without it fails or warns. With an
-optional variable, such a run would take the notifications off the hosts without a word.
+config.yaml states where the URL comes from, so that a run that cannot read it fails or
+warns. If the variable were simply optional, such a run would silently remove the
+notifications from the hosts.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ HINT = "docs/upkeep.md#notifications"
 
 
 def why_unreadable(config: Config) -> str:
-    """Why this machine does not have the URL, or ''."""
+    """Return why the URL cannot be resolved on this machine, or '' if it can."""
     try:
         resolve_notify_url(config)
     except UsageError as error:
@@ -27,7 +28,7 @@ def why_unreadable(config: Config) -> str:
 
 
 def resolve_notify_url(config: Config) -> NotifySection:
-    """The section ``notify``, with the URL itself for env:NAME and file:PATH."""
+    """Return the ``notify`` section with env:NAME or file:PATH replaced by the URL."""
     scheme, _, name = config.notify.url.partition(":")
     if scheme == "env":
         source = f"notify.url: the variable {name}"
@@ -36,7 +37,7 @@ def resolve_notify_url(config: Config) -> NotifySection:
         source = f"notify.url: the file {name}"
         try:
             url = file_encoding.decode(config.resolve(name).read_bytes()).strip()
-        except (OSError, RuntimeError) as error:  # the second for an unknown ~user
+        except (OSError, RuntimeError) as error:  # RuntimeError: unknown ~user
             reason = getattr(error, "strerror", error)
             raise UsageError(f"{source} cannot be read: {reason}", hint=HINT) from None
     else:

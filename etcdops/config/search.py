@@ -1,7 +1,7 @@
-"""Finds the settings that somebody means, by their names and their descriptions.
+"""Find the settings that a user may have meant, by name and description.
 
-The descriptions are those in docs/config.md, which every installation has. To make a
-setting known under a further word, use that word there.
+The descriptions come from docs/config.md, which ships with every installation. To make
+a setting match another word, use that word in its description there.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from etcdops.program_name import MANUAL_DIR
 
 ROW = re.compile(r"^\| `([\w.]+)` \| (.*?) \| .*? \| (.*) \|$", re.MULTILINE)
 LINK = re.compile(r"\[([^]]*)\]\([^)]*\)")
-MAX_RESULTS = 5  # settings in an answer
-MIN_RELATIVE_SCORE = 0.8  # of its score
-# What a typed word scores
+MAX_RESULTS = 5
+MIN_RELATIVE_SCORE = 0.8  # as a fraction of the best score
+# The score of a query word, depending on how it matches.
 NAME_SCORE = 1.0
 DESCRIPTION_SCORE = 0.85
 TYPO_SCORE = 0.6
-TYPO_CUTOFF = 0.8  # from here on, a word counts as mistyped
+TYPO_CUTOFF = 0.8  # the minimum similarity for a word to count as a typo
 
 
 class Setting(NamedTuple):
@@ -37,19 +37,19 @@ class Setting(NamedTuple):
 
     @property
     def summary(self) -> str:
-        """The first sentence of the description, and what the setting takes."""
+        """The first sentence of the description, followed by the accepted values."""
         sentence = self.description.partition(". ")[0]
         return f"{sentence} ({self.accepts})" if self.accepts else sentence
 
 
 def search(version: str, query: str) -> list[Setting]:
-    """The few settings that fit ``query``, such as backup.retention; the best first.
+    """Return the best matches for a query such as backup.retention, best first.
 
-    The flags of etcd ``version`` are settings too. They come after our own, unless
-    ``query`` is the name of one.
+    The flags of etcd ``version`` are searched too. They rank below etcdops's own
+    settings unless ``query`` spells out a flag's name.
     """
     words = _stems(query)
-    # The section alone is no reason to name a setting.
+    # Matching only the section is not enough to suggest a setting.
     leaf_words = _stems(query.rpartition(".")[2])
     scores = {
         setting: sum(_score(word, setting) for word in words)
@@ -75,7 +75,7 @@ def search(version: str, query: str) -> list[Setting]:
 
 
 def describe_setting(key: str) -> Setting:
-    """``key`` with what the manual says of it."""
+    """Return the manual's description of ``key``; the default is for an etcd flag."""
     return _documented_settings().get(key, Setting(key))
 
 
@@ -94,7 +94,7 @@ def _score(word: str, setting: Setting) -> float:
     if word in in_name:
         return NAME_SCORE
     known = in_name
-    if setting.accepts:  # the flags of etcd have no description of their own
+    if setting.accepts:  # etcd flags have only the default description
         known = in_name + _stems(f"{setting.accepts} {setting.description}")
     if any(
         candidate == word or (len(word) > 3 and candidate.startswith(word))
@@ -106,6 +106,6 @@ def _score(word: str, setting: Setting) -> float:
 
 
 def _stems(text: str) -> list[str]:
-    """The words without their endings: 'encryption' is to find 'encrypted'."""
+    """Split ``text`` into word stems, so that 'encryption' matches 'encrypted'."""
     words = re.findall("[a-z0-9]+", text.lower())
     return [re.sub(r"(?<=...)(ion|ing|ed|(?<!s)s)$", "", word) for word in words]

@@ -20,7 +20,7 @@ ETCD_FLAGS = re.compile(
     "skip|-allowed-|-crl-|pprof|enable-v2|v2-deprecation|cors|whitelist|bcrypt"
     "|cipher-suites|tls-m..-version|auth-token|^listen-"
 )
-TYPO_CUTOFF = 0.8  # from this ratio on, a word counts as misspelled
+TYPO_CUTOFF = 0.8  # the minimum similarity for a word to count as a typo
 
 
 def can_weaken(key: str) -> bool:

@@ -1,7 +1,8 @@
-"""The sections and keys of config.yaml.
+"""The sections and keys of config.yaml, as pydantic models.
 
-`inv config` checks a suggestion with the ``examples`` of the other required keys. It
-never puts an example into a command.
+docs/config.md describes every key. To validate a suggestion, `inv config` fills in the
+other required keys from their ``examples``. It never prints an example as part of a
+command.
 """
 
 from __future__ import annotations
@@ -24,25 +25,25 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 
 LOOPBACK = "127.0.0.1"
 EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
-# cluster.settings must not have these, because they follow from the rest of the file.
+# Flags that cluster.settings must not contain, because etcdops controls them.
 MANAGED_SETTINGS = re.compile(
     r"name|data-dir|wal-dir|config-file|force-new-cluster|initial-(advertise|cluster).*|.*advertise-.*"
     r"|listen-(peer|client)-urls"
     r"|(peer-)?(cert-file|key-file|trusted-ca-file|client-cert-auth|auto-tls)"
     r"|(peer-)?client-(cert|key)-file|discovery.*|unsafe-no-fsync|proxy.*"
 )
-# The keys of cluster.unit for limits, permissions and the start order. Other keys can
-# run a command, start another unit, or name an address.
+# The keys of cluster.unit that only set limits, permissions or the start order. Other
+# keys may run a command, start another unit or contain an address.
 PLAIN_UNIT_KEYS = re.compile(
     "(Memory|Limit|CPU|IO|OOM|Tasks|Timeout|Restart|Protect).*|Nice"
     "|User|Group|.*Capabilit.*|.*Paths|.*Directory|After|Before|RequiresMountsFor"
 )
-# The settings with further URLs on which etcd listens
+# The flags that make etcd listen on additional URLs.
 LISTEN_SETTINGS = ("listen-metrics-urls", "listen-client-http-urls")
 
 
 def listeners(urls: str) -> list[types.HostPort]:
-    """The TCP ports in the value of a setting such as listen-metrics-urls."""
+    """Parse the TCP endpoints in the value of a flag such as listen-metrics-urls."""
     matches = re.findall(r"https?://\[?([\w.:-]+?)\]?:(\d+)(?:,|$)", urls)
     return [types.HostPort(host, int(port)) for host, port in matches]
 
@@ -53,7 +54,7 @@ def resolve_path(config_path: Path, name: str) -> Path:
 
 
 class Section(BaseModel):
-    """A mapping in the file, which cannot be changed later.
+    """An immutable mapping in config.yaml.
 
     Unknown keys and values of the wrong type are errors.
     """
@@ -62,10 +63,7 @@ class Section(BaseModel):
 
 
 class MemberDefaults(Section):
-    """Keys of ``cluster`` that hold for all members.
-
-    A member with a key of the same name has its own value.
-    """
+    """The keys of ``cluster`` that apply to all members unless one overrides them."""
 
     client_port: types.Port = paths.CLIENT_PORT
     peer_port: types.Port = paths.PEER_PORT
@@ -77,16 +75,18 @@ class MemberDefaults(Section):
 
     @property
     def extra_listen_urls(self) -> str:
-        """Where the members listen, beside their client and peer ports."""
+        """The comma-separated listen URLs other than the client and peer URLs."""
         return f"http://{LOOPBACK}:{paths.METRICS_PORT}"
 
 
 class Member(Section):
-    """An etcd member. ``ssh`` and ``port`` are for SSH if ``address`` and ssh.port do
-    not reach its host.
+    """An etcd member.
 
-    ``names``: other names and addresses that clients use for it. None: those that its
-    certificates have already.
+    Attributes:
+        ssh: The SSH destination, if ``address`` does not reach the host.
+        port: The SSH port, if it differs from ssh.port.
+        names: Additional names and addresses that clients use for the member. None
+            keeps the ones that are already in its certificates.
     """
 
     name: types.MemberName
@@ -104,9 +104,9 @@ class Member(Section):
     _extra_listen_urls: str = PrivateAttr(default=MemberDefaults().extra_listen_urls)
 
     def with_defaults(self, cluster: MemberDefaults) -> Member:
-        """The member itself, which takes from ``cluster`` every value that it does not
-        have."""
-        # only these, so that members stay equal when another key of the cluster changes
+        """Take this member's defaults from ``cluster``, and return ``self``."""
+        # Copy only these keys, so that changing other cluster keys does not affect
+        # whether two members are equal.
         values = {key: getattr(cluster, key) for key in MemberDefaults.model_fields}
         self._defaults = MemberDefaults(**values)
         self._extra_listen_urls = cluster.extra_listen_urls
@@ -114,7 +114,7 @@ class Member(Section):
 
     @property
     def placeholders(self) -> dict[str, str]:
-        """What a value of cluster.settings may have in place of this member's own."""
+        """The placeholders allowed in cluster.settings, with this member's values."""
         addresses = {
             "{address}": self.address,
             "{peer_address}": self.peer_endpoint.host,
@@ -126,35 +126,32 @@ class Member(Section):
         return {**in_urls, "{name}": self.name}
 
     def expand_placeholders(self, value: str) -> str:
-        """A value of cluster.settings, such as http://{address}:2381, for this
-        member."""
+        """Fill in this member's values in a string such as http://{address}:2381."""
         for placeholder, replacement in self.placeholders.items():
             value = value.replace(placeholder, replacement)
         return value
 
     @property
     def extra_listeners(self) -> list[types.HostPort]:
-        """Where it listens because of ``LISTEN_SETTINGS``."""
+        """The endpoints on which the member listens because of ``LISTEN_SETTINGS``."""
         return listeners(self.expand_placeholders(self._extra_listen_urls))
 
     def own_or_default(self, key: str) -> Any:
-        """Its value for a key of ``MemberDefaults``: its own, or else that of the
-        cluster."""
+        """Return the member's value of a ``MemberDefaults`` key, or the cluster's."""
         own = getattr(self, key)
         return getattr(self._defaults, key) if own is None else own
 
     @property
     def data_path(self) -> str:
-        """The folder on its host that has the data.
+        """The directory on the host that holds the member's data.
 
-        If it is not /var/lib/etcd, it is mounted there.
+        Any directory other than /var/lib/etcd is mounted there.
         """
         return str(self.own_or_default("data_dir"))
 
     @property
     def wal_path(self) -> str:
-        """The folder on its host that has the write-ahead log, '' if that is beside the
-        data."""
+        """The directory on the host that holds the WAL; '' if it is with the data."""
         return str(self.own_or_default("wal_dir"))
 
     @property
@@ -177,12 +174,12 @@ class Member(Section):
 
     @property
     def loopback_endpoint(self) -> types.HostPort:
-        """Where clients on its own host reach it."""
+        """The endpoint for clients on the member's own host."""
         return self.client_endpoint._replace(host=LOOPBACK)
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
-        """The addresses that its host must have."""
+        """The member's client, peer and listen addresses that identify its host."""
         addresses = (
             self.address,
             self.peer_endpoint.host,
@@ -206,10 +203,10 @@ class Member(Section):
         ]
 
     def peer_listener(self, scheme: str) -> str:
-        """The URL on which it listens for the other members.
+        """Return the URL on which the member listens for its peers.
 
-        etcd can only listen on IP addresses, and the address behind a DNS name may
-        change. So a member with a DNS name listens on all addresses.
+        etcd can listen only on IP addresses, and the address behind a DNS name may
+        change, so a member with a DNS name listens on all addresses.
         """
         endpoint = self.peer_endpoint
         if not types.is_ip_address(endpoint.host):
@@ -218,12 +215,12 @@ class Member(Section):
 
 
 class ClusterSection(MemberDefaults):
-    """Name and version of the cluster, TLS, and settings for etcd and systemd."""
+    """The cluster's name, version and TLS mode, and its etcd and systemd settings."""
 
     name: types.Name = Field(examples=["prod"])
     version: types.Version = Field(examples=[LATEST_PATCHES["3.6"]])
     tls: bool = True
-    # None: ssh.command_timeout
+    # None means that ssh.command_timeout applies.
     start_timeout: types.Seconds | None = Field(
         default=None, gt=0, le=86400, examples=["10m"]
     )
@@ -240,7 +237,7 @@ class ClusterSection(MemberDefaults):
 
     @property
     def all_settings(self) -> dict[str, Any]:
-        """The flags for etcd: our defaults, and what the file says instead."""
+        """The etcd flags: etcdops's defaults, overridden by ``settings``."""
         own = {
             name: convert_units(name, value) for name, value in self.settings.items()
         }
@@ -253,7 +250,7 @@ class ClusterSection(MemberDefaults):
         return ",".join(str(settings[name]) for name in names)
 
     def settings_of(self, member: Member) -> dict[str, str]:
-        """``all_settings`` as they stand in the etcd.conf of a member."""
+        """Return ``all_settings`` as they appear in the etcd.conf of ``member``."""
         return {
             name: member.expand_placeholders(format_flag_value(value))
             for name, value in self.all_settings.items()
@@ -261,9 +258,9 @@ class ClusterSection(MemberDefaults):
 
 
 class SshSection(Section):
-    """How to reach the hosts.
+    """The SSH settings for reaching the hosts.
 
-    ~/.ssh/config overrides these defaults, but not what is in the file.
+    ~/.ssh/config overrides these defaults, but not values set in config.yaml.
     """
 
     user: types.HostName = Field(default="root", examples=["ops"])
@@ -277,16 +274,17 @@ class SshSection(Section):
 
 
 class FirewallSection(Section):
-    """Lets etcdops keep the rules of firewalld or ufw for etcd's ports.
+    """The firewalld or ufw rules that etcdops manages for etcd's ports.
 
-    ``clients``: who may connect to the client port, beside the members.
+    ``clients`` lists the networks that may connect to the client port, in addition to
+    the members.
     """
 
     clients: types.Networks = Field(examples=[["10.0.0.0/24"]])
 
 
 class ReleaseSection(Section):
-    """Where to get the etcd archive."""
+    """The source and checksum of the etcd release archive."""
 
     url: types.Url = "https://github.com/etcd-io/etcd/releases/download/v{version}/etcd-v{version}-linux-{arch}.tar.gz"
     sha256: Annotated[
@@ -299,8 +297,7 @@ class ReleaseSection(Section):
     )
 
     def sha256_for(self, architecture: str | None) -> str:
-        """The SHA-256 of the archive for this architecture, '' if the file does not
-        have it."""
+        """Return the archive's configured SHA-256 for ``architecture``, or ''."""
         if isinstance(self.sha256, str):
             return self.sha256
         digests: dict[Any, str] = self.sha256
@@ -308,10 +305,9 @@ class ReleaseSection(Section):
 
 
 class PkiSection(Section):
-    """Where keys and certificates are on the control machine, and how new ones are
-    created.
+    """Where the control machine keeps keys and certificates, and how it creates them.
 
-    ``names``: for the certificates of all members, such as that of a load balancer.
+    ``names`` are added to every member's certificates, for example for a load balancer.
     """
 
     dir: types.NonEmptyPath = "pki"
@@ -323,23 +319,21 @@ class PkiSection(Section):
     )
 
     def names_for(self, member: Member) -> tuple[str, ...]:
-        """The addresses and all names of config.yaml that the certificates of
-        ``member`` must have."""
+        """Return the addresses and names that the certificates of ``member`` need."""
         return *member.own_addresses, *(member.names or ()), *(self.names or ())
 
 
 class AuthSection(Section):
-    """The user for tasks once etcd's authentication is on.
+    """The etcd user that tasks log in as when authentication is enabled.
 
-    Without one, it is the CN of the client certificates.
+    By default, the user is the CN of the client certificate.
     """
 
     user: types.UserName = Field(default="", examples=["root"])
 
 
 class KeepSection(Section):
-    """Which backups are kept: the last ones, and the newest of each day and week
-    (UTC)."""
+    """The retention policy: the last backups, and the newest per UTC day and week."""
 
     last: int = Field(default=0, ge=0, le=10000, examples=[7])
     daily: int = Field(default=0, ge=0, le=10000, examples=[14])
@@ -352,7 +346,7 @@ class KeepSection(Section):
 
 
 class S3Section(Section):
-    """A bucket in S3 or a compatible store. boto3 finds the credentials."""
+    """A bucket in S3 or a compatible service. boto3 finds the credentials."""
 
     bucket: types.Bucket = Field(examples=["backups"])
     prefix: types.Prefix = Field(default="", examples=["etcd/prod"])
@@ -363,9 +357,10 @@ class S3Section(Section):
 
 
 class SftpSection(Section):
-    """A folder on another host.
+    """A directory on an SFTP server.
 
-    Other settings come from ~/.ssh/config, and the user then from ssh.user.
+    Omitted settings come from ~/.ssh/config. The user falls back to ssh.user after
+    that.
     """
 
     host: types.NonEmptyHost = Field(examples=["backup.example.net"])
@@ -375,9 +370,9 @@ class SftpSection(Section):
 
 
 class AgeSection(Section):
-    """Who can decrypt the backups.
+    """The age keys that encrypt and decrypt the backups.
 
-    ``identity`` is a file with secret keys, which is only needed to read them.
+    ``identity`` is a file of secret keys, which is needed only to read backups.
     """
 
     recipients: list[types.Recipient] = Field(
@@ -387,8 +382,14 @@ class AgeSection(Section):
 
 
 class ScheduleSection(Section):
-    """Backups that the members make themselves: how often, at which time of the day
-    (UTC), how many are kept, and the folder on each host."""
+    """The backups that the members take on their own hosts.
+
+    Attributes:
+        every: The interval between backups.
+        at: The time of day, in UTC.
+        keep: The number of backups to keep.
+        dir: The backup directory on each host.
+    """
 
     every: types.Interval = timedelta(hours=6)
     at: Annotated[types.TimeOfDay | None, types.NotNull] = Field(
@@ -399,19 +400,20 @@ class ScheduleSection(Section):
 
 
 class ContinuousSection(Section):
-    """For how long the store keeps the cluster's WAL, and how often it gets what is
-    new."""
+    """The WAL archive's retention period (``keep``) and update interval (``every``)."""
 
     keep: types.Lifetime = Field(examples=["7d"])
     every: types.Period = timedelta(seconds=10)
 
 
 class BackupSection(Section):
-    """Where backups are stored: in ``dir`` on the control machine, in ``s3``, or on an
-    ``sftp`` host.
+    """The backup store: ``dir`` on the control machine, ``s3`` or ``sftp``.
 
-    ``old_wal_percent``: the share of a host's free space for old files of the WAL.
-    ``include_folder``: None as long as nobody has decided it.
+    Attributes:
+        include_folder: Whether to keep a copy of the project directory in the store;
+            None if the operator has not decided yet.
+        old_wal_percent: The percentage of a host's free space that old WAL files may
+            use.
     """
 
     dir: types.NonEmptyPath = "backups"
@@ -429,8 +431,7 @@ class BackupSection(Section):
 
 
 class CopyOfSection(Section):
-    """The ``cluster`` of which this one is a copy, and its store, which is only
-    read."""
+    """The cluster that this one is a copy of, and its store, which is only read."""
 
     cluster: types.Name = Field(examples=["prod"])
     dir: types.NonEmptyPath = "backups"
@@ -439,10 +440,12 @@ class CopyOfSection(Section):
 
 
 class MonitoringSection(Section):
-    """The folder on each host where node-exporter reads files.
+    """The settings for Prometheus.
 
-    Empty: the one that the running node-exporter has. ``runbook_url``: a copy of
-    docs/monitoring.md on a web server, to which the alerts link.
+    Attributes:
+        textfiles: The directory of node-exporter's textfile collector on each host. If
+            empty, it is taken from the running node-exporter.
+        runbook_url: The URL of a copy of docs/monitoring.md, to which alerts link.
     """
 
     textfiles: types.MetricsDir = Field(
@@ -454,8 +457,15 @@ class MonitoringSection(Section):
 
 
 class UpkeepSection(Section):
-    """How often `inv upkeep` runs by itself, and after which time it makes a backup,
-    tests one, deletes old data."""
+    """The schedule of `inv upkeep`.
+
+    Attributes:
+        every: The interval of the upkeep timer.
+        backup: The time after which a new backup is due.
+        drill: The time after which a test restore is due.
+        delete_old_data: The age at which data that was set aside is deleted; None to
+            keep it.
+    """
 
     every: types.Interval = timedelta(hours=6)
     backup: types.Lifetime = timedelta(hours=24)
@@ -466,8 +476,10 @@ class UpkeepSection(Section):
 
 
 class NotifySection(Section):
-    """Who is told how `inv upkeep` and scheduled backups end: a service for cron jobs,
-    or a shell command."""
+    """Where to report the outcome of `inv upkeep` and of scheduled backups.
+
+    ``url`` belongs to a cron monitoring service, and ``command`` is a shell command.
+    """
 
     url: types.NotificationUrl = Field(
         default="", examples=["https://hc-ping.com/PING_KEY/prod-{job}"]
@@ -480,8 +492,10 @@ class NotifySection(Section):
         return bool(self.url or self.command)
 
     def urls(self, job: Literal["upkeep", "backup", "log"]) -> dict[str, str]:
-        """The URL for each event: ``URL/start``, ``URL`` and ``URL/fail``, all with the
-        query of ``url``."""
+        """Return the URL for each event: ``URL/start``, ``URL`` and ``URL/fail``.
+
+        Each one keeps the query string of ``url``.
+        """
         path, separator, query = self.url.replace("{job}", job).partition("?")
         suffixes = {"start": "/start", "success": "", "fail": "/fail"}
         return {
@@ -491,6 +505,8 @@ class NotifySection(Section):
 
 
 class Config(Section):
+    """A validated config.yaml."""
+
     cluster: ClusterSection
     members: list[Member] = Field(min_length=1)
     ssh: SshSection = SshSection()
@@ -506,8 +522,10 @@ class Config(Section):
     _path: Path = PrivateAttr(default=Path("config.yaml"))
 
     def model_post_init(self, context: Any) -> None:
-        """Keep the path of the file, which is the context of the validation, and
-        complete the members."""
+        """Give the members the cluster's defaults, and remember the file's path.
+
+        The path is passed as pydantic's validation context.
+        """
         for member in self.members:
             member.with_defaults(self.cluster)
         if isinstance(context, Path):
@@ -518,14 +536,14 @@ class Config(Section):
         return self._path
 
     def resolve(self, name: str) -> Path:
-        """The absolute path for a path in the file.
+        """Return the absolute form of a path that appears in config.yaml.
 
-        Relative ones start at the file's folder.
+        Relative paths start at the file's directory.
         """
         return resolve_path(self.path, name)
 
     def display_path(self, name: str) -> str:
-        """A path in the file, as it is reached from the current folder."""
+        """Return a path from config.yaml in a form valid in the working directory."""
         if self.path.parent.absolute() == Path.cwd():
             return name
         return str(self.resolve(name))
@@ -543,14 +561,18 @@ class Config(Section):
         return {member.peer_endpoint.host for member in self.members}
 
     def name_of(self, address: str) -> str:
-        """The member with this address, or the same text if none has it: users name a
-        member by either."""
+        """Return the name of the member at ``address``, or ``address`` if none is.
+
+        This lets users identify a member by either its name or its address.
+        """
         named = (member.name for member in self.members if member.address == address)
         return next(named, address)
 
     def require_address(self, word: str) -> None:
-        """``UsageError`` if ``word`` is named like the members, as etcd05 is: somebody
-        has typed two names, or forgotten the address."""
+        """Raise ``UsageError`` if ``word`` looks like a member name, such as etcd05.
+
+        The user has probably typed two names or forgotten the address.
+        """
         stems = {name.rstrip("0123456789") for name in self.names}
         has_names = any(member.address == member.name for member in self.members)
         if word[-1:].isdigit() and word.rstrip("0123456789") in stems and not has_names:
@@ -560,10 +582,9 @@ class Config(Section):
             )
 
     def selected_names(self, members: str) -> list[str]:
-        """The names of ``members``, which have commas between them, each by its name or
-        address.
+        """Resolve a comma-separated list of member names or addresses to names.
 
-        ``UsageError`` if there is no such member.
+        Raise ``UsageError`` if one of them is unknown.
         """
         if members == "all" and members not in self.names:
             raise UsageError("no member is called 'all'", hint="for all, leave it out")
@@ -572,14 +593,13 @@ class Config(Section):
 
     @property
     def client_urls(self) -> list[str]:
-        """The endpoints of the whole cluster, for etcdctl and other clients."""
+        """The client URLs of all members."""
         scheme = "https" if self.cluster.tls else "http"
         return [member.client_endpoint.url(scheme) for member in self.members]
 
     @property
     def gateway_urls(self) -> list[str]:
-        """The endpoints for programs that speak JSON with etcd's gateway, which can
-        have a port of its own."""
+        """The URLs of etcd's JSON gateway, which may have a separate port."""
         setting = str(self.cluster.settings.get("listen-client-http-urls", ""))
         if not setting:
             return self.client_urls
@@ -592,10 +612,7 @@ class Config(Section):
         ]
 
     def member(self, name: str) -> Member:
-        """The member called ``name``.
-
-        ``UsageError`` lists the names if there is none.
-        """
+        """Return the member called ``name``, or raise ``UsageError``."""
         for member in self.members:
             if member.name == name:
                 return member

@@ -1,20 +1,20 @@
-"""What somebody probably mistyped in a line of config.yaml, and what to write instead.
+"""Diagnose common typos in config.yaml, and suggest what to write instead.
 
-A YAML parser complains where it cannot go on, which is often a line after the mistake.
-So this module looks at the lines themselves.
+A YAML parser reports the place where it gives up, which is often a line after the
+actual error, so this module inspects the text itself.
 """
 
-# ruff: noqa: RUF001 - it is about characters that look like others
+# ruff: noqa: RUF001 - the patterns detect look-alike characters
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
 
-# A pattern, and the message for a line that has it; \1 is what its first group matches.
+# A pattern and the message for a line that matches it. \1 refers to the first group.
 TypoRule = tuple[str, str]
 
-# Complete texts in quotes, and comments
+# Matches complete quoted strings and comments.
 QUOTED = re.compile(
     r"""(?<![^\s\[{,:(])("(?!\w:\\)(?:\\.|[^"\\])*"|'(?:''|[^'])*')|(?<!\S)#.*"""
 )
@@ -36,7 +36,7 @@ MALFORMED_MEMBER = "|".join(
     ]
 )
 
-# These are looked for in a line whose complete texts in quotes are replaced by Q.
+# These rules see the line without its comment, and with Q for each quoted string.
 TYPO_RULES: tuple[TypoRule, ...] = (
     (
         "[\0-\x08\x0b-\x1f\x7f\U0010ff80-\U0010ffff]",
@@ -63,7 +63,7 @@ TYPO_RULES: tuple[TypoRule, ...] = (
     (rf"^\s*- *(?:{MALFORMED_MEMBER})", "write '- {name: NAME, address: ADDRESS}'"),
     (r"([\[{])[^\[\]{}]*[^\s\[\]{},]$", r"close the bracket '\1' at the end"),
 )
-# Good lines can have these, too. So they count only in a line that is wrong for sure.
+# Valid lines can match these too, so they apply only to lines known to be invalid.
 INVALID_LINE_RULES: tuple[TypoRule, ...] = (
     (r"^ *-?\t", "write spaces instead of the tab"),
     (
@@ -71,7 +71,7 @@ INVALID_LINE_RULES: tuple[TypoRule, ...] = (
         r"variables are not replaced here: write what \1 stands for",
     ),
 )
-MAX_LINE_LENGTH = 1000  # nobody types more, and the patterns would take too long
+MAX_LINE_LENGTH = 1000  # longer lines are not hand-typed, and are slow to match
 VALUE_IS_COMMENT = "'#' begins a comment: put quotes around text that begins with it"
 UNKNOWN = (
     "this line, or the one before it, is not valid YAML: compare the spaces at their"
@@ -80,13 +80,15 @@ UNKNOWN = (
 
 
 def find(text: str, error_line: int) -> tuple[int, str]:
-    """The line, counted from 1, and the message of the mistake that has stopped the
-    parser at line ``error_line``."""
+    """Locate the typo that made the parser stop at ``error_line``.
+
+    Return its 1-based line number and a message.
+    """
     lines = text.rstrip().split("\n")
     error_line = min(error_line, len(lines))
     if message := explain(lines[error_line - 1]):
         return error_line, message
-    # The nearest to the stop, because good text can look like a mistake, too
+    # Try the nearest lines first, because valid text can also look like a typo.
     numbers = range(1, min(error_line + 1, len(lines)) + 1)
     for number in sorted(numbers, key=lambda number: abs(number - error_line)):
         if message := _match(lines[number - 1], TYPO_RULES):
@@ -95,7 +97,7 @@ def find(text: str, error_line: int) -> tuple[int, str]:
 
 
 def explain(line: str) -> str:
-    """What is mistyped in a line that has a wrong key or value; '' if nobody knows."""
+    """Return a hint for a line known to be invalid, or '' if no rule matches."""
     if re.search(r": +#\S", line):
         return VALUE_IS_COMMENT
     return _match(line, (*TYPO_RULES, *INVALID_LINE_RULES))
@@ -112,9 +114,9 @@ def _match(line: str, rules: Iterable[TypoRule]) -> str:
 
 
 def _mask_quoted(quoted: re.Match[str]) -> str:
-    """Q instead of a complete text in quotes, and nothing instead of a comment.
+    """Return Q for a quoted string, and '' for a comment.
 
-    A text with a character that cannot be read stays, because that is a mistake.
+    A string with an unprintable character is kept, so that the rules can report it.
     """
     text = quoted[1] or ""
     return "Q" if text and text.isprintable() else text

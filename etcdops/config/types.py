@@ -1,4 +1,7 @@
-"""The types of values in config.yaml. Each error says what to write instead."""
+"""The value types of config.yaml and their validators.
+
+A validator's error message tells the user what to write instead.
+"""
 
 from __future__ import annotations
 
@@ -17,32 +20,32 @@ from etcdops import paths
 from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS
 
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
-LOOPBACK6 = "::1"  # where the API servers of kubeadm with IPv6 look for etcd
+LOOPBACK6 = "::1"  # where kubeadm's API servers reach etcd over IPv6
 GENERIC_LISTEN_ADDRESSES = (
     ANY_ADDRESS,
     LOOPBACK6,
-)  # places to listen at that are no address of one host
+)  # listen addresses that do not identify a host
 LOCAL_ADDRESSES = (*GENERIC_LISTEN_ADDRESSES, "127.0.0.1", "localhost")
 UNIT_SECTIONS = ("Unit", "Service", "Install")
-# as scripts and units on the hosts use it
+# A path that scripts and systemd units on the hosts can use without quoting.
 UNQUOTED_PATH = re.compile(r"(/[A-Za-z0-9_][A-Za-z0-9._-]*)+")
-# Folders in which data does not last, and those of etcdops
+# Directories whose content is not persistent, and those that etcdops manages.
 RESERVED_DIRS = re.compile(
     f"/(dev|proc|run|sys|tmp|var/tmp)/|({paths.STATE_DIR}|{paths.CONF_DIR}|{paths.RELEASES})/"
 )
-VARIABLE = r"\$[A-Za-z{(]"  # of a shell, where it would not be replaced
-PLAIN_RECIPIENT_LENGTH = 62  # characters of an X25519 public key of age
+VARIABLE = r"\$[A-Za-z{(]"  # a shell variable, which config.yaml does not expand
+PLAIN_RECIPIENT_LENGTH = 62  # characters in an X25519 age public key
 
 
 class HostPort(NamedTuple):
-    """A port of a host, where somebody listens."""
+    """A TCP endpoint."""
 
     host: str
     port: int
 
     @classmethod
     def of(cls, url: str) -> HostPort:
-        """The host and port in a URL of etcd, which always has both."""
+        """Extract the host and port from an etcd URL, which always has both."""
         parts = urlsplit(url)
         return cls(parts.hostname or "", parts.port or 0)
 
@@ -51,14 +54,16 @@ class HostPort(NamedTuple):
         return f"{host}:{self.port}"
 
     def url(self, scheme: str) -> str:
-        """Its URL, with brackets around an IPv6 address."""
+        """Return the endpoint's URL, with brackets around an IPv6 address."""
         return f"{scheme}://{self}"
 
 
 @dataclass(frozen=True)
 class Secret:
-    """Marks a setting that may have a password or a token. `inv config` hides its
-    value, ``unless`` that has this pattern."""
+    """A marker for a setting that may contain a password or token.
+
+    `inv config` hides the value unless it matches the pattern ``unless``.
+    """
 
     unless: str = ""
 
@@ -81,8 +86,7 @@ def is_ip_address(value: str) -> bool:
 
 
 def _address(value: str) -> str:
-    """An IP address, or a DNS name in lower case, as etcd and certificates compare
-    them."""
+    """Validate a member's IP address or DNS name, and normalize it for comparison."""
     value = value.strip()
     if is_ip_address(value):
         return _ip_address(value)
@@ -163,14 +167,13 @@ def _network(value: str) -> str:
 
 
 def certificate_name(value: str) -> str:
-    """A name or address for a certificate, as certificates have it; ``ValueError`` if
-    it cannot be one."""
+    """Normalize a DNS name or IP address for a certificate, or raise ``ValueError``."""
     with suppress(ValueError):
         return str(ipaddress.ip_address(value))
     label = "[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
     name = value.lower().removesuffix(".")
-    # An IP address such as 10.0.0.1l or 10.0.0.11-13, and not a name such as
-    # 10.0.0.11.nip.io
+    # Matches a mistyped IP address such as 10.0.0.1l or 10.0.0.11-13, but not a name
+    # such as 10.0.0.11.nip.io.
     mistyped = r"(?:[0-9ilo]+\.){2,}(?:[0-9ilo-]*[0-9][0-9ilo-]*|[lo]+)$"
     if len(name) > 253 or not re.fullmatch(
         rf"(?!{mistyped})(?:\*\.)?(?:{label}\.)*(?![0-9]+$){label}", name
@@ -195,7 +198,7 @@ def _version(value: object) -> object:
 
 
 def duration(value: object) -> timedelta | None:
-    """'30s', '15m', '6h', '7d' or '2w'; None for anything else."""
+    """Parse a duration such as '30s', '15m', '6h', '7d' or '2w'; None if invalid."""
     units = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
     match = re.fullmatch(r"([0-9]{1,7}) ?([smhdw])", str(value))
     return timedelta(**{units[match[2]]: int(match[1])}) if match else None
@@ -293,7 +296,7 @@ def _recipient(value: str) -> str:
             "keys of age plugins and post-quantum keys are not supported; create a"
             " plain key with age-keygen (with -pq=false since age 1.4)"
         )
-    # if it is not installed, the first encryption reports that
+    # If pyrage is missing, that is reported when the keys are first used.
     with suppress(ImportError):
         import pyrage
 
@@ -345,9 +348,10 @@ def _path(value: str, info: ValidationInfo) -> str:
 
 
 def _exists(file: Path | None, value: str) -> bool:
-    """Whether there is such a path, as seen from config.yaml.
+    """Return whether ``value`` is an existing path, relative to the config ``file``.
 
-    Earlier releases took $HOME/x as a name, and made it.
+    Earlier releases took a path such as $HOME/x literally and created it, so it must
+    remain valid.
     """
     with suppress(OSError):  # the name is too long
         return file is not None and (file.parent / value).exists()
@@ -394,7 +398,7 @@ def _require_plain_path(value: str, example: str) -> None:
 
 
 def _host_dir(value: str) -> str:
-    """In etcd's folders, backups would be lost with the data."""
+    """Reject etcd's own directories, where backups would be lost with the data."""
     _require_plain_path(value, "/var/backups/etcd")
     if f"{value}/".startswith(
         (f"{paths.DATA_DIR}/", f"{paths.CONF_DIR}/", f"{paths.RELEASES}/")
@@ -414,8 +418,11 @@ def _data_dir(value: str) -> str:
 
 
 def _wal_dir(value: str) -> str:
-    """etcd's unit hides the home folders, and the data may be mounted at
-    /var/lib/etcd."""
+    """Validate ``wal_dir`` like ``data_dir``, with two more restrictions.
+
+    etcd's unit hides the home directories, and the data may be mounted at
+    /var/lib/etcd.
+    """
     if re.match(f"/(home|root)/|{paths.STATE_DIR}/$", f"{value}/"):
         raise ValueError(
             "the data is there, or etcd cannot see this folder; choose another one"
@@ -464,7 +471,7 @@ UnitSection = Annotated[
         f"the sections of a systemd service are {', '.join(UNIT_SECTIONS)}",
     ),
 ]
-# Variables and commands may have secrets; a single word such as 8G has none.
+# Variables and commands may contain secrets, but a single word such as 8G is shown.
 Unit = Annotated[
     dict[UnitSection, dict[UnitKey, UnitValue]], Secret(unless=r"[\w.%@/-]*")
 ]
@@ -494,7 +501,7 @@ Bucket = Annotated[
 Prefix = Annotated[str, AfterValidator(_prefix)]
 ListenAddress = Annotated[str, AfterValidator(_listen_address)]
 Networks = list[Annotated[str, AfterValidator(_network)]]
-Port = Annotated[int, Field(ge=1024, le=65535)]  # etcd has no right to open a lower one
+Port = Annotated[int, Field(ge=1024, le=65535)]  # etcd cannot bind privileged ports
 Endpoint = Annotated[str, AfterValidator(_endpoint)]
 NOTIFICATION_URL = (
     r"https?://(\[[0-9A-Fa-f:]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?"

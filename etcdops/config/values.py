@@ -1,6 +1,6 @@
-"""The content of config.yaml as plain mappings and lists, before any value is checked.
+"""Helpers for the content of config.yaml as plain, unvalidated dicts and lists.
 
-A key is the whole name of a value, such as ``backup.keep.last``.
+A key is the dotted name of a value, such as ``backup.keep.last``.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
 
 
 def plain(value: object) -> Any:
-    """A copy that has only what JSON has. A period becomes text, such as 6h."""
+    """Return a copy that has only JSON types. Durations become strings such as 6h."""
     return json.loads(json.dumps(value, default=as_text))
 
 
 def as_text(value: object) -> str:
-    """A value as `inv config` shows it, and takes it."""
+    """Format a value the way `inv config` prints and accepts it."""
     if isinstance(value, bool | list | dict):
         return json.dumps(value, ensure_ascii=False)
     if not isinstance(value, timedelta):
@@ -31,12 +31,12 @@ def as_text(value: object) -> str:
 
 
 def is_within(key: str, section: str) -> bool:
-    """Whether ``key`` is ``section``, or belongs to it. All keys belong to ''."""
+    """Return whether ``key`` is ``section`` or is inside it; '' contains all keys."""
     return section in ("", key) or key.startswith((f"{section}.", f"{section}["))
 
 
 def entries(values: Values, prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Each key with its value: the sections, the members, and all that is in them."""
+    """Yield every (key, value) pair recursively, including sections and members."""
     for name, value in values.items():
         key = prefix + name
         yield key, value
@@ -48,7 +48,7 @@ def entries(values: Values, prefix: str = "") -> Iterator[tuple[str, Any]]:
 
 
 def leaves(values: Values) -> Values:
-    """The value of each key that has no other keys in it."""
+    """Return the entries that have no nested keys."""
     return {
         key: value
         for key, value in entries(values)
@@ -61,12 +61,12 @@ def _has_mappings(value: object) -> bool:
 
 
 def find(values: Values, key: str) -> Any:
-    """The value of ``key``; None if there is none."""
+    """Return the value of ``key``, or None if it is missing."""
     return dict(entries(values)).get(key)
 
 
 def with_value(values: Values, key: str, value: object) -> Values:
-    """``values`` with this one, and with the sections around it."""
+    """Return a copy of ``values`` with ``key`` set, creating sections as needed."""
     name, _, rest = key.partition(".")
     if not rest:
         return {**values, name: value}
@@ -75,7 +75,7 @@ def with_value(values: Values, key: str, value: object) -> Values:
 
 
 def without(values: Values, key: str) -> Values:
-    """``values`` without ``key``, and without the sections that had nothing else."""
+    """Return a copy of ``values`` without ``key`` or the sections it leaves empty."""
     remaining = {}
     for name, value in values.items():
         if isinstance(value, dict) and value and key.startswith(f"{name}."):
@@ -89,13 +89,15 @@ def without(values: Values, key: str) -> Values:
 def differences(
     old: Values, new: Values, path: Sequence[str] = ()
 ) -> Iterator[tuple[Sequence[str], Any]]:
-    """The smallest changes that make ``new`` of ``old``: the path of a value, and the
-    new value, or None if it is removed."""
+    """Yield the minimal changes that turn ``old`` into ``new``.
+
+    Each change is the path of a value and its new value, or None to remove it.
+    """
     for name, value in new.items():
         before = old.get(name)
         if all(isinstance(side, dict) and side for side in (before, value)):
             yield from differences(old[name], value, (*path, name))
-        elif json.dumps(before) != json.dumps(value):  # for Python, true is equal to 1
+        elif json.dumps(before) != json.dumps(value):  # in Python, True == 1
             yield (*path, name), value
-    # last, so that no section is empty in between
+    # Removals come last, so that no section is temporarily empty.
     yield from (((*path, name), None) for name in old if name not in new)

@@ -1,7 +1,11 @@
-"""Change members and settings in the text of config.yaml, and leave the rest as it is.
+"""Edit members and settings in the text of config.yaml, leaving the rest untouched.
 
-ruamel.yaml only says where each value stands, and the text is cut there. Its own output
-would lose comments, and rewrite ``name:   x``, ``{ name: x }``, ``True`` and ``~``.
+ruamel.yaml is used only to locate the values, and the text is spliced at those
+positions. Its own output would lose comments and reformat ``name:   x``, ``{ name: x
+}``, ``True`` and ``~``.
+
+In YAML's terms, a *flow* collection uses brackets or braces, and a *block* collection
+uses indentation. Callers must check the result, as ``edit_config.Draft`` does.
 """
 
 from __future__ import annotations
@@ -15,17 +19,17 @@ from etcdops.config.settings import Member
 from etcdops.config.values import Values, differences
 from etcdops.config.yaml_reader import new_reader
 
-# A node of ruamel.yaml. ``value`` is the text of a scalar, the nodes of a list, or the
-# pairs of nodes of a mapping. ``flow_style`` says that it is in braces or brackets,
-# ``style`` which quote a scalar has.
+# A ruamel.yaml node. ``value`` is the text of a scalar, the nodes of a list, or the
+# (key, value) node pairs of a mapping. ``flow_style`` is true for a flow collection,
+# and ``style`` is a scalar's quote character.
 Node = Any
-# Text that needs no quotes
+# Matches strings that need no quotes.
 PLAIN = re.compile(r"(?!(?i:true|false|null)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
 NEEDS_NO_ESCAPE = re.compile(r"[^'\"\\\n]*$")
 
 
 def add_member(text: str, member: Member) -> str:
-    """Add ``member`` after the last one, in braces if that is in braces."""
+    """Append ``member``, using the same style as the last member."""
     members = _find(text, "members")
     last = members.value[-1]
     first_key, _ = last.value[0]
@@ -41,7 +45,7 @@ def add_member(text: str, member: Member) -> str:
 
 
 def remove_member(text: str, index: int) -> str:
-    """Remove the member at ``index``. Comments on lines of their own stay."""
+    """Remove the member at ``index``, keeping the comment lines around it."""
     members = _find(text, "members")
     return _remove(text, members, index)
 
@@ -54,8 +58,11 @@ def change_address(text: str, index: int, address: str) -> str:
 def change_version(
     text: str, version: str, replaced: Mapping[str, Sequence[tuple[str, object]]]
 ) -> str:
-    """Change cluster.version, and replace each setting in ``replaced`` by the new ones,
-    which may be none."""
+    """Change cluster.version, and replace the settings in ``replaced``.
+
+    ``replaced`` maps each old setting to its successors. A setting without any is
+    removed.
+    """
     text = _change(text, _find(text, "cluster", "version"), version)
     for name, new in replaced.items():
         text = _replace_setting(text, name, new)
@@ -63,7 +70,7 @@ def change_version(
 
 
 def rewrite(text: str, old: Values, new: Values) -> str:
-    """Change ``text``, which has the values ``old``, so that it has ``new``."""
+    """Edit ``text``, whose values are ``old``, so that its values become ``new``."""
     for path, value in differences(old, new):
         if value is None:
             text = remove_value(text, path)
@@ -73,8 +80,7 @@ def rewrite(text: str, old: Values, new: Values) -> str:
 
 
 def set_value(text: str, path: Sequence[str], value: object) -> str:
-    """Change the value at ``path``; if it is not in the file, add it, with the sections
-    around it."""
+    """Set the value at ``path``, adding it and its sections if they are missing."""
     *sections, name = path
     try:
         mapping = _find(text, *sections)
@@ -91,7 +97,7 @@ def set_value(text: str, path: Sequence[str], value: object) -> str:
 
 
 def remove_value(text: str, path: Sequence[str]) -> str:
-    """Remove a value or a section. Comments on lines of their own stay."""
+    """Remove a value or a section, keeping any full-line comments."""
     *sections, name = path
     mapping = _find(text, *sections)
     index = _index(mapping, name)
@@ -103,7 +109,7 @@ def remove_value(text: str, path: Sequence[str]) -> str:
 
 
 def replace_section(text: str, name: str, new: str) -> str:
-    """Replace a section of the file, and leave the comments after it."""
+    """Replace a top-level section, keeping the comments after it."""
     root = _find(text)
     return _replace(text, root, _index(root, name), new)
 
@@ -120,7 +126,7 @@ def _replace_setting(text: str, name: str, new: Sequence[tuple[str, object]]) ->
 
 
 def _find(text: str, *path: str) -> Node:
-    """The value at ``path``; ``LookupError`` if there is none."""
+    """Return the node at ``path``, or raise ``LookupError``."""
     node = new_reader().compose(text)
     for name in path:
         node = _values(node)[name]
@@ -136,11 +142,10 @@ def _index(mapping: Node, name: str) -> int:
 
 
 def _ranges(text: str, node: Node) -> list[tuple[int, int]]:
-    """Where each item of a list, with its dash, or each pair of a mapping begins and
-    ends.
+    """Return the start and end offsets of each list item or mapping pair.
 
-    ``LookupError`` if there are comments between brackets: nobody knows to which item
-    they belong.
+    A list item includes its dash. Raise ``LookupError`` if a flow collection has
+    comments between its items, because it is unclear which item they belong to.
     """
     ranges = [_range(text, node, item) for item in node.value]
     between = text[node.start_mark.index : node.end_mark.index]
@@ -162,8 +167,7 @@ def _range(text: str, node: Node, item: Node) -> tuple[int, int]:
 
 
 def _end(text: str, node: Node) -> int:
-    """Where the text of a node or a pair ends, without the comments and lines after
-    it."""
+    """Return the end offset of a node or pair, excluding comments and whitespace."""
     if isinstance(node, tuple):
         key, value = node
         if _is_empty_value(value):
@@ -175,13 +179,12 @@ def _end(text: str, node: Node) -> int:
 
 
 def _is_empty_value(node: Node) -> bool:
-    """Whether a key has nothing after its colon."""
+    """Return whether ``node`` is the value of a key with nothing after its colon."""
     return node.value == "" and not node.style
 
 
 def _append(text: str, node: Node, new: str) -> str:
-    """Add the item or pair ``new`` after the last one, on a line of its own if that
-    has one."""
+    """Append the item or pair ``new``, on its own line if the last one is."""
     start, end = _ranges(text, node)[-1]
     before = text[_line_start(text, start) : start]
     if not node.flow_style:
@@ -195,13 +198,13 @@ def _append(text: str, node: Node, new: str) -> str:
 
 
 def _replace(text: str, node: Node, index: int, new: str) -> str:
-    """Replace an item or a pair."""
+    """Replace the item or pair at ``index``."""
     start, end = _ranges(text, node)[index]
     return text[:start] + new + text[end:]
 
 
 def _remove(text: str, node: Node, index: int) -> str:
-    """Remove an item or a pair, with its comma, or with its lines."""
+    """Remove an item or pair, along with its comma (flow) or its lines (block)."""
     ranges = _ranges(text, node)
     if len(ranges) == 1:
         empty = "" if node.flow_style else "{}"
@@ -227,7 +230,7 @@ def _line_end(text: str, position: int) -> int:
 
 
 def _change(text: str, node: Node, value: object) -> str:
-    """Replace a value, and keep the quotes around a text."""
+    """Replace a value, keeping a string's quoting style where possible."""
     start = node.start_mark.index
     end = _end(text, node)
     has_quoted_text = isinstance(node.value, str) and node.value and node.style
@@ -240,7 +243,7 @@ def _change(text: str, node: Node, value: object) -> str:
 
 
 def _join_pairs(pairs: Sequence[str], mapping: Node, column: int) -> str:
-    """``pairs`` with commas if ``mapping`` is in braces, else one below the other."""
+    """Join ``pairs`` with commas for a flow mapping, or else one per line."""
     if mapping.flow_style:
         return ", ".join(pairs)
     indent = " " * column
@@ -248,13 +251,19 @@ def _join_pairs(pairs: Sequence[str], mapping: Node, column: int) -> str:
 
 
 def _format_pair(name: str, value: object, sibling_key: Node) -> str:
-    """``name: value``, with quotes if the key ``sibling_key`` has some, as in JSON."""
-    return f"{format_yaml(name, sibling_key.style)}: {format_yaml(value, sibling_key.style)}"
+    """Format ``name: value``, quoted if ``sibling_key`` is quoted, as in JSON."""
+    return (
+        f"{format_yaml(name, sibling_key.style)}:"
+        f" {format_yaml(value, sibling_key.style)}"
+    )
 
 
 def format_yaml(value: object, quote: str | None = None) -> str:
-    """``value`` as it stands in the file: in quotes where YAML may need them, or if its
-    neighbour has a ``quote``."""
+    """Format ``value`` as flow-style YAML.
+
+    Strings are quoted if YAML might misread them, or if ``quote`` is set because the
+    neighboring text is quoted.
+    """
     if isinstance(value, str) and PLAIN.fullmatch(value) and not quote:
         return value
     if isinstance(value, dict):
@@ -263,4 +272,4 @@ def format_yaml(value: object, quote: str | None = None) -> str:
             for k, v in value.items()
         )
         return "{" + ", ".join(pairs) + "}"
-    return json.dumps(value, ensure_ascii=False, default=str)  # a date is text
+    return json.dumps(value, ensure_ascii=False, default=str)  # dates become strings

@@ -1,5 +1,4 @@
-"""ruamel.yaml's reader, with limits, and with what people write although it refuses
-that."""
+"""A ruamel.yaml reader with size limits that tolerates a few common slips."""
 
 from __future__ import annotations
 
@@ -14,8 +13,8 @@ from ruamel.yaml.scanner import RoundTripScanner
 
 from etcdops.output import KIB
 
-# Without limits, a log that was named by mistake takes minutes, and so do 500 bytes of
-# aliases that name each other.
+# Without limits, parsing takes minutes for a log file passed by mistake, or for 500
+# bytes of aliases that refer to each other.
 MAX_SIZE = 256 * KIB
 MAX_DEPTH = 20
 MAX_SIZE_TEXT = f"{MAX_SIZE // KIB} KiB"
@@ -23,18 +22,18 @@ TOO_DEEP = f"lists and mappings are nested more than {MAX_DEPTH} levels deep"
 
 
 class RefusedYAML(MarkedYAMLError):
-    """Valid YAML that is not read. ``problem`` says why, in words for the user."""
+    """Valid YAML that etcdops rejects. ``problem`` explains why to the user."""
 
 
 class _Extent(NamedTuple):
-    """Of a node, if each alias in it is written out."""
+    """The size and depth of a node with all of its aliases expanded."""
 
     size: int  # characters
     depth: int  # levels of lists and mappings
 
 
 def new_reader() -> YAML:
-    """A reader that keeps the line and column of each value."""
+    """Return a reader that records the line and column of each value."""
     yaml = YAML()
     yaml.Scanner = _Scanner
     yaml.Composer = _Composer
@@ -45,7 +44,7 @@ class _Scanner(RoundTripScanner):
     def scan_to_next_token(self) -> Any:
         """Skip tabs after a key or a value.
 
-        ruamel.yaml refuses ``name: prod<tab># comment``.
+        ruamel.yaml would otherwise reject ``name: prod<tab># comment``.
         """
         if not self.allow_simple_key:
             while self.reader.peek() in " \t":
@@ -53,7 +52,7 @@ class _Scanner(RoundTripScanner):
         return super().scan_to_next_token()
 
     def fetch_more_tokens(self) -> Any:
-        """Stop early: each further level of brackets takes longer than the last."""
+        """Reject deep nesting early, since each extra level is slower to scan."""
         if len(self.indents) + self.flow_level > MAX_DEPTH:
             raise RefusedYAML(problem=TOO_DEEP, problem_mark=self.reader.get_mark())
         return super().fetch_more_tokens()
@@ -62,10 +61,10 @@ class _Scanner(RoundTripScanner):
 class _Composer(Composer):
     def __init__(self, loader: Any = None) -> None:
         super().__init__(loader)
-        self._extents: dict[Any, _Extent] = {}  # of the nodes that are complete
+        self._extents: dict[Any, _Extent] = {}  # for fully composed nodes only
 
     def get_single_node(self) -> Any:
-        """The one document that is not empty: a file may end with ``---``."""
+        """Return the only nonempty document, so that a file may end with ``---``."""
         document = None
         while self.check_node():
             mark = self.parser.peek_event().start_mark
@@ -101,7 +100,11 @@ class _Composer(Composer):
 
 
 def _limit_violation(extent: _Extent | None) -> str:
-    """Why a node is refused, or ''. ``extent`` is None if it has not ended yet."""
+    """Return why a node is rejected, or ''.
+
+    ``extent`` is None if the node is still being composed, which means that it contains
+    an alias to itself.
+    """
     if not extent:
         return "an alias stands inside the value that it names"
     if extent.size > MAX_SIZE:

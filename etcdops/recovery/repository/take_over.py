@@ -1,4 +1,9 @@
-"""A restore on other hosts replaces the stored cluster, which may still be running."""
+"""Keep a restore on new hosts from replacing a cluster that is still running.
+
+A restore on different hosts *takes over* the store: the restored cluster replaces the
+one that wrote the backups. If that cluster is still alive, its backups stop. To detect
+this, the restore briefly watches whether the old WAL archive is still growing.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +21,20 @@ from etcdops.recovery.store.address import init_command
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
 DEFAULT_SEGMENT_INTERVAL = timedelta(seconds=10)  # between two segments
-# A longer time between two segments was a pause, or is that of upkeep.
+# A longer gap between two segments is an interruption, or the interval of upkeep.
 MAX_SEGMENT_INTERVAL = timedelta(minutes=1)
-# Nobody waits for an archiver that config.yaml makes slower than this.
+# If backup.continuous.every is longer than this, it is too long to wait for.
 MAX_CONFIGURED_INTERVAL = timedelta(minutes=5)
 MARGIN = timedelta(seconds=10)
 POLL_INTERVAL = 2.0  # seconds
 
 
 def check_take_over(repository: Repository) -> None:
-    """Say that this restore is no rehearsal. ``Refused`` if the cluster that it would
-    replace stores another segment, unless the operator has given --take-over."""
+    """Warn that the restore replaces the stored cluster, if that ran on other hosts.
+
+    Raise ``Refused`` if that cluster archives another WAL segment while we watch,
+    unless --take-over was given.
+    """
     run = repository.run
     catalog = repository.catalog()
     name = catalog.cluster
@@ -36,7 +44,7 @@ def check_take_over(repository: Repository) -> None:
         " --name=staging ADDRESS...`"
     )
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
-        if id_ == repository.id_:  # its hosts have got new addresses
+        if id_ == repository.id_:  # the same cluster, at new addresses
             continue
         if not run.takes_over and _is_still_archiving(
             repository, catalog.timeline(id_)
@@ -56,9 +64,10 @@ def check_take_over(repository: Repository) -> None:
 def watch_duration(
     timeline: Timeline, now: datetime, settings: ContinuousSection | None
 ) -> timedelta:
-    """For how long its archive must still be silent, to show that it has ended.
+    """Return how much longer the archive must stay silent to count as stopped.
 
-    A recent segment proves nothing: the hosts may have been lost right after it.
+    A recent segment does not show that the cluster is alive, because the hosts may have
+    been lost right after writing it.
     """
     times = [file.end.time for file in timeline.archive[-2:]]
     if not times:
@@ -77,7 +86,7 @@ def _interval(times: Sequence[datetime]) -> timedelta:
 
 
 def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
-    """Whether its archive has grown since it was listed, or does so soon."""
+    """Return whether the archive has grown since it was listed, or grows shortly."""
     run = repository.run
     wait = watch_duration(timeline, run.now(), run.config.backup.continuous)
     if wait:
@@ -95,7 +104,7 @@ def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
 
 def _has_grown(repository: Repository, timeline: Timeline) -> bool:
     known = timeline.archive_end
-    with suppress(OpsError):  # the store is a side matter by now
+    with suppress(OpsError):  # an unreachable store must not block the restore
         files = archive_files(repository.store)
         ends = [file.end for file in files if file.cluster_id == timeline.id]
         return bool(ends) and (known is None or max(ends) > known)

@@ -1,8 +1,13 @@
-"""The address of a store: one word that is enough to find it from another machine.
+"""Format and parse store addresses.
 
-/mnt/backups/prod
-sftp://etcd-backup@backup.example.net:2222/prod
-s3://bucket/prod?endpoint=https://s3.example.net:9000&region=eu
+An address is a single string that is enough to find a store from another machine, as
+passed to ``init --from``.
+
+For example::
+
+    /mnt/backups/prod
+    sftp://etcd-backup@backup.example.net:2222/prod
+    s3://bucket/prod?endpoint=https://s3.example.net:9000&region=eu
 """
 
 from __future__ import annotations
@@ -54,9 +59,11 @@ def init_command(config: Config, address: str = "", *, absolute: bool = False) -
 
 
 def with_login(sftp: SftpSection, ssh: SshSection) -> SftpSection:
-    """With the user and port that this machine takes from ~/.ssh/config or ssh.user.
-    A new machine has neither of them."""
-    from etcdops.remote.ssh.ssh_config import UserConfig  # it takes long to load
+    """Fill in the user and port that this machine gets from ~/.ssh/config or ssh.user.
+
+    An address must include them, because a new machine has neither source.
+    """
+    from etcdops.remote.ssh.ssh_config import UserConfig  # slow to import
 
     if "@" in sftp.host:
         return sftp
@@ -71,9 +78,10 @@ def with_login(sftp: SftpSection, ssh: SshSection) -> SftpSection:
 
 
 def parse_address(address: str) -> list[dict[str, Any]]:
-    """The keys of the section ``backup`` for each store that the address can mean.
+    """Return the ``backup`` keys for each store that ``address`` could refer to.
 
-    The path of an SFTP server may begin in the account's home, or at the root.
+    An SFTP address has two candidates, because its path may be relative to the
+    account's home directory or to the root.
     """
     if "://" not in address:
         return [{"dir": str(Path(address).expanduser().absolute())}]
@@ -91,7 +99,8 @@ def parse_address(address: str) -> list[dict[str, Any]]:
         return [{"s3": _without_empty(bucket)}]
     if url.scheme != "sftp" or url.password:
         raise invalid
-    # not ``hostname``, which is in lower case: this may be an alias of ~/.ssh/config
+    # Avoid ``hostname``, which is lowercased: the host may be an alias in
+    # ~/.ssh/config.
     host = url.netloc.rpartition("@")[2].removesuffix(f":{port}").strip("[]")
     login = _without_empty({"host": host, "user": url.username, "port": port})
     return [

@@ -1,4 +1,8 @@
-"""The keys of age (https://age-encryption.org) that config.yaml names."""
+"""Load and use the age (https://age-encryption.org) keys that config.yaml names.
+
+In age's terms, a *recipient* is a public key to encrypt for, and an *identity* is a
+secret key to decrypt with.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +20,11 @@ from etcdops.extras import missing_extra_error
 
 
 class NoMatchingKey(OpsError):
-    """A file is for none of the secret keys here. A damaged header looks the same."""
+    """A file that none of the secret keys can decrypt, or whose header is damaged."""
 
 
 class AgeKeys:
-    """Without ``recipients``, nothing is to be encrypted."""
+    """The recipients and identities of a store. No recipients means no encryption."""
 
     def __init__(
         self,
@@ -29,8 +33,12 @@ class AgeKeys:
         *,
         identity_setting: str = "backup.age.identity in config.yaml",
     ) -> None:
-        """``UsageError`` if pyrage is not installed."""
-        # config.yaml has been checked: each is a valid one
+        """Parse the recipients; raise ``UsageError`` if that needs a missing pyrage.
+
+        ``identity_setting`` is what error hints tell the user to set to the identity
+        file.
+        """
+        # The recipients were already validated when config.yaml was loaded.
         self.recipients = [
             load_pyrage().x25519.Recipient.from_str(key)
             for key in (section.recipients if section else ())
@@ -43,13 +51,13 @@ class AgeKeys:
 
     @cached_property
     def identity_public_keys(self) -> set[str]:
-        """The public keys of backup.age.identity; none if that cannot be read."""
+        """The public keys of the identity file; empty if it is unset or unreadable."""
         with suppress(UsageError):
             return {str(identity.to_public()) for identity in self.identities("")}
         return set()
 
     def mismatch(self) -> Reason | None:
-        """Why backup.age.identity, if it is set, cannot read what is encrypted now."""
+        """Return why the identity file, if there is one, cannot decrypt new backups."""
         if not self._identity or self.identity_public_keys.intersection(
             self.public_keys
         ):
@@ -69,7 +77,7 @@ class AgeKeys:
         return bytes(load_pyrage().encrypt(content, self.recipients))
 
     def decrypt(self, name: str, content: bytes) -> bytes:
-        """The ``content`` of the file ``name``, decrypted."""
+        """Decrypt ``content``. ``name`` identifies the file in error messages."""
         identities = self.identities(name)
         pyrage = load_pyrage()
         try:
@@ -78,8 +86,10 @@ class AgeKeys:
             raise decryption_error(name, error) from None
 
     def identities(self, name: str) -> list[Any]:
-        """All secret keys in the file that backup.age.identity names, to read the
-        file ``name``."""
+        """Return all usable secret keys in the identity file, or raise ``UsageError``.
+
+        ``name`` identifies the encrypted file in the error message.
+        """
         path = self._identity
         hint = (
             f"set {self._identity_setting} to the file with the secret key, as"
@@ -108,9 +118,9 @@ class AgeKeys:
                 ),
             )
         identities = []
-        post_quantum_line = 0  # the line of such a key
+        post_quantum_line = 0  # a line number; 0 if there is no such key
         for number, line in enumerate(text.splitlines(), 1):
-            # other lines may say whose key it is
+            # Skip all other lines, which may be notes on whose key it is.
             if key := re.match(r"[^#]*?(AGE-SECRET-KEY-[\w-]+)", line):
                 if key[1].startswith("AGE-SECRET-KEY-PQ-"):
                     post_quantum_line = number
@@ -137,7 +147,7 @@ class AgeKeys:
 
 
 def key_mismatch(config: Config) -> Reason | None:
-    """``AgeKeys.mismatch``, or that pyrage is missing."""
+    """Return ``AgeKeys.mismatch()``, or a reason that reports a missing pyrage."""
     try:
         return AgeKeys(config.backup.age, config.resolve).mismatch()
     except UsageError as error:

@@ -1,4 +1,4 @@
-"""Choose the store that config.yaml describes, and open it."""
+"""Create the store that config.yaml describes: a directory, SFTP or S3."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ def create_store(config: Config) -> Store:
 def store_from_sections(
     backup: BackupSection, ssh: SshSection, resolve: Callable[[str], Path]
 ) -> Store:
-    """The store that config.yaml describes.
+    """Return the store that the ``backup`` section describes.
 
-    It connects, and creates its folder, only when that is needed.
+    The store connects, and creates its directory, only when first needed. ``resolve``
+    makes a path from config.yaml absolute.
     """
     store: Store
     if backup.s3:

@@ -1,4 +1,8 @@
-"""Turns what boto3 raises into errors that say what to do, and whether it may pass."""
+"""Translate boto3 exceptions into etcdops errors with hints.
+
+The error's type indicates whether the failure may be transient (``HostError``), or is a
+problem with the configuration, the credentials or the object.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +17,15 @@ from etcdops.recovery.store.store import AccessDenied, InColdStorage, NoAccess
 
 
 class NoSuchObject(OpsError):
-    """The server says that it has no object of this name."""
+    """An object that does not exist, according to the server."""
 
 
-# boto3 lets these through if credentials have expired, or if the program of
-# credential_process is missing or prints something else than credentials.
+# boto3 does not wrap these exceptions, which occur if the credentials have expired or
+# if the credential_process program is missing or prints invalid output.
 CREDENTIAL_ERRORS = (RuntimeError, OSError, ValueError)
 RENEW_HINT = "renew them, or see credential_process in ~/.aws/config"
 EXPORT_CREDENTIALS = "aws configure export-credentials --format env"
-# Beside all answers with a status from 500 on
+# Every status of 500 or above is transient too.
 TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 TRANSIENT_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
 RETRY_HINT = "this may pass: run the same command again"
@@ -29,8 +33,8 @@ CREDENTIALS_HINT = (
     "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them into"
     " ~/.aws/credentials (AWS_PROFILE)"
 )
-# For answers that refuse a request: the codes, which differ between servers, the error,
-# and what to do
+# Each entry has a pattern for the error codes (which vary between servers), the error
+# type, a message template and a hint.
 KNOWN_ERRORS = (
     (
         "NoSuchBucket",
@@ -87,7 +91,7 @@ KNOWN_ERRORS = (
 
 @contextmanager
 def translated_errors(where: str) -> Iterator[None]:
-    """``where`` is the bucket or the object, for the message."""
+    """Translate boto3 exceptions. ``where`` names the bucket or object in messages."""
     from botocore.exceptions import BotoCoreError, ClientError
     from botocore.parsers import ResponseParserError
     from urllib3.exceptions import HTTPError
@@ -98,7 +102,7 @@ def translated_errors(where: str) -> Iterator[None]:
         raise error_from_response(where, error.response) from None
     except ResponseParserError:
         raise not_s3_error(where) from None
-    except HTTPError as error:  # of TLS, in the middle of an object
+    except HTTPError as error:  # a TLS error in the middle of a transfer
         raise HostError(f"{where}: {one_line(error)}", hint=RETRY_HINT) from None
     except (BotoCoreError, *CREDENTIAL_ERRORS) as error:
         raise _error_from_exception(where, error) from None
@@ -112,7 +116,7 @@ def not_s3_error(where: str) -> HostError:
 
 
 def error_from_response(where: str, response: Mapping[str, Any]) -> OpsError:
-    """The error for an answer that refuses the request."""
+    """Return the error that corresponds to an S3 error response."""
     details = response.get("Error", {})
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     code = str(details.get("Code") or status)
@@ -132,7 +136,7 @@ def error_from_response(where: str, response: Mapping[str, Any]) -> OpsError:
 
 
 def _error_from_exception(where: str, error: Exception) -> OpsError:
-    """The error for a request that was not sent, or not answered."""
+    """Return the error for a request that was not sent or got no complete response."""
     from botocore import exceptions as boto_errors
 
     text = one_line(error)

@@ -1,9 +1,8 @@
-"""adopt: describe a cluster that somebody has built by hand, so that deploy can
-continue it.
+"""The ``adopt`` task: describe an existing cluster so that deploy can manage it.
 
-adopt reads how the members run. It writes config.yaml, the certificates in pki.dir, and
-a record on each host. It does not touch what runs: the first deploy restarts the
-members with files of etcdops, one at a time.
+The task inspects how the members run, and then writes config.yaml, the certificates in
+pki.dir, and a record (adopted.conf) on each host. It leaves the running members alone:
+the first deploy restarts them with etcdops's files, one at a time.
 """
 
 from __future__ import annotations
@@ -56,12 +55,16 @@ OTHER_CONFIG_HINT = (
     "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
 )
 LOST_PKI_HINT = "put the pki folder back first; if it is lost, see docs/certificates.md"
-CA_PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
+CA_PURPOSES = {"server": "clients", "peer": "peers"}  # by the role that a CA issues
 
 
 def adopt(run: Run, hosts: str, name: str) -> None:
-    """``hosts``: some or all hosts of the cluster, separated by commas. ``name``: for a
-    cluster without a name."""
+    """Adopt the cluster that runs on ``hosts``.
+
+    Args:
+        hosts: Some or all of the cluster's hosts, separated by commas.
+        name: The cluster's name, used if config.yaml does not have one.
+    """
     old = ExistingConfig(run.path, _read_config_text(run))
     config, ssh_user = _initial_config(old, hosts)
     run.config = config
@@ -85,26 +88,37 @@ def adopt(run: Run, hosts: str, name: str) -> None:
 
 @dataclass(frozen=True)
 class Adoption:
-    """What to write, and what the operator should know."""
+    """The files that adopt writes, and what it reports to the operator.
+
+    Attributes:
+        text: The new text of config.yaml, or '' if it is unchanged.
+        certificates: The CAs and certificates in use; empty without TLS.
+        files: The files that are missing from pki.dir.
+        records: The adopted.conf files to write, by member name.
+        differences: What the first deploy will change, by member name.
+        script: The ./inv script, unless the directory already has one.
+        outdated: The keys dropped from cluster.settings because this etcd release has
+            renamed or removed them.
+    """
 
     config: Config
     members: Sequence[RunningMember]
-    text: str  # of config.yaml, '' if it stays as it is
-    certificates: DiscoveredCertificates  # nothing without TLS
-    files: Mapping[str, bytes]  # that are missing in pki.dir
-    records: Mapping[str, bytes]  # by the name of the member
-    differences: Mapping[str, Sequence[Difference]]  # by the name of the member
-    script: Sequence[NewFile] = ()  # ./inv, unless the folder has one
-    outdated: Sequence[str] = ()  # in the old cluster.settings, for this release
+    text: str
+    certificates: DiscoveredCertificates
+    files: Mapping[str, bytes]
+    records: Mapping[str, bytes]
+    differences: Mapping[str, Sequence[Difference]]
+    script: Sequence[NewFile] = ()
+    outdated: Sequence[str] = ()
 
     @property
     def manager(self) -> str:
-        """Who runs the containers, and goes on to do so; '' if deploy takes over."""
+        """The tool that keeps running the containers, or '' if deploy takes over."""
         return self.members[0].manager
 
     @property
     def written(self) -> list[tuple[str, str]]:
-        """The files to write, each with its place: 'here', or the name of a host."""
+        """The (place, path) of each file to write; place is 'here' or a member name."""
         files = [("here", str(self.config.path))] if self.text else []
         files += [("here", str(file.path)) for file in self.script]
         for name in sorted(self.files):
@@ -115,7 +129,7 @@ class Adoption:
         return [f"{place}  write {path}" for place, path in self.written]
 
     def notes(self) -> Iterator[str]:
-        """What the operator should know or do, beside the differences."""
+        """Yield advice for the operator, in addition to the differences."""
         if self.outdated:
             yield (
                 f"cluster.settings loses {', '.join(self.outdated)}: etcd"
@@ -127,8 +141,8 @@ class Adoption:
             yield previous_installer.advice(self.members)
 
     def ca_key_lines(self) -> Iterator[str]:
-        """Where the key of each CA was found, and what to do about it."""
-        if self.manager:  # it renews the certificates, and needs the key where it is
+        """Yield advice on each CA key that is missing or was found on a host."""
+        if self.manager:  # the manager renews certificates and needs the key in place
             return
         for ca in self.certificates.cas:
             purpose = " and ".join(CA_PURPOSES[role] for role in ca.roles)
@@ -151,7 +165,10 @@ class Adoption:
     def document(
         self, deploy: Mapping[str, Sequence[str]], *, dry_run: bool
     ) -> dict[str, Any]:
-        """For --json. ``deploy``: what the first deploy will change, by host."""
+        """Return the --json document.
+
+        ``deploy`` lists the changes that the first deploy will make, by host.
+        """
         kept = self.certificates.kept.values()
         members_by_difference: dict[Difference, list[str]] = {}
         for name, member_differences in self.differences.items():
@@ -179,7 +196,7 @@ class Adoption:
 
 
 def describe(member: RunningMember) -> dict[str, Any]:
-    """How a member runs, for --json."""
+    """Return a member's entry for the --json document."""
     return {
         "member": member.name,
         "address": member.address,
@@ -191,11 +208,11 @@ def describe(member: RunningMember) -> dict[str, Any]:
 
 
 def adopted_conf(config: Config, member: RunningMember) -> bytes:
-    """/etc/etcd/adopted.conf: who the member is, and how it runs until the first
-    deploy, or for good if another tool runs its container.
+    """Return the content of /etc/etcd/adopted.conf for a member.
 
-    Scripts read it with sed. So no value has quotes or blanks, except SECURE, which is
-    a list of flags.
+    The file records the member's identity and how it runs until the first deploy, or
+    permanently if another tool runs its container. Host scripts read it with sed, so
+    values contain no quotes or spaces, except that SECURE is a list of flags.
     """
     assert member.view.status is not None
     values = {
@@ -225,7 +242,7 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
 
 
 def _read_config_text(run: Run) -> str:
-    """The text of config.yaml; '' if there is none, or only that for practice."""
+    """Return the text of config.yaml, or '' if it is missing or is the sample."""
     try:
         content = run.path.read_bytes() if run.path.exists() else b""
         return "" if is_sample_config(content) else file_encoding.decode(content)
@@ -234,8 +251,10 @@ def _read_config_text(run: Run) -> str:
 
 
 def _initial_config(old: ExistingConfig, hosts: str) -> tuple[Config, str]:
-    """A configuration with the hosts to look at as its members, and the SSH user for a
-    new config.yaml."""
+    """Return a configuration whose members are the hosts to inspect, and an SSH user.
+
+    The user is '' unless config.yaml is new and all ``hosts`` name the same user.
+    """
     logins = [login.strip() for login in hosts.split(",") if login.strip()]
     config = old.parse()
     if old.has("members"):
@@ -269,13 +288,15 @@ def _initial_config(old: ExistingConfig, hosts: str) -> tuple[Config, str]:
 
 
 def _unvalidated_member(name: str, address: str, **more: Any) -> Member:
-    """A member that need not be valid: config.yaml is checked as a whole later."""
+    """Build a member without validation; config.yaml is validated as a whole later."""
     return Member.model_construct(name=name, address=address, **more)
 
 
 def _find_members(run: Run) -> list[RunningMember]:
-    """Every member, also on hosts that the operator did not name; ``Refused`` if the
-    cluster cannot be adopted."""
+    """Inspect every member, including those on hosts that the operator did not list.
+
+    Raise ``Refused`` if the cluster cannot be adopted.
+    """
     run.announce_inspection()
     running = _inspect_hosts(run, run.config.members)
     listed = {
@@ -313,7 +334,7 @@ def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
 
 
 def _inspect_host(host: Host) -> RunningMember:
-    """What runs on a host; ``Refused`` if it cannot be asked about itself."""
+    """Inspect the member on ``host``; raise ``Refused`` if it cannot be queried."""
     report = parse_host(host.name, host.run(host_scripts.FIND_ETCD).stdout)
     refuse(preflight.host_refusals(report))
     (process,) = report.processes
@@ -349,7 +370,7 @@ def _inspect_host(host: Host) -> RunningMember:
 def _recreate_deployed_config(
     run: Run, old: ExistingConfig, running: Sequence[RunningMember], ssh_user: str
 ) -> None:
-    """For a cluster of etcdops, only config.yaml may be missing."""
+    """Handle a cluster that etcdops deployed: recreate config.yaml if it is missing."""
     names = ", ".join(member.name for member in running)
     lines = [f"nothing to do: etcdops has already deployed {names}"]
     written = []
@@ -388,8 +409,11 @@ def _plan_adoption(
     ssh_user: str,
     now: datetime,
 ) -> Adoption:
-    """What to write; ``Refused`` if config.yaml or pki.dir belongs to another
-    cluster."""
+    """Decide what to write.
+
+    Raise ``Refused`` if config.yaml or pki.dir belongs to a different cluster, or if
+    the certificates in use cannot be kept or replaced.
+    """
     if running[0].uses_tls:
         running = certificates.without_uncertified_addresses(running, _read_pki(config))
     members = _members_for_config(config.members if old.has("members") else [], running)
@@ -404,7 +428,7 @@ def _plan_adoption(
         )
     text = old.text
     old_settings = config.cluster.settings
-    # A deploy that was interrupted has written the files already.
+    # If a deploy was interrupted, config.yaml and pki.dir have already been written.
     is_deployed = any(member.is_ours for member in running)
     if not is_deployed:
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
@@ -427,7 +451,7 @@ def _plan_adoption(
         records=records,
         script=wrapper_if_missing(old.path) if records else (),
         outdated=[key for key in old_settings if key not in config.cluster.settings],
-        # of the first deploy, which is for members that systemd runs
+        # Only members that systemd runs have a first deploy.
         differences=(
             {}
             if running[0].manager
@@ -439,8 +463,10 @@ def _plan_adoption(
 def _members_for_config(
     configured: Sequence[Member], running: Sequence[RunningMember]
 ) -> list[Member]:
-    """The members for config.yaml: named as in the cluster, and reached as this run has
-    reached them."""
+    """Return the members for config.yaml.
+
+    They have their names from the cluster, and the SSH destinations that this run used.
+    """
     known = {member.name: member for member in configured}
     members = []
     for member in running:
@@ -474,8 +500,7 @@ def _members_for_config(
 
 
 def _read_pki(config: Config) -> dict[str, bytes]:
-    """The certificates, keys and noted serial numbers in pki.dir, by their path in
-    it."""
+    """Return the certificates, keys and serial number lists in pki.dir, by path."""
     directory = config.resolve(config.pki.dir)
     try:
         files = sorted([*directory.rglob("*.pem"), *directory.rglob(SERIALS)])
@@ -485,8 +510,11 @@ def _read_pki(config: Config) -> dict[str, bytes]:
 
 
 def _write_adoption(run: Run, old: ExistingConfig, plan: Adoption) -> None:
-    """Write pki.dir, then config.yaml and ./inv, then the records: a member counts as
-    adopted only once all is there."""
+    """Write pki.dir, then config.yaml and ./inv, and then the hosts' records.
+
+    The records come last so that a member counts as adopted only once everything else
+    is in place.
+    """
     directory = plan.config.resolve(plan.config.pki.dir)
     if plan.files:
         run.ui.step(f"Write {plan.config.pki.dir}")
@@ -521,7 +549,7 @@ def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
     before = path.read_bytes() if path.exists() else b""
     new = [NewFile(path, file_encoding.encode(text, before), mode)]
     copy = path.with_name(f"{path.name}.before-adopt")
-    # a second run must not replace the operator's file by ours
+    # A second run must not overwrite the saved original with a file that adopt wrote.
     if old.text.strip() and not copy.exists():
         run.ui.line(f"as it was: {copy}")
         new.insert(0, NewFile(copy, before, mode))
@@ -530,13 +558,13 @@ def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
 
 
 def _write_record(host: Host, content: bytes) -> None:
-    # a folder that is there stays as it is
+    # An existing directory keeps its permissions.
     host.run('mkdir -p -m 755 -- "$1"', paths.CONF_DIR)
     apply.push(host, [Change(File(paths.ADOPTED, content), "adopted")])
 
 
 def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]], str]:
-    """What deploy would do now, by host, and why it would refuse to."""
+    """Return the changes deploy would make, by host, and its error if it refuses."""
     if run.dry_run or plan.manager:
         return {}, ""
     run = run.with_config(plan.config)

@@ -1,5 +1,4 @@
-"""The CAs, certificates and keys of an adopted cluster, in the form in which pki.dir
-holds them."""
+"""Convert an adopted cluster's CAs, certificates and keys to the layout of pki.dir."""
 
 from __future__ import annotations
 
@@ -24,19 +23,30 @@ from etcdops.tasks.adopt.running_etcd import (
 
 @dataclass(frozen=True)
 class DiscoveredCa:
-    """``stem``: the name of its files in pki.dir. ``key_location``: where its key was found,
-    '' if it was not."""
+    """A CA that the members trust.
+
+    Attributes:
+        stem: The base name of its files in pki.dir.
+        key_location: Where its key was found, as MEMBER:PATH or pki.dir:PATH; '' if it
+            was not found.
+        roles: The kinds of certificates that it issues.
+    """
 
     stem: str
     ca: CA
     key_location: str
-    roles: Sequence[Role]  # the certificates that it issues
+    roles: Sequence[Role]
 
 
 @dataclass(frozen=True)
 class DiscoveredCertificates:
-    """``files``: for pki.dir. ``kept``: certificates that stay because the CA's key is
-    missing, with their end."""
+    """The TLS files of an adopted cluster.
+
+    Attributes:
+        files: The files for pki.dir, by relative path.
+        kept: The expiry time of each certificate that stays in use because its CA's key
+            is missing.
+    """
 
     files: Mapping[str, bytes] = field(default_factory=dict)
     cas: tuple[DiscoveredCa, ...] = ()
@@ -47,10 +57,10 @@ class DiscoveredCertificates:
 def find(
     members: Sequence[RunningMember], pki: Mapping[str, bytes], now: datetime
 ) -> DiscoveredCertificates:
-    """``members`` use TLS; ``pki`` is what pki.dir holds already.
+    """Collect the TLS files of ``members``; ``pki`` is the current content of pki.dir.
 
-    With the key of a CA, deploy issues new certificates. Without it, those in use are
-    copied to pki.dir, and stay.
+    If a CA's key is available, deploy will issue new certificates. Otherwise the
+    certificates in use are copied to pki.dir and kept.
     """
     cas = _find_cas(members, pki)
     files: dict[str, bytes] = {
@@ -82,7 +92,8 @@ def find(
                 copy(stem, pair)
                 in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
                 kept[f"{stem}.pem"] = inspect(in_use).not_after
-        # etcdctl uses the server certificate, too, as is usual with cfssl
+        # The server certificate doubles as etcdctl's client certificate, as is common
+        # with cfssl.
         if "server" in issuer.roles:
             copy("client", _pair(members[0], "server"))
             for member in members:
@@ -101,8 +112,10 @@ def find(
 
 
 def _serials(member: RunningMember) -> set[int]:
-    """Of its present certificates, which must not give access any more once it has left
-    the cluster."""
+    """Return the serial numbers of the member's current certificates.
+
+    They are needed to revoke the certificates when the member leaves the cluster.
+    """
     return {
         serial
         for certificate, _ in CERTIFICATE_SETTINGS.values()
@@ -113,8 +126,11 @@ def _serials(member: RunningMember) -> set[int]:
 def without_uncertified_addresses(
     members: Sequence[RunningMember], pki: Mapping[str, bytes]
 ) -> list[RunningMember]:
-    """The members, without further addresses for clients that a certificate lacks if
-    nobody can issue another one."""
+    """Return the members without the extra listen addresses that cannot be certified.
+
+    An address is dropped if it is missing from a certificate that cannot be reissued
+    because the CA's key is unavailable.
+    """
     roles = [
         role
         for issuer in _find_cas(members, pki)
@@ -142,7 +158,7 @@ def _uncertified_addresses(
 def _issuance_refusals(
     issuer: DiscoveredCa, members: Sequence[RunningMember], now: datetime
 ) -> Iterator[Refused]:
-    """The CA's own limits forbid the certificates that deploy would issue."""
+    """Yield a refusal for each member that the CA cannot issue a certificate for."""
     for member in members:
         try:
             issuer.ca.issuer_for(
@@ -161,8 +177,10 @@ def _issuance_refusals(
 
 
 def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[str]:
-    """The names in its certificates that deploy would not give it, and under which
-    clients may reach it."""
+    """Return the SANs in the member's certificates that deploy would not add itself.
+
+    Clients may depend on these names to reach the member.
+    """
     names = set[str]()
     for certificate, _ in CERTIFICATE_SETTINGS.values():
         with suppress(PemError):
@@ -175,15 +193,17 @@ def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[
 def _is_valid_san(name: str) -> bool:
     try:
         return bool(certificate_name(name))
-    except ValueError:  # some certificates have a title among their names
+    except ValueError:  # some certificates have free text among their SANs
         return False
 
 
 def _find_cas(
     members: Sequence[RunningMember], pki: Mapping[str, bytes]
 ) -> list[DiscoveredCa]:
-    """The CAs for clients and for peers, or one if it is the same; with the key if a
-    host or pki.dir has it."""
+    """Return the client and peer CAs, or a single CA if they are the same.
+
+    Each one includes its key if a host or pki.dir has it.
+    """
     pems = {
         stem: members[0].file_content(name).strip() + b"\n"
         for stem, name in CA_SETTINGS.items()
@@ -205,7 +225,7 @@ def _find_cas(
 def _load_ca_with_key(
     certificate_pem: bytes, keys: Mapping[str, bytes]
 ) -> tuple[CA, str]:
-    """A CA with its key, and where that is; '' if none of ``keys`` belongs to it."""
+    """Return the CA with its matching key, and the key's location ('' if none)."""
     for place, key in keys.items():
         with suppress(PemError):
             return CA.load(certificate_pem, key), place

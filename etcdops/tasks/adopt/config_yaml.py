@@ -1,5 +1,7 @@
-"""config.yaml of an adopted cluster: adopt writes its sections 'cluster' and 'members',
-and keeps the others."""
+"""Write the config.yaml of an adopted cluster.
+
+adopt generates the ``cluster`` and ``members`` sections, and keeps all others.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +38,9 @@ PLACEHOLDERS = {
     "cluster": "cluster: {name: adopted, version: 3.5.0}\n",
     "members": "members: [{name: adopted, address: 192.0.2.1}]\n",
 }
-# What must stay before the first section: everything up to the line `---`
+# Everything up to and including the `---` line must stay before the first section.
 DOCUMENT_START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
-FLOW_STYLE = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # perhaps after comments
+FLOW_STYLE = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # a brace, after any comments
 RESERVED_WORDS = {
     "true",
     "false",
@@ -55,7 +57,7 @@ RESERVED_WORDS = {
 
 @dataclass(frozen=True)
 class ExistingConfig:
-    """config.yaml before adopt changes it. ``text`` is '' if there is no file."""
+    """The config.yaml that adopt starts from. ``text`` is '' if there is none."""
 
     path: Path
     text: str
@@ -65,16 +67,15 @@ class ExistingConfig:
         try:
             return new_reader().load(self.text)
         except YAMLError:
-            # raises an error that says what is wrong, and where
+            # This raises a ConfigError with the line and a helpful message.
             return parse_config(self.text, self.path)
 
     def has(self, section: str) -> bool:
         return isinstance(self._data, dict) and section in self._data
 
     def parse(self) -> Config:
-        """What the file says, with placeholders for 'cluster' and 'members' if it does
-        not have them."""
-        if not isinstance(self._data, dict | None):  # another kind of file
+        """Parse the file, using placeholders for a missing 'cluster' or 'members'."""
+        if not isinstance(self._data, dict | None):  # not a config.yaml
             return parse_config(self.text, self.path)
         missing = [
             text for section, text in PLACEHOLDERS.items() if not self.has(section)
@@ -84,7 +85,7 @@ class ExistingConfig:
         return parse_config("\n".join([self.text, *missing]), self.path)
 
     def _require_block_style(self) -> None:
-        """``UsageError`` if the sections are in braces, as in JSON."""
+        """Raise ``UsageError`` if the top level is in braces, as in JSON."""
         if FLOW_STYLE.match(self.text):
             raise UsageError(
                 f"{self.path}: adopt cannot edit this file",
@@ -92,10 +93,7 @@ class ExistingConfig:
             )
 
     def replace(self, sections: Mapping[str, str]) -> str:
-        """The text with these sections instead of the old ones.
-
-        Sections that are new come first.
-        """
+        """Return the text with ``sections`` replaced, adding new ones at the top."""
         text = self.text
         new = ""
         for name, section in sections.items():
@@ -116,10 +114,13 @@ def describe(
     name: str = "",
     ssh_user: str = "",
 ) -> tuple[str, Config]:
-    """The new text of config.yaml, and its meaning; ``Refused`` if it cannot describe
-    the running cluster.
+    """Return the new text of config.yaml and its parsed form.
 
-    ``name``: of the cluster, if the file has none. ``ssh_user``: for a new file.
+    Raise ``Refused`` if config.yaml cannot describe the running cluster.
+
+    Args:
+        name: The cluster's name, used if the file has no ``cluster`` section.
+        ssh_user: The SSH user, written only to a new file.
     """
     common = {}
     for key in MemberDefaults.model_fields:
@@ -130,7 +131,7 @@ def describe(
     version = running[0].version
     if not old.has("cluster"):
         cluster = cluster.model_copy(update={"name": name or running[0].cluster_token})
-    # a newer patch release may be wanted from the first deploy on
+    # The operator may have chosen a newer patch release for the first deploy.
     elif cluster.minor == minor(version):
         version = max(cluster.version, version, key=parse_version)
     limits = {
@@ -180,7 +181,7 @@ def _render_cluster(cluster: ClusterSection) -> str:
 
 
 def _yaml_lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
-    """A mapping in YAML, without the mappings in it that are empty."""
+    """Format ``values`` as block-style YAML, omitting empty mappings."""
     lines = []
     for key, value in values.items():
         if not isinstance(value, dict):
@@ -191,7 +192,7 @@ def _yaml_lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
 
 
 def _render_members(members: Sequence[Member], common: Mapping[str, object]) -> str:
-    """A line for each member, without the values that are ``common`` to most."""
+    """Format one line per member, omitting the values that match ``common``."""
     lines = ["members:"]
     for member in members:
         pairs = [
@@ -204,7 +205,7 @@ def _render_members(members: Sequence[Member], common: Mapping[str, object]) -> 
 
 
 def scalar(value: object) -> str:
-    """A value, in quotes if YAML would read it as something else than this text."""
+    """Format a value as YAML, quoting strings that YAML might misread."""
     if isinstance(value, list):
         return f"[{', '.join(map(scalar, value))}]"
     if (
@@ -213,5 +214,5 @@ def scalar(value: object) -> str:
         and value.lower() not in RESERVED_WORDS
     ):
         return value
-    # 600.0 seconds are 600
+    # Write 600.0 seconds as 600.
     return json.dumps(value, ensure_ascii=False).removesuffix(".0")

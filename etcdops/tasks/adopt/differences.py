@@ -1,5 +1,7 @@
-"""What the first deploy changes about an adopted member, with the reason: the operator
-sees every difference first."""
+"""List what the first deploy will change about each adopted member, and why.
+
+adopt prints the list so that the operator sees every difference in advance.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +36,8 @@ from etcdops.tasks.adopt.running_etcd import (
     host_of,
 )
 
-# Settings of a unit that the unit of etcdops has, too, with its own value. What is in
-# Environment is compared by itself.
+# Unit settings that the etcdops unit replaces with its own values. The variables in
+# Environment are compared separately.
 REPLACED_UNIT_KEYS = re.compile(
     "Unit (Description|Documentation|After|Wants)"
     "|Service (Type|User|Group|ExecStart|EnvironmentFile|Restart|RestartSec"
@@ -64,12 +66,11 @@ SET_BY_SYSTEMD = {
     "CREDENTIALS_DIRECTORY",
 }
 COMPACTION = "auto-compaction-retention"
-Pair = tuple[str, str]  # what is different, and why
+Pair = tuple[str, str]  # the fields of a Difference
 
 
 class Difference(NamedTuple):
-    """Something of a member that will be missing or different after the first
-    deploy."""
+    """Something about a member that the first deploy will remove or change."""
 
     what: str
     why: str
@@ -81,8 +82,10 @@ class Difference(NamedTuple):
 def find(
     config: Config, members: Sequence[RunningMember], *, only_warnings: bool = False
 ) -> dict[str, list[Difference]]:
-    """Every setting, address, variable and line of a unit that will change, for each
-    member; before them, what else the operator should know."""
+    """Return each member's warnings, followed by its differences.
+
+    Differences cover settings, listen addresses, unit lines and environment variables.
+    """
     by_member = {}
     for member in members:
         pairs = [*_warnings(config, member, members)]
@@ -97,7 +100,7 @@ def find(
 
 
 def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
-    """The defaults of deploy that nobody has set yet."""
+    """Yield deploy's defaults that neither the members nor config.yaml set."""
     given = {name for member in members for name in member.settings.values}
     given.update(config.cluster.settings)
     defaults = default_settings(members[0].version)
@@ -145,7 +148,7 @@ def _setting_differences(
 
 
 def _shared_value_reason(name: str, wanted: str) -> str:
-    """Why a member cannot keep a value of its own."""
+    """Explain why a member cannot keep its own value for a setting."""
     if name in LISTEN_SETTINGS:
         return (
             f"will be {wanted or 'left out'}, because config.yaml has one value for all"
@@ -155,7 +158,7 @@ def _shared_value_reason(name: str, wanted: str) -> str:
 
 
 def _url_differences(member: RunningMember, wanted: Member) -> Iterator[Pair]:
-    """Addresses on which it listens now, and will not after the first deploy."""
+    """Yield the changes to the URLs on which the member listens."""
     scheme = member.client_url.partition(":")[0]
     new_urls = {
         "listen-client-urls": wanted.client_listeners([scheme]),
@@ -194,7 +197,10 @@ def _unit_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
 
 
 def _variable_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
-    """Variables of its process, by name only: their values may be secrets."""
+    """Yield the environment variables that will be removed.
+
+    Only the names are shown, because the values may be secrets.
+    """
     own = NOT_SETTINGS & member.environ.keys()
     environment = config.cluster.unit.get("Service", {}).get("Environment", "")
     wanted = set(re.findall(r"(\w+)=", str(environment)))
@@ -208,7 +214,7 @@ def _variable_differences(config: Config, member: RunningMember) -> Iterator[Pai
 def _warnings(
     config: Config, member: RunningMember, members: Sequence[RunningMember]
 ) -> Iterator[Pair]:
-    """What else the operator should know before the first deploy."""
+    """Yield anything else that the operator should know before the first deploy."""
     cluster = config.cluster
     if bug := data_loss_bug(cluster.version):
         yield (

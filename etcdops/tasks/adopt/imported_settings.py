@@ -1,5 +1,4 @@
-"""What config.yaml gets from members that were set up by hand: their settings, and the
-limits of their unit."""
+"""Derive etcd settings and systemd limits for config.yaml from running members."""
 
 from __future__ import annotations
 
@@ -19,12 +18,12 @@ from etcdops.tasks.adopt.running_etcd import (
     is_routable_address,
 )
 
-# Settings of a unit that mean the same in the unit of etcdops
+# Unit settings that can be copied to the etcdops unit unchanged.
 LIMIT_KEYS = re.compile(
     "(Memory|CPU|IO|Allowed|Startup|Tasks|NUMA)[A-Za-z]+"
     "|Nice|Slice|Limit[A-Z]+|OOMScoreAdjust|OOMPolicy"
 )
-# Why these settings, as NAME=VALUE, cannot stay
+# Why a setting must be dropped, by a pattern that matches the start of NAME=VALUE.
 DROP_REASONS = {
     "(log-rotation-config-json|enable-log-rotation)=": (
         "is for log files, and etcd will log to the journal"
@@ -37,12 +36,14 @@ DROP_REASONS = {
     "strict-reconfig-check=(?i:false)$": "is not safe",
     "unsafe-no-fsync=": "is not safe: a power cut would lose acknowledged writes",
 }
-BUILTIN_LIMITS = {("LimitNOFILE", "65536")}  # the unit of etcdops has them already
+BUILTIN_LIMITS = {("LimitNOFILE", "65536")}  # already in the etcdops unit
 
 
 def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
-    """``cluster.settings`` for config.yaml: the settings that most members have, unless
-    other keys cover them."""
+    """Return ``cluster.settings``: the most common value of each setting.
+
+    Settings that etcdops controls or must drop are omitted.
+    """
     names = sorted({name for member in members for name in member.settings.values})
     return {
         name: value
@@ -59,8 +60,11 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
 def translate_for_release(
     settings: Mapping[str, FlagValue], version: str
 ) -> dict[str, FlagValue]:
-    """The settings as this release wants them: feature gates for the flags that have
-    become gates, new names, and none that it has lost."""
+    """Translate ``settings`` for etcd ``version``.
+
+    Flags are renamed or turned into feature gates as needed, and dropped if the release
+    does not have them.
+    """
     translated = translate_flags(settings, version).settings
     return {
         name: value
@@ -70,9 +74,10 @@ def translate_for_release(
 
 
 def templated_value(member: RunningMember, name: str) -> str:
-    """Its value of a setting, with placeholders such as {address} for what is its own.
+    """Return the member's value of a setting, with placeholders for its addresses.
 
-    A URL on any other address of its host is left out: no other host has that.
+    Only listen URLs get placeholders such as {address}. A URL on any other routable
+    address of the host is omitted, because no other host has that address.
     """
     value = member.settings.get(name)
     if name not in LISTEN_SETTINGS:
@@ -94,7 +99,10 @@ def _templated_url(member: RunningMember, url: str) -> str:
 
 
 def most_common_value(members: Sequence[RunningMember], name: str) -> str:
-    """The value of a setting that suits most members; of two such values the first."""
+    """Return the value of a setting that most members have; the first if tied.
+
+    Values that differ only in the member's name are merged, using {name}.
+    """
     values = [templated_value(member, name) for member in members]
     with_name = {
         value.replace(member.name, "{name}")
@@ -106,8 +114,7 @@ def most_common_value(members: Sequence[RunningMember], name: str) -> str:
 
 
 def common_limits(members: Sequence[RunningMember]) -> dict[str, list[str]]:
-    """``cluster.unit.Service`` for config.yaml: the limits that the units of all
-    members have."""
+    """Return ``cluster.unit.Service``: the limits that all members' units share."""
     first, *others = map(_limits, members)
     return {
         key: values
@@ -130,7 +137,7 @@ def _limits(member: RunningMember) -> dict[str, list[str]]:
 
 
 def drop_reason(name: str, value: str, version: str) -> str:
-    """Why a setting cannot stay, '' if it can."""
+    """Return why a setting must be dropped, or '' if it can be kept."""
     if name == "log-outputs" and not set(value.split(",")) <= LOG_STREAMS:
         return (
             "will be replaced by the journal, because etcd may then write only to its"

@@ -1,5 +1,8 @@
-"""Keeps the binaries of kubeadm's etcd on its hosts, so that a restore needs no
-download. Many Kubernetes clusters reach only a mirror of images."""
+"""Keep a copy of the binaries of kubeadm's etcd on each host.
+
+A restore then needs no download, which matters because many Kubernetes clusters can
+reach only an image mirror.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,10 @@ from etcdops.remote.runs.run import Run
 
 
 def keep_binaries(run: Run, version: str) -> None:
-    """Copy them out of each container. Where that fails, only warn: the cluster is
-    adopted all the same."""
+    """Copy the binaries out of each container.
+
+    A failure causes at most a warning, because the cluster is adopted either way.
+    """
     directory = f"{paths.RELEASES}/{version}"
     if run.dry_run:
         run.ui.line(f"for a restore, the hosts get etcd's binaries in {directory}")

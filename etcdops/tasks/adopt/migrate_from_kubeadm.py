@@ -1,9 +1,9 @@
-"""deploy --from-kubeadm: etcd leaves the static pods of kubeadm, and goes on under
-systemd with the same data, name and addresses.
+"""``deploy --from-kubeadm``: move etcd from kubeadm's static pods to systemd.
 
-An API server only knows the member on its own host. So the members move one after the
-other, the leader last, while the other API servers serve. If a member does not come up,
-or its API server does not, the member goes back into its pod.
+Each member keeps its data, name and addresses. An API server connects only to the
+member on its own host, so the members move one at a time, the leader last, while the
+other API servers keep serving. If a member or its API server does not come back up, the
+member is rolled back to its pod.
 """
 
 from __future__ import annotations
@@ -32,12 +32,13 @@ from etcdops.tasks.deploy.deploy import deploy
 STEP_TIMEOUT = 240  # systemd may take 90 s to stop etcd
 DEFAULT_KUBEADM_PKI = "/etc/kubernetes/pki"
 READYZ_REQUEST = b"GET /readyz HTTP/1.0\r\n\r\n"
-# With 401, an API server tells nobody without a login whether it is ready.
+# An API server that rejects anonymous requests (401) does not reveal whether it is
+# ready, so it is assumed to be.
 READY_STATUS_CODES = {"200", "401"}
 
 
 def migrate_from_kubeadm(run: Run) -> None:
-    """``deploy``, also for members that are static pods of kubeadm."""
+    """Run ``deploy``, and migrate any members that are kubeadm static pods."""
     reports = run.fleet.all(
         lambda host: _run_script_function(host, "look_at_control_plane")
     )
@@ -69,7 +70,7 @@ def migrate_from_kubeadm(run: Run) -> None:
     if api_ports:
         preflight.refuse(tls_checks.hosts_without_forwarding(run))
     if pods and not run.dry_run:
-        # deploy would start a member that is down as a service, without a way back
+        # deploy would start a member that is down as a service, with no rollback.
         health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
         _wait_for_api_servers(run, api_ports)
     deploy(run, {name: _rollback(run, name, api_ports) for name in pods})
@@ -93,14 +94,14 @@ def _rollback(run: Run, name: str, api_ports: Mapping[str, int]) -> Rollback:
 
 
 def kubeadm_pki_dir(runtimes: Iterable[Runtime]) -> str:
-    """kubeadm's certificatesDir, which has the certificates of a pod in etcd/."""
+    """Return kubeadm's certificatesDir, which has the pods' certificates in etcd/."""
     files = [runtime.certificate for runtime in runtimes if runtime.in_container]
     directories = (file.rpartition("/etcd/")[0] for file in files)
     return next(filter(None, directories), DEFAULT_KUBEADM_PKI)
 
 
 def _warn_about_kubeadm(run: Run, pki: str) -> None:
-    """Say what the operator has to change in kubeadm, which this run cannot do."""
+    """Tell the operator about the kubeadm changes that this run cannot make."""
     run.ui.warn(
         "kubeadm still takes etcd for its own, so its next upgrade would fail; with the"
         " kubectl of an administrator, type:"
@@ -117,8 +118,7 @@ def _warn_about_kubeadm(run: Run, pki: str) -> None:
 
 
 def external_etcd_command(urls: Sequence[str], pki: str = DEFAULT_KUBEADM_PKI) -> str:
-    """What replaces the section etcd in the configuration that kubeadm keeps in the
-    cluster, by one line."""
+    """Return a shell command that switches kubeadm's ConfigMap to an external etcd."""
     external = {
         "endpoints": urls,
         "caFile": f"{pki}/etcd/ca.crt",
@@ -146,7 +146,7 @@ def _restore_pods(run: Run, names: Sequence[str]) -> None:
 
 
 def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]:
-    """Why a static pod cannot become a service, in a cluster of so many ``member_count``."""
+    """Yield the reasons why a static pod cannot become a systemd service."""
     if member_count == 2:
         yield facts.refused(
             "in a cluster of two members, writes stop while one of them moves",
@@ -168,7 +168,7 @@ def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]
 
 
 def _is_serving(run: Run, name: str, api_ports: Mapping[str, int]) -> bool:
-    """Whether the member can commit, and its API server is ready."""
+    """Return whether the member can commit and its API server is ready."""
     view = query_members(run, [name]).get(name)
     own_port = {name: api_ports[name]} if name in api_ports else {}
     return bool(view and view.can_commit) and not _readiness_blockers(
@@ -187,7 +187,7 @@ def _wait_for_api_servers(run: Run, api_ports: Mapping[str, int]) -> None:
 
 
 def _query_api_servers(run: Run, api_ports: Mapping[str, int]) -> HostResults[str]:
-    """What the API servers at these ports answer."""
+    """Return each API server's response to /readyz."""
     no_certificate = run.keystore.directory / "none"
 
     def query(host: Host) -> str:
@@ -207,9 +207,10 @@ def _readiness_blockers(responses: HostResults[str]) -> list[Reason]:
 
 
 def not_ready_reason(response: str) -> str:
-    """The reason in the ``response`` of an API server to /readyz, '' if it is ready.
+    """Return why an API server is not ready, or '' if it is.
 
-    Such as "HTTP/1.0 500 ...[+]ping ok\\n[-]etcd failed: reason withheld".
+    ``response`` is its HTTP response to /readyz, which has a line such as "[-]etcd
+    failed: reason withheld" for each failed check.
     """
     status = re.sub(r"^HTTP/\S+ |\r?\n.*", "", response, flags=re.DOTALL)
     if status[:3] in READY_STATUS_CODES:

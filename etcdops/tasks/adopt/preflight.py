@@ -1,4 +1,8 @@
-"""Reasons not to adopt what runs, each with what to do about it."""
+"""Preflight checks that decide whether a running cluster can be adopted.
+
+The checks run in three stages: each host before its member is queried, then each
+member, and then the cluster as a whole.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,8 @@ SYMLINK_HINT = (
     "stop this member; `rm {new} && mkdir {new} && mount --bind {old} {new}`; add that"
     " mount to /etc/fstab; start it"
 )
-# Tools that run an etcd of their own, by a part of their paths, and what to type there
+# Tools that manage their own etcd, by a part of their paths, with their backup and
+# restore commands.
 OTHER_TOOLS = {
     "/k3s/": "`k3s etcd-snapshot save`; to restore: `k3s server --cluster-reset`",
     "/rke2/": "`rke2 etcd-snapshot save`; to restore: `rke2 server --cluster-reset`",
@@ -40,12 +45,12 @@ OTHER_TOOLS = {
 
 
 def host_refusals(host: EtcdHost) -> list[Refused]:
-    """Why the etcd on a host cannot be asked about itself."""
+    """Return the reasons why the etcd on a host cannot be inspected further."""
     return _with_host(host.address, _check_host(host))
 
 
 def member_refusals(member: RunningMember) -> list[Refused]:
-    """Why deploy could not continue with a member."""
+    """Return the reasons why a member cannot be adopted."""
     return _with_host(member.name, _check_member(member))
 
 
@@ -58,7 +63,8 @@ def _with_host(name: str, reasons: Iterator[Refused]) -> list[Refused]:
 
 def _check_other_tools(host: EtcdHost) -> Iterator[Refused]:
     markers = " ".join(process.executable for process in host.processes)
-    # k3s has etcd inside its own process; elsewhere, such files may be old
+    # k3s embeds etcd in its own process, so only its files reveal it. Ignore such files
+    # if an etcd runs outside a container, because they may be leftovers.
     if all(process.manager for process in host.processes):
         markers += host.files
     for path, commands in OTHER_TOOLS.items():
@@ -135,8 +141,8 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
             hint="correct it, then restart etcd",
             kind="unreadable-etcd-config",
         )
-    # A root shell reads these values in a script, so none of them may be able to become
-    # a command.
+    # These values end up in a script that runs as root, so reject anything that could
+    # inject a command.
     values = [
         *etcd.certificate_files,
         etcd.data_dir,
@@ -204,13 +210,13 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
             )
     yield from _check_urls(member)
     yield from _check_certificates(member)
-    if not member.is_ours:  # the links to a log in wal_dir are ours, too
+    if not member.is_ours:  # etcdops itself creates the symlink to a WAL in wal_dir
         yield from _check_data_dir(member)
     yield from _check_drop_ins(member)
 
 
 def _check_single_host_defaults(member: RunningMember) -> Iterator[Refused]:
-    """A single member may run with a name and a peer URL that no cluster can use."""
+    """Refuse etcd's default name and loopback peer URL, which work only standalone."""
     assert member.listed is not None
     if member.name == "default":
         directory = "" if member.settings.get("data-dir") else member.data_dir
@@ -286,7 +292,7 @@ def _check_certificates(member: RunningMember) -> Iterator[Refused]:
         return
     settings = member.settings
     for prefix, who in (("", "clients"), ("peer-", "peers")):
-        # etcd ignores auto-tls where it has a certificate
+        # etcd ignores auto-tls if a certificate is configured.
         if not settings.get(f"{prefix}cert-file"):
             yield Refused(
                 f"{prefix}auto-tls: no CA has signed its certificates",
@@ -313,7 +319,7 @@ def _check_certificates(member: RunningMember) -> Iterator[Refused]:
 
 
 def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
-    """Files that are missing, or a certificate that the trusted CA has not signed."""
+    """Refuse missing TLS files, and certificates not signed by the trusted CA."""
     trusted = f"{prefix}trusted-ca-file"
     certificate, key = CERTIFICATE_SETTINGS["peer" if prefix else "server"]
     places = {name: member.file(name) for name in (trusted, certificate, key)}
@@ -342,7 +348,7 @@ def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Ref
 
 
 def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
-    """Data that cannot be moved to the data directory of etcdops by a rename."""
+    """Refuse data that deploy cannot move into its own data directory by renaming."""
     old = member.data_dir
     new = paths.DATA_DIR
     source = member.data_folders[old]
@@ -354,8 +360,8 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
             kind="no-data",
         )
         return
-    # deploy changes the owner of the data, and follows no symlink: etcd could not read
-    # what is behind one.
+    # deploy does not follow symlinks when it changes the data's owner, so etcd could
+    # not read their targets.
     directories = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
     links = {path: member.links[path] for path in directories if path in member.links}
     for path, target in links.items():
@@ -367,7 +373,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     if links:
         return
     wal_path = member.wal_dir
-    # deploy would not find it after the rename
+    # deploy would not find the WAL after renaming the data directory.
     if member.has_separate_wal and wal_path.startswith(f"{old}/member/"):
         yield Refused(
             f"its write-ahead log is in {wal_path}, inside of {old}/member",
@@ -377,7 +383,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
             ),
             kind="wal-inside-member",
         )
-    # two paths with the same inode are one folder
+    # Two paths with the same inode are the same directory.
     if target_dir.has_data and source.inode != target_dir.inode:
         yield Refused(
             f"its data is in {old}, but {new} has data, too",
@@ -387,7 +393,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
 
 
 def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
-    """Drop-ins of a package, which would change the unit that deploy writes."""
+    """Refuse a package's drop-ins, which would also modify the etcdops unit."""
     for path in member.unit.get("DropInPaths", "").split():
         if f"/{paths.SERVICE}.d/" in path and not path.startswith(
             ("/etc/systemd/system/", "/run/systemd/system/")
@@ -403,7 +409,7 @@ def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
 
 
 def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
-    """Members that are not one whole cluster, or do not run alike."""
+    """Yield refusals unless the members form one complete, uniformly set up cluster."""
     views = {member.name: member.view for member in members}
     if shown := cluster_id_mismatch(views):
         yield Refused(

@@ -1,4 +1,4 @@
-"""The tool that has set up an adopted cluster, and what to switch off there."""
+"""Detect the tool that set up an adopted cluster, and explain how to disable it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from etcdops.tasks.adopt.running_etcd import RunningMember
 
-# By its sign in the unit or in etcd's configuration file. The first that fits counts.
+# Keyed by a pattern to find in the unit or in etcd's configuration file. The first
+# match wins.
 ADVICE_BY_MARKER = {
     r"EnvironmentFile=-?/etc/etcd\.env": (
         "in Kubespray, add --skip-tags=etcd to every run of cluster.yml and"
@@ -24,7 +25,7 @@ GENERIC_ADVICE = (
 
 
 def advice(members: Sequence[RunningMember]) -> str:
-    """One sentence for the operator."""
+    """Return a sentence on how to keep the previous tool from managing etcd."""
     texts = "\n".join(member.unit_text + (member.config or "") for member in members)
     matches = (
         text for marker, text in ADVICE_BY_MARKER.items() if re.search(marker, texts)

@@ -1,5 +1,8 @@
-"""An etcd that somebody else has set up, from what find-etcd.sh and
-inspect-etcd.sh report."""
+"""Parse what find-etcd.sh and inspect-etcd.sh report about a running etcd.
+
+The first script finds the etcd processes on a host (``EtcdHost``, ``EtcdProcess``). The
+second queries one of them and reads its files (``RunningMember``).
+"""
 
 from __future__ import annotations
 
@@ -25,13 +28,13 @@ from etcdops.remote.hosts import effective_settings
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import Report, decode
 
-DEFAULT_TOKEN = "etcd-cluster"  # etcd's own  # noqa: S105
+DEFAULT_TOKEN = "etcd-cluster"  # etcd's default  # noqa: S105
 CA_SETTINGS = {CLIENT_CA: "trusted-ca-file", PEER_CA: "peer-trusted-ca-file"}
 CERTIFICATE_SETTINGS = {
     "server": ("cert-file", "key-file"),
     "peer": ("peer-cert-file", "peer-key-file"),
 }
-# Who runs a container, by a file on its host or a word in its control group
+# The tool that runs a container, by a file on the host or a word in the cgroup path.
 MANAGERS = {
     "/etc/kubernetes/manifests/etcd.yaml": "kubeadm",
     "libpod": "Podman",
@@ -41,12 +44,17 @@ MANAGERS = {
 
 @dataclass(frozen=True)
 class EtcdProcess:
-    """``service``: the systemd unit, '' if etcd runs in a container or was started by
-    hand. ``manager``: who runs its container, '' if it is in none.
+    """An etcd process on a host.
 
-    ``config``: the text of its configuration file. ``other_variables``: the names of
-    variables that are not etcd's. ``mounts``: the folders that its container has from
-    elsewhere.
+    Attributes:
+        service: The systemd unit, or '' if etcd runs in a container or was started by
+            hand.
+        environ: The environment variables whose names start with ETCD.
+        other_variables: The names of all other environment variables.
+        config: The text of etcd's configuration file, if it has one.
+        unit: The properties of the systemd unit.
+        manager: The tool that runs the container, or '' if there is no container.
+        mounts: The mount points inside the container.
     """
 
     pid: int
@@ -65,12 +73,12 @@ class EtcdProcess:
 
     @property
     def root(self) -> str:
-        """The folder on the host that etcd sees as /, '' if it is the same."""
+        """The host path of the container's root directory; '' outside a container."""
         return f"/proc/{self.pid}/root" if self.manager else ""
 
     @property
     def has_persistent_data(self) -> bool:
-        """Whether its data stays when its container is removed."""
+        """Whether the data would survive the removal of the container, if any."""
         return not self.manager or any(
             f"{self.data_dir}/".startswith(f"{mount}/")
             for mount in self.mounts
@@ -83,25 +91,24 @@ class EtcdProcess:
 
     @property
     def version(self) -> str:
-        """Its release, '' until it has been asked."""
+        """The etcd version, which is '' until the member has been queried."""
         return ""
 
     @property
     def settings(self) -> EffectiveSettings:
-        """Its settings, without variables that its release does not know."""
+        """The effective settings, ignoring variables unknown to this etcd release."""
         return effective_settings.read(
             self.argv, self.environ, self.config, self.version
         )
 
     def file(self, setting: str, default: str = "") -> str:
-        """The absolute path that a setting or else ``default`` names, '' for none."""
+        """Return the absolute path in ``setting`` or ``default``, or '' if unset."""
         path = self.settings.get(setting) or default
         return posixpath.normpath(posixpath.join(self.cwd, path)) if path else ""
 
     @property
     def data_dir(self) -> str:
-        """The data directory; by default etcd uses NAME.etcd in the folder where it was
-        started."""
+        """The data directory, which defaults to NAME.etcd in the working directory."""
         name = self.settings.get("name", "default")
         return self.file("data-dir", f"{name}.etcd")
 
@@ -111,12 +118,12 @@ class EtcdProcess:
 
     @property
     def default_wal_dir(self) -> str:
-        """Where etcd has its write-ahead log without the setting wal-dir."""
+        """The WAL directory that etcd uses if wal-dir is not set."""
         return f"{self.data_dir}/member/wal"
 
     @property
     def dirs_to_inspect(self) -> list[str]:
-        """Every folder where it has data, and the one where deploy will put it."""
+        """The current data and WAL directories, and deploy's data directory."""
         directories = [
             self.data_dir,
             paths.DATA_DIR,
@@ -127,7 +134,7 @@ class EtcdProcess:
 
     @property
     def client_url(self) -> str:
-        """The URL that it advertises to clients."""
+        """The first URL that the process advertises to clients."""
         urls = self.settings.get("advertise-client-urls", "http://localhost:2379")
         return urls.split(",")[0]
 
@@ -137,7 +144,7 @@ class EtcdProcess:
 
     @property
     def tls_flags(self) -> str:
-        """The flags with which etcdctl on its host reaches it."""
+        """The TLS flags that etcdctl needs to reach the process from the same host."""
         if not self.uses_tls:
             return ""
         flags = {"cacert": "trusted-ca-file", "cert": "cert-file", "key": "key-file"}
@@ -156,10 +163,11 @@ class EtcdProcess:
 
 @dataclass(frozen=True)
 class EtcdHost:
-    """A host with each etcd that runs there.
+    """A host and the etcd processes that run on it.
 
-    ``keys``: files that may be the key of a CA. ``files``: signs of tools that run etcd
-    themselves.
+    Attributes:
+        keys: The files that may be a CA's private key, by path.
+        files: Paths on the host that reveal tools that manage their own etcd.
     """
 
     address: str
@@ -171,8 +179,10 @@ class EtcdHost:
 
 @dataclass(frozen=True)
 class DirectoryInfo:
-    """``inode`` and ``device`` are those of the parent folder if there is no such
-    folder yet."""
+    """Facts about a directory on a host.
+
+    If the directory does not exist yet, ``inode`` and ``device`` describe its parent.
+    """
 
     has_data: bool
     inode: str
@@ -181,9 +191,11 @@ class DirectoryInfo:
 
 @dataclass(frozen=True, kw_only=True)
 class RunningMember(EtcdProcess):
-    """An etcd that has told what it knows of itself and its cluster.
+    """An etcd process that has been queried for its status and member list.
 
-    ``files``: its certificates and keys. ``links``: symlinks in its data folders.
+    Attributes:
+        files: The files read from the host, such as certificates and keys, by path.
+        links: The targets of the symlinks in its data directories, by path.
     """
 
     host: str
@@ -193,12 +205,12 @@ class RunningMember(EtcdProcess):
     data_folders: Mapping[str, DirectoryInfo] = field(default_factory=dict)
     links: Mapping[str, str] = field(default_factory=dict)
     keys: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    # addresses that deploy will not use, because its certificate lacks them
+    # Addresses that deploy will not use, because they are not in the certificate.
     uncertified_addresses: frozenset[str] = frozenset()
 
     @property
     def listed(self) -> ClusterMember | None:
-        """Its entry in the member list."""
+        """The member's own entry in the member list."""
         status = self.view.status
         for member in self.view.members or ():
             if status and member.id == status.member_id:
@@ -207,7 +219,7 @@ class RunningMember(EtcdProcess):
 
     @property
     def name(self) -> str:
-        """Its name in the member list, or the address of its host."""
+        """The name in the member list, or else the address of the host."""
         return (self.listed and self.listed.name) or self.host
 
     @property
@@ -220,19 +232,18 @@ class RunningMember(EtcdProcess):
 
     @property
     def address(self) -> str:
-        """The host in its peer URL."""
+        """The host part of the member's peer URL."""
         return self.peer_endpoint.host
 
     @property
     def client_address(self) -> str:
-        """Where clients reach it: the address that it advertises to them, or that of
-        its peer URL."""
+        """The advertised client address if it is a routable IP, else ``address``."""
         host = host_of(self.client_url)
         return host if is_routable_address(host) else self.address
 
     @property
     def listen_addresses(self) -> list[str]:
-        """The other addresses on which it serves clients, or only ``ANY_ADDRESS``."""
+        """The additional addresses that serve clients, or just ``ANY_ADDRESS``."""
         urls = self.settings.urls("listen-client-urls")
         hosts = dict.fromkeys(map(host_of, urls))
         if hosts.keys() & {ANY_ADDRESS, "::"}:
@@ -246,7 +257,7 @@ class RunningMember(EtcdProcess):
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
-        """The addresses that deploy wants in both of its certificates."""
+        """The addresses that deploy requires in the server and peer certificates."""
         addresses = dict.fromkeys(
             (self.client_address, self.address, *self.listen_addresses)
         )
@@ -260,19 +271,18 @@ class RunningMember(EtcdProcess):
 
     @property
     def data_path(self) -> str:
-        """``data_dir`` for config.yaml: the disk that has its data keeps it."""
+        """The ``data_dir`` for config.yaml that keeps the data on the same disk."""
         old = self.data_dir
         return old if self._differ("device", old, paths.DATA_DIR) else paths.STATE_DIR
 
     @property
     def has_separate_wal(self) -> bool:
-        """Whether its write-ahead log is not in its data directory."""
+        """Whether the WAL is somewhere other than its default location."""
         return self._differ("inode", self.wal_dir, self.default_wal_dir)
 
     @property
     def wal_path(self) -> str:
-        """``wal_dir`` for config.yaml: a WAL that is on another disk than the data
-        stays there."""
+        """The ``wal_dir`` for config.yaml; '' unless the WAL is on its own disk."""
         wal_path = self.wal_dir
         is_on_other_device = self.has_separate_wal and self._differ(
             "device", wal_path, self.data_dir
@@ -280,8 +290,7 @@ class RunningMember(EtcdProcess):
         return wal_path if is_on_other_device else ""
 
     def _differ(self, what: Literal["device", "inode"], *directories: str) -> bool:
-        """Whether two folders, if both are known, are on two devices, or are two
-        folders."""
+        """Return whether the directories are known to differ in device or inode."""
         known = {
             getattr(self.data_folders[directory], what)
             for directory in directories
@@ -290,12 +299,12 @@ class RunningMember(EtcdProcess):
         return len(known) > 1
 
     def file_content(self, setting: str) -> bytes:
-        """The file that a setting names, b'' if there is none."""
+        """Return the content of the file that ``setting`` names, or b'' if none."""
         return self.files.get(self.file(setting), b"")
 
 
 def is_routable_address(text: str) -> bool:
-    """Whether it is an IP address that other hosts can reach."""
+    """Return whether ``text`` is an IP address that is not loopback or a wildcard."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -304,7 +313,7 @@ def is_routable_address(text: str) -> bool:
 
 
 def host_of(url: str) -> str:
-    """The host in a URL, without brackets."""
+    """Return the host part of a URL without brackets, or '' if the URL is invalid."""
     try:
         return urlsplit(url).hostname or ""
     except ValueError:
@@ -323,7 +332,7 @@ def parse_host(address: str, text: str) -> EtcdHost:
 
 
 def _parse_process(fields: Sequence[str], report: Report, files: str) -> EtcdProcess:
-    """``files``: signs of tools that run etcd themselves."""
+    """Parse one process of the report. ``files`` is as in ``EtcdHost``."""
     pid, executable, user, cwd, service = fields
     process_fields = {
         row[0]: row[2] for row in report.rows if len(row) == 3 and row[1] == pid

@@ -1,4 +1,4 @@
-"""config: lists the settings of config.yaml, or shows, changes or removes one."""
+"""List the settings in config.yaml, or show, change or remove one of them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from etcdops.recovery.store.age_keys import key_mismatch
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config import listing, store_migration, suggestions
 
-# what brings a changed setting to the hosts, or to the timer on the control machine
+# The tasks that apply a changed setting to the hosts or to the control machine's timer.
 FOLLOW_UP_TASKS = {
     "cluster": "deploy",
     "firewall": "deploy",
@@ -27,7 +27,7 @@ FOLLOW_UP_TASKS = {
     "upkeep": "upkeep.schedule",
     "notify": "upkeep.schedule snapshot.schedule",
 }
-# what a new value does to a cluster that is deployed already
+# The effect that changing these keys has on a cluster that is already deployed.
 WARNINGS = {
     "cluster.name": (
         "a cluster that is deployed cannot change its name: deploy refuses hosts that"
@@ -38,7 +38,7 @@ WARNINGS = {
         " client that knows only that one"
     ),
 }
-# the words that git and other programs have before the key, and our flag for each
+# Subcommands that git and other tools take before the key, and our equivalent flags.
 VERBS = {"get": "", "show": "", "unset": "--unset "}
 
 
@@ -56,7 +56,7 @@ def show_all(run: Run) -> None:
 
 
 def show(run: Run, key: str) -> None:
-    """Print the value in force. A secret is shown only if ``key`` is its own."""
+    """Print the effective value. Reveal a secret only if ``key`` names it exactly."""
     draft = _valid_draft(run)
     key = _resolve_key(draft, key)
     value = _effective_value(draft, key)
@@ -95,7 +95,7 @@ def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
 
 
 def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
-    """Remove a setting or a section, also one that is a mistake."""
+    """Remove a setting or section, even an unknown or invalid one."""
     old = Draft.read(run.path)
     _reject_member_key(key)
     _reject_list_item(old, keys.full_key(key), typed)
@@ -118,12 +118,15 @@ def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
 
 
 def _valid_draft(run: Run) -> Draft:
-    """A file with mistakes has no values in force: ``ConfigError`` names them."""
+    """Read the file, raising ``ConfigError`` if it is invalid.
+
+    An invalid file has no effective values to show.
+    """
     return Draft.read(run.config.path)
 
 
 def _resolve_key(draft: Draft, key: str, *, unset: bool = False) -> str:
-    """The whole name of ``key``, or ``UsageError``."""
+    """Return the full name of ``key``, or raise ``UsageError`` if it is unknown."""
     full_key = keys.full_key(key)
     if keys.is_known(full_key) or find(draft.values, full_key) is not None:
         return full_key
@@ -145,8 +148,10 @@ def _reject_member_key(key: str) -> None:
 
 
 def _reject_list_item(draft: Draft, key: str, typed: str | None) -> None:
-    """``UsageError`` if --unset has a value, or names an item of a list by its number:
-    pki.names[0] or pki.names.0."""
+    """Raise ``UsageError`` if --unset is given a value or a list index.
+
+    An index can be written as pki.names[0] or pki.names.0.
+    """
     numbered = re.fullmatch(r"(.*)[.\[](\d+)\]?", key)
     if typed is None and not numbered:
         return
@@ -166,13 +171,13 @@ def _reject_list_item(draft: Draft, key: str, typed: str | None) -> None:
 
 
 def _effective_value(draft: Draft, key: str) -> object:
-    """The value of ``key`` as the file has it, else its default, else None."""
+    """Return the value of ``key`` in the file, or else its default, or else None."""
     written = find(draft.values, key)
     return find(listing.defaults(draft), key) if written is None else written
 
 
 def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
-    """Print ``result`` with the value before, and all that follows from the change."""
+    """Print ``result`` with the previous value and the consequences of the change."""
     before = leaves(old.values)
     after = leaves(new.values)
     changed = [name for name in before | after if before.get(name) != after.get(name)]
@@ -206,7 +211,7 @@ def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
 
 
 def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
-    """What the change of ``key`` does that the user may not expect."""
+    """Yield the effects of changing ``key`` that the user may not expect."""
     for name, warning in WARNINGS.items():
         before = find(old.model_dump(), name)
         if before != find(new.model_dump(), name):

@@ -1,4 +1,4 @@
-"""The settings with the values that are in force."""
+"""Compute and format the effective settings: the file's values plus the defaults."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from etcdops.formats.etcd.default_settings import default_settings
 
 
 class EffectiveSetting(NamedTuple):
-    """A setting. ``value`` is None if it has none."""
+    """A setting and its effective value, which is None if it is not set."""
 
     key: str
     value: Any
-    is_default: bool  # the file does not have it
+    is_default: bool  # not set in the file
 
 
 def effective_settings(draft: Draft, section: str = "") -> list[EffectiveSetting]:
-    """Each setting of ``section``, or of the whole file."""
+    """Return the settings in ``section``, or all settings by default."""
     written = leaves(draft.values)
     values = {**leaves(defaults(draft)), **written}
     with_value = {keys.field_name(key) for key in values}
@@ -36,8 +36,10 @@ def effective_settings(draft: Draft, section: str = "") -> list[EffectiveSetting
 
 
 def defaults(draft: Draft) -> Values:
-    """What holds for the keys that the file does not have. A file with mistakes has no
-    defaults."""
+    """Return the values that apply to keys that are missing from the file.
+
+    The result is empty if the file is invalid.
+    """
     if not draft.config:
         return {}
     values = plain(draft.config.model_dump(exclude={"members"}))
@@ -46,7 +48,7 @@ def defaults(draft: Draft) -> Values:
 
 
 def _sort_key(key: str) -> int:
-    """The keys of each member stay together."""
+    """Sort keys in schema order, keeping each member's keys together."""
     name = "members[].name" if re.match(r"members\[\d", key) else keys.field_name(key)
     return list(keys.FIELDS).index(name)
 
@@ -59,7 +61,7 @@ def lines(settings: list[EffectiveSetting]) -> Iterator[str]:
 
 
 def document(settings: list[EffectiveSetting], revealed: str = "") -> dict[str, Any]:
-    """For --json. It has no secret but that of the key ``revealed``."""
+    """Return the --json document, hiding all secrets except the key ``revealed``."""
     rows = []
     for key, value, is_default in settings:
         is_hidden = key != revealed and keys.redact_secrets(key, value) != value

@@ -1,7 +1,7 @@
-"""What happens to the backups when config.yaml names another store.
+"""Explain how to copy existing backups when config.yaml switches to a different store.
 
-The commands that copy them use the logins that etcdops uses: scp reads ~/.ssh/config,
-and rclone finds the credentials of AWS.
+The suggested commands use the same credentials as etcdops: scp reads ~/.ssh/config, and
+rclone finds the AWS credentials.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from pathlib import Path
 from etcdops.config.settings import Config, S3Section, SftpSection
 from etcdops.recovery.store.address import store_address, with_login
 
-STAGING_DIR = ".etcdops/old-backups"  # the folder for a copy from one server to another
+STAGING_DIR = ".etcdops/old-backups"  # for copying between two remote stores
 
 
 def leaves_backups_behind(old: Config, new: Config) -> bool:
-    """Whether the store is another one now, and the old one may have backups."""
+    """Return whether the store has changed and the old one may contain backups."""
     if _store_location(old) == _store_location(new):
         return False
     if directory := _local_store_dir(old):
@@ -28,7 +28,7 @@ def leaves_backups_behind(old: Config, new: Config) -> bool:
 
 
 def warning(old: Config, new: Config) -> str:
-    # an older scp needs a shell, which a store's account should not have
+    # Older versions of scp need a login shell, which a store's account should not have.
     how = " with OpenSSH 9 or newer," if old.backup.sftp or new.backup.sftp else ""
     return (
         f"the old backups stay behind in {store_address(old)}, and the tasks use only"
@@ -64,7 +64,10 @@ def copy_commands(old: Config, new: Config) -> list[str]:
 
 
 def _store_location(config: Config) -> object:
-    """Where the files are. A relative SFTP path starts in the user's home directory."""
+    """Return a value that identifies where the store's files are.
+
+    A relative SFTP path starts in the user's home directory, so it depends on the user.
+    """
     if s3 := config.backup.s3:
         return s3.endpoint, s3.bucket, s3.prefix
     if sftp := config.backup.sftp:
@@ -74,7 +77,7 @@ def _store_location(config: Config) -> object:
 
 
 def _local_store_dir(config: Config) -> Path | None:
-    """The store, if it is a folder."""
+    """Return the store's directory, or None if the store is remote."""
     backup = config.backup
     return None if backup.s3 or backup.sftp else config.resolve(backup.dir)
 
@@ -93,7 +96,7 @@ def _bucket(s3: S3Section) -> str:
 
 
 def _scp(config: Config, section: SftpSection) -> tuple[Sequence[str], str]:
-    """The program with its options, and the store as scp names it."""
+    """Return the scp command with its options, and the store's path in scp syntax."""
     sftp = with_login(section, config.ssh)
     argv = ["scp", "-pr"]
     if sftp.port:

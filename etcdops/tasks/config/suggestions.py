@@ -1,7 +1,8 @@
-"""What to type instead of a key or a value that `config` has refused.
+"""Suggest what to type after `config` rejects a key or a value.
 
-A command contains only values that the user typed, and that their settings accept.
-Any other value is a placeholder in capitals, because operators paste what we print.
+A suggested command contains only values that the user typed and that the setting
+accepts. Any other value is an uppercase placeholder, because operators paste what we
+print.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.recovery.store.address import parse_address
 
 LIST_HINT = "to list all settings: `inv config`"
-# what people type to turn something on or off
+# Words that people type to turn something on or off.
 BOOLEAN_WORDS = {
     **dict.fromkeys(("true", "on", "yes"), True),
     **dict.fromkeys(("false", "off", "no", "none"), False),
@@ -31,7 +32,7 @@ BOOLEAN_WORDS = {
 
 
 class InvalidSetting(UsageError):
-    """``suggestions``: commands to type instead, each with a label."""
+    """A rejected key or value, with labeled commands to try in ``suggestions``."""
 
     def __init__(self, message: str, hint: str, suggestions: Sequence[str]) -> None:
         super().__init__(message, hint=hint)
@@ -41,7 +42,7 @@ class InvalidSetting(UsageError):
 def for_unknown_key(
     draft: Draft, key: str, typed: str | None = None, *, unset: bool = False
 ) -> InvalidSetting:
-    """``typed``: the value that it was to get."""
+    """Return the error for an unknown key. ``typed`` is the value given, if any."""
     version = (
         draft.config.cluster.version if draft.config else max(LATEST_PATCHES.values())
     )
@@ -56,7 +57,7 @@ def for_unknown_key(
 def _for_guessed_key(
     draft: Draft, key: str, typed_key: str, typed: str | None, *, unset: bool
 ) -> str:
-    """Return the line for ``key``, which only shows it if a change could be unsafe."""
+    """Suggest a command for ``key``, read-only if a change could weaken security."""
     is_safe = not security.can_weaken(key) or security.is_named(key, typed_key)
     if is_safe and unset:
         return _labeled(f"inv config --unset {key}", key)
@@ -66,8 +67,11 @@ def _for_guessed_key(
 
 
 def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
-    """A section gets a command for each of its keys. Its first key is the main one, so
-    that is tried with the value ``typed``."""
+    """Return the error for an invalid value, with suggestions.
+
+    For a section, suggest a command for each of its keys. The first key is the main
+    one, so it is tried with the value ``typed``.
+    """
     if not (names := [name for name in keys.FIELDS if is_within(name, key)]):
         return UsageError(why)
     first, *others = names
@@ -81,7 +85,7 @@ def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> UsageErro
 
 
 def _can_turn_off(draft: Draft, key: str) -> bool:
-    """Return whether ``key`` can be removed without a security setting inside it."""
+    """Return whether ``key`` can be removed without losing a security setting in it."""
     inside = [name for name in security.SETTINGS if name.startswith(f"{key}.")]
     if any(find(draft.values, name) is not None for name in inside):
         return False
@@ -93,7 +97,7 @@ def _can_turn_off(draft: Draft, key: str) -> bool:
 
 
 def for_required_key(draft: Draft, key: str, why: str) -> UsageError:
-    """``key`` cannot be removed alone."""
+    """Return the error for a key that cannot be removed on its own."""
     section = key.rpartition(".")[0]
     hint = ""
     if section:
@@ -117,8 +121,10 @@ def command(draft: Draft, key: str, typed: str | None = None) -> str:
 
 
 def command_without_config(key: str, typed: str | None) -> str:
-    """``command`` for those who have not read config.yaml: the value is tried on a
-    cluster that has only the required settings."""
+    """Suggest a command like ``command`` does, without reading config.yaml.
+
+    The value is validated against an example cluster with only the required settings.
+    """
     member = {"name": "etcd01", "address": "10.0.0.11"}
     values = {"cluster": keys.required_examples("cluster"), "members": [member]}
     draft = Draft(Path("config.yaml"), values)
@@ -135,7 +141,7 @@ def _placeholder(key: str) -> str:
 
 
 def _interpretations(typed: str) -> Iterator[Any]:
-    """What somebody may mean: a list is often typed without its brackets."""
+    """Yield what ``typed`` may mean. Lists are often typed without brackets."""
     value = BOOLEAN_WORDS.get(typed.lower(), parse_value(typed))
     yield value
     if isinstance(value, str):
@@ -145,10 +151,10 @@ def _interpretations(typed: str) -> Iterator[Any]:
 def _with_new_sections(
     draft: Draft, key: str, trial: Any, shown: Any
 ) -> Iterator[tuple[str, Any, Any]]:
-    """Yield ``key``, then each new section around it that has other required keys.
+    """Yield ``key``, then each new enclosing section that has other required keys.
 
-    Such a section must be set at once. Its other keys have examples in the value to
-    validate (``trial``), and placeholders in the value to print (``shown``).
+    Such a section must be set in one command. Its other keys get examples in the value
+    to validate (``trial``), and placeholders in the value to print (``shown``).
     """
     yield key, trial, shown
     section, _, name = key.rpartition(".")
@@ -161,7 +167,7 @@ def _with_new_sections(
 
 
 def _needs_other_keys(draft: Draft, key: str) -> bool:
-    """Return whether a section around ``key`` is new and has other required keys."""
+    """Return whether an enclosing section is new and has other required keys."""
     section, _, name = key.rpartition(".")
     if not section or find(draft.values, section) is not None:
         return False
@@ -203,7 +209,7 @@ def _suggestion(draft: Draft, key: str, typed: str | None = None) -> str:
 
 
 def _labeled(command: str, key: str) -> str:
-    """The label names ``key`` if the command sets the section around it."""
+    """Label ``command`` with the setting's summary, and with ``key`` if it omits it."""
     is_flag = key.startswith(f"{keys.ETCD_SETTINGS}.")
     summary = describe_setting(key if is_flag else keys.field_name(key)).summary
     name = "" if key in command.split() else f"{key}: "

@@ -1,4 +1,4 @@
-"""Fits a config.yaml from the store to this machine, and to new hosts."""
+"""Adapt a config.yaml from the store to this machine and to new hosts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.recovery.store.address import with_login
 
-# What a member has because of its old host
+# The member keys that depend on its host, and the values that they are reset to.
 HOST_SPECIFIC_DEFAULTS = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
 
 
@@ -98,7 +98,11 @@ def with_hosts(draft: Draft, logins: Sequence[str]) -> Draft:
 
 
 def _reassign_members(config: Config, logins: Sequence[str]) -> Iterator[Member]:
-    """A member whose address is named keeps it. The others get theirs in order."""
+    """Yield one member for each login.
+
+    A member whose address is among the logins keeps it. The other members get the
+    remaining addresses in order, and any extra logins become new members.
+    """
     addresses = [login.rpartition("@")[2] for login in logins]
     staying = {
         member.address: member

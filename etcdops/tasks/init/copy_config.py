@@ -1,7 +1,7 @@
-"""init --of-cluster: writes the folder for a copy of another cluster.
+"""``init --of-cluster``: create the project directory for a copy of another cluster.
 
-The copy runs etcd as that cluster does. It has hosts, CAs and a store of its own, and
-only reads the store of the other one.
+The copy runs etcd with the same settings as the original. It has its own hosts, CAs and
+store, and only reads from the original's store.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ from etcdops.tasks.init.adapt_config import with_identity
 from etcdops.tasks.init.fetch import warn_of_missing_files
 from etcdops.tasks.init.from_store import StoredProject, read_source
 
-# What a copy takes over; True: the whole section. It lists what may come along, so that
-# a new key never leads a copy to the applications, monitors or files of production.
+# The keys that a copy inherits; True means the whole section. This is an allowlist, so
+# that a key added later cannot point a copy to production's applications, monitoring or
+# files.
 INHERITED = {
     "cluster": True,
     "ssh": True,
@@ -40,17 +41,20 @@ INHERITED = {
     "pki": {"key"},
     "backup": {"compress", "age"},
 }
-# The flags of etcd that name other machines, or make it send something to them
+# The etcd flags that name other machines or make etcd send data to them.
 ADDRESS_FLAGS = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
 
 
 def write_copy(
     run: Run, address: str, identity: str, of_cluster: str, hosts: str, name: str
 ) -> str:
-    """Write config.yaml and the script ./inv; return what to do next.
+    """Write config.yaml and ./inv, and return a message with the next step.
 
-    ``address``: of the store of the cluster ``of_cluster``. ``hosts``: as for
-    ``write_new``.
+    Args:
+        address: The address of the original cluster's store.
+        of_cluster: The name of the original cluster.
+        hosts: The hosts of the copy, in the same format as for ``write_new``.
+        name: The name of the copy.
     """
     new_config.refuse_existing(run.path)
     logins = new_config.parse_logins(hosts)
@@ -82,7 +86,7 @@ def write_copy(
 def copy_text(
     path: Path, source: StoredProject, logins: Sequence[str], name: str
 ) -> str:
-    """The config.yaml of the copy."""
+    """Return the text of the copy's config.yaml."""
     original = parse_config(source.text, path)
     initial = new_config.render_initial_config(path, logins, name)
     copy = Draft.parse(initial.encode(), path)
@@ -118,7 +122,7 @@ def _inherited(original: Config) -> Iterator[tuple[str, object]]:
 
 
 def excluded_keys(cluster: ClusterSection) -> list[tuple[str, ...]]:
-    """The keys in this section by which a copy could reach the original."""
+    """Return the keys of ``cluster`` through which a copy could reach the original."""
     keys: list[tuple[str, ...]] = []
     if not {*cluster.listen} <= {*LOCAL_ADDRESSES}:
         keys.append(("listen",))
@@ -134,12 +138,12 @@ def excluded_keys(cluster: ClusterSection) -> list[tuple[str, ...]]:
 def _names_other_host(setting: str, value: str) -> bool:
     if setting not in LISTEN_SETTINGS:
         return bool(ADDRESS_FLAGS.fullmatch(setting))
-    urls = re.sub(r"\{\w+\}", LOOPBACK, value)  # each member fills in its own
+    urls = re.sub(r"\{\w+\}", LOOPBACK, value)  # placeholders name the member itself
     return any(listener.host not in LOCAL_ADDRESSES for listener in listeners(urls))
 
 
 def _remove(values: dict[str, Any], key: str, *below: str) -> None:
-    """A mapping that becomes empty is removed, too."""
+    """Remove a nested key, along with any mapping that this leaves empty."""
     if below:
         _remove(values[key], *below)
     if not (below and values[key]):

@@ -1,4 +1,4 @@
-"""For init: turn ``firewall`` on in a new config.yaml if its hosts have one."""
+"""Add a ``firewall`` section to a new config.yaml if its hosts run a firewall."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from etcdops import atomic_file
 from etcdops.remote.firewall.ports import read_firewalls
 from etcdops.remote.runs.run import Run
 
-CONNECT_TIMEOUT = 3  # the hosts may not exist yet
+CONNECT_TIMEOUT = 3  # seconds; short because the hosts may not exist yet
 SECTION = """\
 firewall:                       # deploy keeps the rules of {names} for etcd's ports
   clients: {networks}   # who may connect to the client port, beside the members
@@ -16,7 +16,10 @@ firewall:                       # deploy keeps the rules of {names} for etcd's p
 
 
 def add_firewall(run: Run) -> None:
-    """Look at the hosts. Clients are expected in the networks of the members."""
+    """Inspect the hosts, and append the section if any of them runs a firewall.
+
+    Clients are assumed to be on the same networks as the members.
+    """
     ssh = run.config.ssh.model_copy(update={"connect_timeout": CONNECT_TIMEOUT})
     short_timeout_run = run.with_config(run.config.model_copy(update={"ssh": ssh}))
     hosts = read_firewalls(short_timeout_run, run.names)

@@ -1,6 +1,6 @@
-"""init --from: writes a project directory from the store, or reconciles the two.
+"""``init --from``: create a project directory from the store, or reconcile the two.
 
-The changes of both sides are kept. If both changed the same thing, the operator is
+Changes on both sides are kept. If both sides changed the same thing, the operator is
 asked before the store's version replaces the local one, which is set aside.
 """
 
@@ -42,9 +42,11 @@ from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 def fetch_directory(
     run: Run, address: str, identity: str, hosts: str, name: str
 ) -> StoredProject:
-    """Write or update the directory of ``run``.
+    """Create or update the project directory of ``run``.
 
     Args:
+        address: The address of the store.
+        identity: The path of the age identity file, or ''.
         hosts: New addresses for the members, separated by commas.
         name: The name of the cluster, if it is known.
     """
@@ -72,7 +74,7 @@ def fetch_directory(
     stored = Draft.parse(source.files[CONFIG], run.path)
     directory = ProjectDir(existing or with_pki_inside(stored).valid_config)
     update = Update.plan(directory, source.history, source.record, source.keys)
-    if not existing:  # the file may be the unchanged example
+    if not existing:  # the file may be the unmodified sample
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
     update = _with_ancestor_from_git(update)
     merged = adapted(update.files[CONFIG])
@@ -108,7 +110,7 @@ def _with_ancestor_from_git(update: Update) -> Update:
 
 
 def _confirm(run: Run, update: Update, *, edits_config: bool) -> None:
-    """Ask before a local change is overridden, or a file that git tracks is changed."""
+    """Ask before overriding a local change or modifying a file that git tracks."""
     effects = []
     if update.conflicts:
         effects.append(f"replaces your version of {describe(update.conflicts)}")
@@ -180,7 +182,7 @@ def warn_of_missing_files(run: Run) -> None:
 
 
 def missing_files(config: Config) -> Iterator[tuple[str, Path]]:
-    """The files of the old machine that config.yaml names, each with its key."""
+    """Yield (key, path) for each file that config.yaml names but that is missing."""
     paths_by_key = {
         "ssh.key": config.ssh.key,
         "release.archive": config.release.archive,
@@ -189,7 +191,7 @@ def missing_files(config: Config) -> Iterator[tuple[str, Path]]:
         paths_by_key["ssh.known_hosts"] = config.ssh.known_hosts
     if config.notify.url.startswith("file:"):
         paths_by_key["notify.url"] = config.notify.url.removeprefix("file:")
-    with suppress(ValueError):  # a quote is not closed
+    with suppress(ValueError):  # unbalanced quotes
         argv = shlex.split(config.notify.command)
         paths_by_key["notify.command"] = argv[0] if argv and "/" in argv[0] else ""
     for key, name in paths_by_key.items():

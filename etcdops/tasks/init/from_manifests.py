@@ -1,4 +1,7 @@
-"""A config.yaml for a store that has no copy of the folder: what its manifests know."""
+"""Reconstruct config.yaml from backup manifests.
+
+This is the fallback for a store that has no copy of the project directory.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,10 @@ HOUR = 3600  # seconds
 
 
 def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str:
-    """``backups``: the newest first.
+    """Return a config.yaml based on ``backups``, which are sorted newest first.
 
-    The ``recipients`` are not those in the manifests: whoever can write to the store
-    could add one there, and read all later backups.
+    ``recipients`` must not come from the manifests: anyone with write access to the
+    store could add a key there and then read all later backups.
     """
     regular = [backup for backup in backups if backup.purpose == "backup"] or backups
     newest = regular[0]
@@ -47,7 +50,7 @@ def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str
 
 
 def _members(members: Sequence[RecordedMember]) -> list[dict[str, Any]]:
-    """With an example if the manifests name none: the section must not be empty."""
+    """Return the members' entries, or an example, since the list must not be empty."""
     started = [member for member in members if member.name and member.peer_urls]
     known = [
         _member(member) for member in sorted(started, key=lambda member: member.name)

@@ -1,4 +1,9 @@
-"""For init --from: finds a cluster in a store, and the folder that can be trusted."""
+"""Find a cluster in a store, and a trustworthy copy of its project directory.
+
+Anyone with write access to the store could plant a copy. A copy is therefore used only
+if it is *authentic*, that is, sealed with a key that this machine trusts, or if the
+operator reviews and accepts it.
+"""
 
 from __future__ import annotations
 
@@ -39,19 +44,21 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.from_manifests import config_text
 from etcdops.tasks.init.new_config import is_sample_config
 
-# Their certificates are no CAs that the hosts will trust.
+# The certificates at these paths are not CAs that the hosts will trust.
 NON_CA_PATHS = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
 
 
 @dataclass(frozen=True)
 class StoredProject:
-    """What a store has of a cluster's folder.
+    """A cluster's project directory, as found in a store.
 
     Attributes:
-        store: The keys of the section ``backup`` that lead there.
-        files: config.yaml and the files of pki.dir.
-        record: Where they come from; None if config.yaml was made from the manifests.
-        passed_over: The numbers of newer records that are damaged or were rejected.
+        store: The keys of the ``backup`` section that locate the store.
+        identity: The age identity file, if one was given.
+        files: config.yaml and the files in pki.dir.
+        record: The record that ``files`` came from, or None if config.yaml was
+            reconstructed from the manifests.
+        skipped_numbers: The numbers of newer records that are damaged or were rejected.
     """
 
     store: Mapping[str, Any]
@@ -73,7 +80,13 @@ class StoredProject:
 def read_source(
     run: Run, address: str, identity: str, cluster: str = "", flag: str = "--name"
 ) -> StoredProject:
-    """``cluster`` is needed only if the store has several. ``flag`` names it."""
+    """Read a cluster's project directory from the store at ``address``.
+
+    Args:
+        identity: The path of the age identity file, or ''.
+        cluster: The cluster's name, needed only if the store has several.
+        flag: The option that selects the cluster, for use in error messages.
+    """
     key_file = Path(identity).expanduser().absolute() if identity else None
     keys = _keys(key_file)
     failure: OpsError = UsageError(
@@ -130,7 +143,7 @@ def _create_store(path: Path, settings: dict[str, Any]) -> Store:
 
 
 def existing_config(path: Path) -> Config | None:
-    """That of the folder which is to be brought up to date."""
+    """Return the configuration at ``path``; None if it is missing or the sample."""
     has_config = path.exists() and not is_sample_config(path.read_bytes())
     return load_config(path) if has_config else None
 
@@ -198,7 +211,7 @@ def _find_trusted_copy(
 
 
 def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenRecord]:
-    """Return the copies and the broken records that count, newest first."""
+    """Return the copies and broken records not older than ``origin``, newest first."""
     records: list[StoredRecord | BrokenRecord] = [*history.broken, *history.copies]
     unseen = [
         record
@@ -218,7 +231,7 @@ def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenR
 def _authentic_paths(
     history: History, existing: Config | None, origin: Origin, keys: AgeKeys
 ) -> set[str]:
-    """Return the paths of the records that need no check by the operator."""
+    """Return the paths of the records that the operator does not need to review."""
     age = existing.backup.age if existing and origin.path else None
     if not age or keys.identity_public_keys.isdisjoint(age.recipients):
         return history.authentic_for_new_machine(keys.identity_public_keys)
@@ -251,7 +264,7 @@ def _decrypt_files(
 
 
 def _confirm_copy(run: Run, stored: StoredRecord, files: Files) -> bool:
-    """Ask the operator to check a copy that is not authentic."""
+    """Ask the operator to review a copy that could not be authenticated."""
     run.ui.warn(
         f"{stored.path} is not sealed with a key that this machine trusts, so anyone"
         " who can write to the store may have created it"
@@ -283,8 +296,10 @@ def _ca_fingerprint_lines(files: Files) -> Iterator[str]:
 
 
 def _setting_lines(values: Mapping[str, Any], section: str = "") -> Iterator[str]:
-    """Each one that is set, so that none can hide. JSON escapes what would steer a
-    terminal."""
+    """Yield a line for every setting, so that none escapes review.
+
+    JSON encoding escapes any terminal control characters.
+    """
     for key, value in values.items():
         name = section + json.dumps(key).strip('"')
         if isinstance(value, dict):

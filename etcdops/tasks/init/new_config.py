@@ -1,4 +1,4 @@
-"""init: writes a first config.yaml, and the script ./inv."""
+"""Write an initial config.yaml and the ./inv wrapper script."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 DEFAULT_NAME = "etcd-cluster"
 EXAMPLE_ADDRESSES = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
-# SHA-256 of the config.yaml that the project ships for virtual machines, now and in
-# earlier releases
+# The SHA-256 of the sample config.yaml for virtual machines, as shipped in this release
+# and in earlier ones.
 SAMPLE_CONFIG_HASHES = {
     "ad56a2496bd3f1a9d8307399048e21f58ef1436f6776dc019bd4ec7773f232db",
     "55705a12348df52eef0c7713ee0fd89ab5e625357dd396849247664185abb0b1",
@@ -32,23 +32,23 @@ SAMPLE_CONFIG_HASHES = {
 
 
 def is_sample_config(content: bytes) -> bool:
-    """Whether this is the config.yaml that the project ships, and nobody has changed
-    it: it may be replaced."""
+    """Return whether ``content`` is the unmodified sample, which is safe to replace."""
     return hashlib.sha256(content).hexdigest() in SAMPLE_CONFIG_HASHES
 
 
 def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> str:
-    """Write ``path`` and the script ./inv; return what to do next.
+    """Write ``path`` and ./inv, and return a message with the next step.
 
-    ``hosts``: the members, as ADDRESS or USER@ADDRESS, with commas between them.
-    ``ask``: without a ``name`` for the cluster, ask for one.
+    Args:
+        hosts: The members as ADDRESS or USER@ADDRESS, separated by commas.
+        ask: Prompt for the cluster's name if ``name`` is empty.
     """
     refuse_existing(path)
     logins = parse_logins(hosts)
     text = render_initial_config(
         path, logins or EXAMPLE_ADDRESSES, name or DEFAULT_NAME
     )
-    if ask and not name:  # after the hosts were checked
+    if ask and not name:  # prompt only after the hosts have been validated
         text = render_initial_config(
             path, logins or EXAMPLE_ADDRESSES, _prompt_for_name(path), "the name"
         )
@@ -62,17 +62,16 @@ def parse_logins(hosts: str) -> list[str]:
 
 
 def write_project_dir(path: Path, text: str) -> str:
-    """Write the config.yaml ``path`` and the script ./inv; return words for that."""
+    """Write ``text`` to ``path``, add ./inv, and return a message that reports it."""
     script = wrapper_if_missing(path)
-    # config.yaml comes last: once it is there, the same command is refused
+    # Write config.yaml last, because init cannot be retried once it exists.
     atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
     beside = ", and the script 'inv' beside it" if script else ""
     return f"wrote {path}{beside}"
 
 
 def suggested_name(path: Path) -> str:
-    """A name for the cluster of the file ``path``: prod for prod/config.yaml, and for
-    prod.yaml."""
+    """Suggest a cluster name: prod for both prod/config.yaml and prod.yaml."""
     word = path.parent.name if path.name == "config.yaml" else path.stem
     return re.sub(r"[^A-Za-z0-9._]+", "-", word)[:63].strip("._-") or DEFAULT_NAME
 
@@ -100,7 +99,7 @@ def refuse_existing(path: Path) -> None:
 def render_initial_config(
     path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
 ) -> str:
-    """The content of the new file; ``UsageError`` if a login or the name is wrong."""
+    """Return the new file's text; raise ``UsageError`` for an invalid login or name."""
     users = {login.rpartition("@")[0] for login in logins}
     common_user = users.pop() if len(users) == 1 else ""
     members = [
@@ -116,12 +115,12 @@ def render_initial_config(
         version=LATEST_PATCHES["3.6"],
         members=members,
         user=format_yaml(common_user or "root"),
-        # clusters that share a folder have keys and backups of their own
+        # Clusters that share a directory need separate keys and backups.
         suffix="" if path.name == "config.yaml" else f"-{path.stem}",
     )
     try:
         parse_config(text, path)
-    except ConfigError as error:  # the only text in it that we have not written
+    except ConfigError as error:  # only the user's input can be invalid
         errors = "; ".join(problem.message for problem in error.problems)
         flag = given_as if error.problems[0].key == "cluster.name" else "--hosts"
         raise UsageError(f"{flag}: {errors}") from None

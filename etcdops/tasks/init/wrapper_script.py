@@ -1,6 +1,6 @@
-"""The script ``inv`` that init and adopt leave in the folder of a cluster.
+"""The ``inv`` script that init and adopt write to the project directory.
 
-With it, ``./inv`` works there, however etcdops was installed.
+It makes ``./inv`` work there regardless of how etcdops was installed.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ from etcdops.atomic_file import NewFile
 
 
 def wrapper_if_missing(config: Path) -> list[NewFile]:
-    """The script for the folder of the file ``config``; nothing if its name is
-    taken."""
+    """Return the script to write next to ``config``, or [] if ``inv`` exists there."""
     path = config.with_name("inv")
     if os.path.lexists(path):
         return []
@@ -42,8 +41,11 @@ def _required_owner() -> int | None:
 
 
 def _clone_path(directory: Path) -> str:
-    """The path of this clone, as a word for the shell. It is relative for a folder
-    inside the clone, because the two are moved together."""
+    """Return the path of this clone as a shell expression.
+
+    The path is relative if ``directory`` is inside the clone, because the two then move
+    together.
+    """
     if directory.is_relative_to(paths.ROOT):
         return f'$(dirname -- "$0")/{os.path.relpath(paths.ROOT, directory)}'
     return shlex.quote(str(paths.ROOT))
