@@ -37,7 +37,7 @@ from etcdops.errors import Refused, UsageError
 
 # Reasons why an edit is impossible.
 SIDE_EFFECT = "another setting would change as well"
-UNSUPPORTED_SYNTAX = "it is written in a way that etcdops cannot edit"
+UNSUPPORTED_SYNTAX = "it uses YAML syntax that etcdops cannot edit"
 # A section can have only one of these kinds of store.
 OTHER_STORE = {"s3": "sftp", "sftp": "s3"}
 
@@ -262,7 +262,7 @@ def replace_member(config: Config, name: str, member: Member) -> Edit:
     return _edit(
         config,
         config.with_members([*before, *after, member]),
-        f"replace {name} by {member.name}",
+        f"replace {name} with {member.name}",
         lambda text: yaml_edit.remove_member(yaml_edit.add_member(text, member), index),
     )
 
@@ -295,7 +295,7 @@ def _require_unique(new: Member, members: Sequence[Member]) -> None:
     """Raise ``UsageError`` if the name or address of ``new`` is already in use."""
     for member in members:
         if member.name == new.name:
-            message = f"there is a member {member.name} already, at {member.address}"
+            message = f"member {member.name} already exists, at {member.address}"
             raise UsageError(message, hint="choose another name")
         if member.address == new.address:
             message = f"{member.address} is the address of member {member.name}"
@@ -356,7 +356,8 @@ def _require_writable(path: Path) -> None:
 
 def _concurrent_change_error(path: Path) -> Refused:
     return Refused(
-        f"{path}: was changed while this ran, so it was not written",
+        f"{path}: was modified while this command was running, so it was not"
+        " overwritten",
         hint="run the same command again",
         kind="config-changed",
     )

@@ -76,7 +76,9 @@ class ConfigError(UsageError):
         self.problems = sorted(problems, key=attrgetter("line", "key"))
         lines = [f"{path}:{problem}" for problem in self.problems[:MAX_PROBLEMS_SHOWN]]
         if omitted := self.problems[MAX_PROBLEMS_SHOWN:]:
-            lines[-1] += f" (and {len(omitted):,} more from line {omitted[0].line} on)"
+            lines[-1] += (
+                f" (and {len(omitted):,} more, starting at line {omitted[0].line})"
+            )
         super().__init__("\n".join(lines))
 
 
@@ -94,12 +96,12 @@ def read_file(path: Path) -> bytes:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
     except OSError as error:
-        remedy = "to write one: `inv init`"
+        remedy = "to create one: `inv init`"
         if isinstance(error, IsADirectoryError):
-            remedy = "name the file in it"
+            remedy = "pass the file inside this directory"
         elif isinstance(error, PermissionError):
-            remedy = "make it readable for this user"
-        hint = f"{remedy}; or name another file with -f or ETCDOPS_CONFIG"
+            remedy = "make it readable by this user"
+        hint = f"{remedy}; or select a different file with -f or ETCDOPS_CONFIG"
         reason = error.strerror
         if isinstance(error, FileNotFoundError) and path.is_symlink():
             reason = f"is a link to {path.readlink()}, which does not exist"
@@ -107,7 +109,7 @@ def read_file(path: Path) -> bytes:
     if len(data) > MAX_SIZE:
         raise UsageError(
             f"{path}: is larger than {MAX_SIZE_TEXT}, the limit for a config.yaml",
-            hint="shorten it; or name another file with -f or ETCDOPS_CONFIG",
+            hint="shorten it; or select a different file with -f or ETCDOPS_CONFIG",
         )
     return data
 
@@ -209,7 +211,7 @@ def member_from_options(
         ssh = with_port[1]
         port = int(with_port[2])
         if not 1 <= port <= 65535:
-            raise UsageError(f"--ssh: a port is 1 to 65535, not {port}")
+            raise UsageError(f"--ssh: the port must be between 1 and 65535, not {port}")
     try:
         member = Member(name=name, address=address, ssh=ssh, port=port)
         return member.with_defaults(cluster)
@@ -237,7 +239,7 @@ class _Constructor(RoundTripConstructor):
             message = "a key must be text; put it in quotes"
         elif key in mapping:
             first, _ = mapping.lc.key(key)
-            message = f"is here twice; the first one is in line {first + 1}"
+            message = f"appears twice; the first occurrence is on line {first + 1}"
         else:
             return True
         written = key_node.value if isinstance(key_node.value, str) else ""
@@ -324,7 +326,7 @@ def _describe_error(item: Any) -> str:
     value = item["input"]
     location = item["loc"]
     if kind == "extra_forbidden" and flags.is_setting(str(location[-1])):
-        return "is a setting of etcd: write it below cluster, settings"
+        return "is an etcd setting: move it under cluster.settings"
     if kind == "extra_forbidden":
         known = _section(location[:-1]).model_fields
         fallback = f"known: {', '.join(known)}"
@@ -397,17 +399,17 @@ def _cross_field_errors(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
         # These variables can override etcd.conf, which would make it impossible to tell
         # whether a restart is needed.
         if re.search(r"\bETCD_", str(service.get(key))):
-            advice = "write settings of etcd under cluster.settings instead"
+            advice = "put etcd settings under cluster.settings instead"
             yield ("cluster", "unit", "Service", key), advice
     yield from _port_conflicts(cluster, ("cluster",), cluster)
     for index, member in enumerate(members):
         yield from _port_conflicts(cluster, ("members", index), member)
     for key in ("backup", "copy_of"):
         if {"s3", "sftp"} <= _mapping(data, key).keys():
-            yield (key, "sftp"), f"only one store is possible: remove this or {key}.s3"
+            yield (key, "sftp"), f"only one store is allowed: remove this or {key}.s3"
     backup = _mapping(data, "backup")
     if backup.get("include_folder") is True and "age" not in backup:
-        message = "needs backup.age, because the folder has the keys of the CAs"
+        message = "needs backup.age, because the project directory contains the CA keys"
         yield ("backup", "include_folder"), message
 
 
@@ -424,7 +426,10 @@ def _duplicate_members(members: list[dict[str, Any]]) -> Iterator[tuple[Location
                     value = certificate_name(value.strip())
             first_index = first.setdefault(value, index)
             if first_index != index:
-                message = f"{member[field]!r} is already used in members[{first_index}].{field}"
+                message = (
+                    f"{member[field]!r} is already used in"
+                    f" members[{first_index}].{field}"
+                )
                 yield ("members", index, field), message
 
 
@@ -439,7 +444,10 @@ def _port_conflicts(
     if "listen-metrics-urls" not in _mapping(cluster, "settings"):
         ports.append(paths.METRICS_PORT)
     if own and any(ports.count(port) > 1 for port in ports):
-        yield (*where, own[0]), "clients, members and metrics need a port each"
+        yield (
+            (*where, own[0]),
+            "the client, peer and metrics ports must all be different",
+        )
 
 
 def _setting_error(cluster: dict[str, Any], key: str, value: Any) -> str:

@@ -45,5 +45,7 @@ def resolve_notify_url(config: Config) -> NotifySection:
     if not url:
         raise UsageError(f"{source} has no value", hint=HINT)
     if not re.fullmatch(NOTIFICATION_URL, url):
-        raise UsageError(f"{source} has no valid URL", hint=NOTIFICATION_URL_RULE)
+        raise UsageError(
+            f"{source} does not contain a valid URL", hint=NOTIFICATION_URL_RULE
+        )
     return config.notify.model_copy(update={"url": url})

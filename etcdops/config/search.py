@@ -29,7 +29,7 @@ TYPO_CUTOFF = 0.8  # the minimum similarity for a word to count as a typo
 class Setting(NamedTuple):
     key: str
     accepts: str = ""  # such as 'hours or days'
-    description: str = "A flag of etcd"
+    description: str = "An etcd flag"
 
     @property
     def is_flag(self) -> bool:

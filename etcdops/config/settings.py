@@ -577,7 +577,7 @@ class Config(Section):
         has_names = any(member.address == member.name for member in self.members)
         if word[-1:].isdigit() and word.rstrip("0123456789") in stems and not has_names:
             raise UsageError(
-                f"{word} is a name, and an address is needed",
+                f"{word} looks like a member name, but an address is required",
                 hint="one member at a time: NAME ADDRESS",
             )
 
@@ -587,7 +587,9 @@ class Config(Section):
         Raise ``UsageError`` if one of them is unknown.
         """
         if members == "all" and members not in self.names:
-            raise UsageError("no member is called 'all'", hint="for all, leave it out")
+            raise UsageError(
+                "no member is called 'all'", hint="omit it to select all members"
+            )
         names = [self.name_of(word.strip()) for word in members.split(",") if word]
         return [self.member(name).name for name in names]
 

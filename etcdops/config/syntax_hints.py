@@ -40,15 +40,16 @@ MALFORMED_MEMBER = "|".join(
 TYPO_RULES: tuple[TypoRule, ...] = (
     (
         "[\0-\x08\x0b-\x1f\x7f\U0010ff80-\U0010ffff]",
-        "has a character that is not saved as UTF-8: save the file as UTF-8",
+        "contains a control character or invalid UTF-8: save the file as UTF-8",
     ),
     (r"^\s*<[!a-z]", "this is a web page: download the file itself ('Raw')"),
     (
         r"^\s*([<=>$`]+|\d+(?=[\s:.|)]))",
-        "remove '\\1' and what belongs to it: it was copied with the text",
+        "remove '\\1' and anything that goes with it: it was probably pasted by"
+        " accident",
     ),
-    (r"^\s*(//|/\*|;)", r"begin a comment with '#', and not with '\1'"),
-    (r"(\{\{.*\}\})", r"write a value instead of \1, the placeholder of a template"),
+    (r"^\s*(//|/\*|;)", r"start a comment with '#', not with '\1'"),
+    (r"(\{\{.*\}\})", r"replace the template placeholder \1 with a value"),
     (
         r"(?:^\s*(?=\* )|(?=[–—−•“”„‘’：]))(.)",
         "write a plain '-', ':' or '\"' instead of '\\1'",
@@ -68,14 +69,14 @@ INVALID_LINE_RULES: tuple[TypoRule, ...] = (
     (r"^ *-?\t", "write spaces instead of the tab"),
     (
         r"(\$[A-Za-z{(][\w})]*)",
-        r"variables are not replaced here: write what \1 stands for",
+        r"variables are not expanded here: replace \1 with its value",
     ),
 )
 MAX_LINE_LENGTH = 1000  # longer lines are not hand-typed, and are slow to match
-VALUE_IS_COMMENT = "'#' begins a comment: put quotes around text that begins with it"
+VALUE_IS_COMMENT = "'#' starts a comment: put quotes around a value that starts with it"
 UNKNOWN = (
-    "this line, or the one before it, is not valid YAML: compare the spaces at their"
-    " beginning with the lines around them, and the rest with docs/config.md"
+    "this line, or the one before it, is not valid YAML: check the indentation"
+    " against the surrounding lines, and the syntax against docs/config.md"
 )
 
 

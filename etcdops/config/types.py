@@ -100,7 +100,7 @@ def _address(value: str) -> str:
         )
         if part and part[1] != value:
             raise ValueError(
-                f"{value!r}: write only {part[1]}, without https:// and port"
+                f"{value!r}: write only {part[1]}, without https:// or a port"
             )
         raise ValueError(
             f"{value!r} is neither an IP address nor a DNS name such as"
@@ -114,7 +114,7 @@ def _address(value: str) -> str:
 def _unreachable_error(value: str) -> ValueError:
     return ValueError(
         f"{value!r} cannot be reached from the other members or from clients; use the"
-        " host's own network address; to see it there: `hostname -I`"
+        " host's own network address; to find it, run on the host: `hostname -I`"
     )
 
 
@@ -162,7 +162,7 @@ def _network(value: str) -> str:
             " for one host"
         )
     if interface.ip.is_unspecified and "/" not in value:
-        raise ValueError(f"{value!r}: write {value}/0 for everybody")
+        raise ValueError(f"{value!r}: write {value}/0 to allow all addresses")
     return str(interface.network)
 
 
@@ -180,7 +180,7 @@ def certificate_name(value: str) -> str:
     ):
         raise ValueError(
             "write a DNS name such as etcd1.example.net, or an IP address, without"
-            " https:// and port"
+            " https:// or a port"
         )
     return name
 
@@ -219,7 +219,7 @@ def _lifetime(value: object) -> object:
 def _period(value: object) -> object:
     time = duration(value)
     if not time or time > timedelta(days=1):
-        raise ValueError("write a time from 1s to 24h, such as 10s")
+        raise ValueError("write a duration from 1s to 24h, such as 10s")
     return time
 
 
@@ -230,8 +230,8 @@ def _interval(value: object) -> object:
     # on all hosts.
     if interval < timedelta(minutes=15) or (day % interval and interval != 7 * day):
         raise ValueError(
-            "write a time of 15m or more that divides a day evenly, such as 30m or 6h;"
-            " or 1d or 7d"
+            "write a duration of 15m or more that divides a day evenly, such as 30m"
+            " or 6h; or 1d or 7d"
         )
     return interval
 
@@ -239,7 +239,7 @@ def _interval(value: object) -> object:
 def _time_of_day(value: object) -> timedelta:
     match = re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", str(value))
     if not match:
-        raise ValueError("write a time of the day in UTC, such as '02:30'")
+        raise ValueError("write a time of day in UTC, such as '02:30'")
     return timedelta(hours=int(match[1]), minutes=int(match[2]))
 
 
@@ -277,8 +277,8 @@ def _prefix(value: str) -> str:
     parts = value.rstrip("/").split("/")
     if value and {"", ".", ".."}.intersection(parts):
         raise ValueError(
-            "write a path such as backups/prod, without '/' at the beginning, '//', '.'"
-            " or '..'"
+            "write a path such as backups/prod, without a leading '/', '//', '.' or"
+            " '..'"
         )
     return _text(value).rstrip("/")
 
@@ -286,15 +286,15 @@ def _prefix(value: str) -> str:
 def _recipient(value: str) -> str:
     if value.upper().startswith("AGE-SECRET-KEY-"):
         raise ValueError(
-            "this is a secret key: make a new pair, and write its public key here"
-            " (age1...)"
+            "this is a secret key: generate a new key pair, and write its public key"
+            " here (age1...)"
         )
     if not re.fullmatch(r"age1[0-9a-z]{20,}", value):
-        raise ValueError("write a public key of age, as age-keygen prints it (age1...)")
+        raise ValueError("write an age public key, as printed by age-keygen (age1...)")
     if re.match("age1[a-z]+1", value) and len(value) != PLAIN_RECIPIENT_LENGTH:
         raise ValueError(
-            "keys of age plugins and post-quantum keys are not supported; create a"
-            " plain key with age-keygen (with -pq=false since age 1.4)"
+            "age plugin keys and post-quantum keys are not supported; create a plain"
+            " key with age-keygen (with -pq=false since age 1.4)"
         )
     # If pyrage is missing, that is reported when the keys are first used.
     with suppress(ImportError):
@@ -303,15 +303,13 @@ def _recipient(value: str) -> str:
         try:
             pyrage.x25519.Recipient.from_str(value)
         except pyrage.RecipientError as error:
-            raise ValueError(
-                f"this public key of age has a typing mistake: {error}"
-            ) from None
+            raise ValueError(f"this age public key has a typo: {error}") from None
     return value
 
 
 def _require_value(value: object) -> object:
     if value is None:
-        raise ValueError("is empty: give it a value, or leave it out")
+        raise ValueError("is empty: give it a value, or remove it")
     return value
 
 
@@ -361,7 +359,7 @@ def _exists(file: Path | None, value: str) -> bool:
 def _host_name(value: str) -> str:
     if re.search(rf"^-|[\s,;\"'`«»]|{VARIABLE}", value):
         raise ValueError(
-            "a host name cannot have spaces, commas, quotes or variables, or begin"
+            "a host name cannot contain spaces, commas, quotes or variables, or start"
             " with '-'"
         )
     return _text(value)
@@ -403,7 +401,7 @@ def _host_dir(value: str) -> str:
     if f"{value}/".startswith(
         (f"{paths.DATA_DIR}/", f"{paths.CONF_DIR}/", f"{paths.RELEASES}/")
     ):
-        raise ValueError("this folder belongs to etcd; choose another one")
+        raise ValueError("this directory belongs to etcd; choose another one")
     return value
 
 
@@ -411,8 +409,8 @@ def _data_dir(value: str) -> str:
     _require_plain_path(value, "/srv/etcd")
     if value != paths.STATE_DIR and RESERVED_DIRS.match(f"{value}/"):
         raise ValueError(
-            "the system empties this folder, or etcdops has its own files there;"
-            " choose another one"
+            "this directory is not persistent, or is reserved for etcdops; choose"
+            " another one"
         )
     return value
 
@@ -425,7 +423,8 @@ def _wal_dir(value: str) -> str:
     """
     if re.match(f"/(home|root)/|{paths.STATE_DIR}/$", f"{value}/"):
         raise ValueError(
-            "the data is there, or etcd cannot see this folder; choose another one"
+            "this directory holds the data, or is hidden from etcd by its unit;"
+            " choose another one"
         )
     return value and _data_dir(value)
 
@@ -434,8 +433,8 @@ Name = Annotated[
     str,
     _matches(
         "[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?",
-        "use at most 63 letters, digits, '.', '_' and '-'; begin and end with a letter"
-        " or digit",
+        "use at most 63 letters, digits, '.', '_' and '-'; start and end with a"
+        " letter or digit",
     ),
 ]
 MemberName = Annotated[
@@ -508,13 +507,14 @@ NOTIFICATION_URL = (
     r"([/?]([A-Za-z0-9._~:/?@!$&()*+,;=%-]|\{job\})*)?"
 )
 NOTIFICATION_URL_RULE = (
-    "write an http or https URL without user and '#'; only {job} is replaced"
+    "write an http or https URL without a user or '#'; only {job} is replaced"
 )
 NotificationUrl = Annotated[
     str,
     _matches(
         rf"|{NOTIFICATION_URL}|env:[A-Za-z_][A-Za-z0-9_]*|file:(?!//)[^\x00-\x1f]+",
-        f"{NOTIFICATION_URL_RULE}; or say where the URL is: env:VARIABLE or file:PATH",
+        f"{NOTIFICATION_URL_RULE}; or specify where to read it from: env:VARIABLE or"
+        " file:PATH",
     ),
     Secret(unless="(env|file):.*"),
 ]
@@ -523,8 +523,7 @@ RemoteDir = Annotated[
     str,
     _matches(
         rf"(?s)(?!~|{VARIABLE}).*",
-        "'~' does not work here; a path without '/' at the beginning starts in the"
-        " user's home folder",
+        "'~' does not work here; a relative path starts in the user's home directory",
     ),
     NON_EMPTY,
     AfterValidator(_text),

@@ -72,7 +72,7 @@ class _Composer(Composer):
             if node.value == "":
                 continue
             if document is not None:
-                problem = "a second document begins here: remove it, or the '---'"
+                problem = "a second document starts here: remove it, or the '---'"
                 raise RefusedYAML(problem=problem, problem_mark=mark)
             document = node
         return document
@@ -106,7 +106,7 @@ def _limit_violation(extent: _Extent | None) -> str:
     an alias to itself.
     """
     if not extent:
-        return "an alias stands inside the value that it names"
+        return "an alias is inside the value that it refers to"
     if extent.size > MAX_SIZE:
-        return f"with its aliases written out, this is larger than {MAX_SIZE_TEXT}"
+        return f"with its aliases expanded, this value is larger than {MAX_SIZE_TEXT}"
     return TOO_DEEP if extent.depth > MAX_DEPTH else ""

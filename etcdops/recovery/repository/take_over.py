@@ -39,7 +39,7 @@ def check_take_over(repository: Repository) -> None:
     catalog = repository.catalog()
     name = catalog.cluster
     copy_hint = (
-        "to rehearse, or for a copy, in a new folder: `etcdops"
+        "to rehearse or create a copy, run in a new directory: `etcdops"
         f" {init_command(run.config, absolute=True)} --of-cluster={name}"
         " --name=staging ADDRESS...`"
     )
@@ -50,14 +50,15 @@ def check_take_over(repository: Repository) -> None:
             repository, catalog.timeline(id_)
         ):
             raise Refused(
-                f"{name} still runs at {addresses}, and writes to"
+                f"{name} is still running at {addresses} and writing to"
                 f" {catalog.listing.where}: this restore would replace it there",
-                hint=f"{copy_hint}; to replace it: the same command with --take-over",
+                hint=f"{copy_hint}; to replace it, repeat the command with --take-over",
                 kind="cluster-still-writes",
             )
         run.ui.warn(
-            f"this is no rehearsal: in the store, it replaces {name} at {addresses},"
-            f" whose backups stop if it still runs; {copy_hint}"
+            f"this is not a rehearsal: in the store, this restore replaces {name} at"
+            f" {addresses}, whose backups will stop if it is still running;"
+            f" {copy_hint}"
         )
 
 
@@ -91,8 +92,8 @@ def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
     wait = watch_duration(timeline, run.now(), run.config.backup.continuous)
     if wait:
         run.ui.step(
-            f"See whether the stored cluster still writes: {format_duration(wait)} at"
-            " most, or add --take-over"
+            "Check whether the old cluster still writes to the store, for up to"
+            f" {format_duration(wait)} (--take-over skips this)"
         )
     deadline = time.monotonic() + wait.total_seconds()
     while not _has_grown(repository, timeline):

@@ -21,7 +21,7 @@ from etcdops.config.settings import Config, SftpSection, SshSection
 from etcdops.errors import UsageError
 
 ADDRESS_FORMATS = (
-    "a folder, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
+    "a directory, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
 )
 SSH_PORT = 22
 
@@ -86,7 +86,7 @@ def parse_address(address: str) -> list[dict[str, Any]]:
     if "://" not in address:
         return [{"dir": str(Path(address).expanduser().absolute())}]
     invalid = UsageError(
-        f"{address} is no address of a store", hint=f"write {ADDRESS_FORMATS}"
+        f"{address} is not a valid store address", hint=f"write {ADDRESS_FORMATS}"
     )
     try:
         url = urlsplit(address)

@@ -67,8 +67,8 @@ class AgeKeys:
         except UsageError as error:
             return Reason(error.message, error.hint)
         return Reason(
-            f"{self._identity} has the secret key of none of backup.age.recipients, so"
-            " it can read no new backup",
+            f"{self._identity} has no secret key for any of backup.age.recipients, so"
+            " it cannot decrypt new backups",
             "add their secret key to this file; or to encrypt for the key in it:"
             f" `inv config backup.age.recipients '[{own}]'`",
         )
@@ -91,10 +91,7 @@ class AgeKeys:
         ``name`` identifies the encrypted file in the error message.
         """
         path = self._identity
-        hint = (
-            f"set {self._identity_setting} to the file with the secret key, as"
-            " age-keygen writes it"
-        )
+        hint = f"set {self._identity_setting} to the secret key file from age-keygen"
         if path is None:
             raise UsageError(
                 f"{name} is encrypted, and no secret key is configured",
@@ -105,7 +102,7 @@ class AgeKeys:
             text = file_encoding.decode(path.read_bytes())
         except OSError as error:
             raise UsageError(
-                f"{path}: the secret key of age cannot be read: {error.strerror}",
+                f"{path}: the age secret key cannot be read: {error.strerror}",
                 hint=hint,
             ) from None
         if text.startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED FILE")):
@@ -114,7 +111,7 @@ class AgeKeys:
                 " cannot ask for",
                 hint=(
                     f"age -d {path} > FILE; set {self._identity_setting} to FILE, and"
-                    " delete FILE afterwards"
+                    " delete FILE afterward"
                 ),
             )
         identities = []
@@ -128,7 +125,7 @@ class AgeKeys:
                 try:
                     identities.append(pyrage.x25519.Identity.from_str(key[1]))
                 except pyrage.IdentityError:
-                    message = f"{path}: line {number} is not a whole secret key of age"
+                    message = f"{path}: line {number} is not a valid age secret key"
                     raise UsageError(
                         message, hint="copy that key again, or delete the line"
                     ) from None
@@ -136,12 +133,12 @@ class AgeKeys:
             return identities
         if post_quantum_line:
             raise UsageError(
-                f"{path}: line {post_quantum_line} is a post-quantum key of age, which"
+                f"{path}: line {post_quantum_line} is a post-quantum age key, which"
                 " etcdops cannot use",
-                hint="make a pair of the other kind: age-keygen -pq=false -o FILE",
+                hint="generate an X25519 key pair: age-keygen -pq=false -o FILE",
             )
         raise UsageError(
-            f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)",
+            f"{path}: contains no age secret key (AGE-SECRET-KEY-1...)",
             hint=hint,
         )
 

@@ -28,7 +28,7 @@ EXPORT_CREDENTIALS = "aws configure export-credentials --format env"
 # Every status of 500 or above is transient too.
 TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 TRANSIENT_CODES = "SlowDown|Throttl|RequestTimeout|OperationAborted|IncompleteBody"
-RETRY_HINT = "this may pass: run the same command again"
+RETRY_HINT = "this may be temporary: run the same command again"
 CREDENTIALS_HINT = (
     "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them into"
     " ~/.aws/credentials (AWS_PROFILE)"
@@ -46,7 +46,7 @@ KNOWN_ERRORS = (
         "InvalidAccessKeyId|SignatureDoesNotMatch|XAdminUserNotFound|Unauthorized"
         "|(Expired|Invalid)Token|TokenRefreshRequired",
         NoAccess,
-        "the server refuses the credentials: {code}: {text}",
+        "the server rejected the credentials: {code}: {text}",
         CREDENTIALS_HINT,
     ),
     (
@@ -54,7 +54,7 @@ KNOWN_ERRORS = (
         AccessDenied,
         "the credentials do not allow this: {code}: {text}",
         "they need ListBucket on the bucket, GetObject, PutObject, DeleteObject and"
-        " AbortMultipartUpload in it, and the use of its KMS key: docs/stores.md#s3",
+        " AbortMultipartUpload in it, and access to its KMS key: docs/stores.md#s3",
     ),
     (
         "PermanentRedirect|AuthorizationHeaderMalformed|IllegalLocationConstraintException|301",
@@ -77,13 +77,13 @@ KNOWN_ERRORS = (
     (
         "BadDigest",
         HostError,
-        "the data was damaged on its way",
+        "the data was corrupted in transit",
         "run the same command again",
     ),
     (
         "RequestTimeTooSkewed",
         NoAccess,
-        "the clocks of the control machine and of the server differ too much",
+        "the control machine's clock is too far from the server's",
         "check the clock of the control machine",
     ),
 )
@@ -110,8 +110,8 @@ def translated_errors(where: str) -> Iterator[None]:
 
 def not_s3_error(where: str) -> HostError:
     return HostError(
-        f"{where}: the answer is not that of an S3 server",
-        hint="check backup.s3.endpoint, and the proxies on the way there",
+        f"{where}: the response is not a valid S3 response",
+        hint="check backup.s3.endpoint, and any proxies in between",
     )
 
 
@@ -121,7 +121,7 @@ def error_from_response(where: str, response: Mapping[str, Any]) -> OpsError:
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     code = str(details.get("Code") or status)
     text = one_line(details.get("Message") or f"status {status}").removesuffix(".")
-    message = f"{where}: the server says {code}: {text}"
+    message = f"{where}: the server returned {code}: {text}"
     is_transient = (
         status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in TRANSIENT_STATUSES
     )
@@ -144,13 +144,13 @@ def _error_from_exception(where: str, error: Exception) -> OpsError:
         error, boto_errors.NoCredentialsError | boto_errors.PartialCredentialsError
     ):
         return UsageError(
-            f"{where}: there are no credentials: {text}", hint=CREDENTIALS_HINT
+            f"{where}: no credentials were found: {text}", hint=CREDENTIALS_HINT
         )
     if is_aws_login(error):
         return aws_login_unsupported(where)
     if isinstance(error, boto_errors.SSLError):
         return HostError(
-            f"{where}: no trusted TLS connection: {text}",
+            f"{where}: could not establish a trusted TLS connection: {text}",
             hint="set AWS_CA_BUNDLE to a file with the server's CA",
         )
     if isinstance(
@@ -161,7 +161,10 @@ def _error_from_exception(where: str, error: Exception) -> OpsError:
     ):
         return HostError(
             f"{where}: {text}",
-            hint="check that the server runs, and backup.s3.endpoint",
+            hint=(
+                "check that the server is running and that backup.s3.endpoint is"
+                " correct"
+            ),
         )
     if isinstance(error, (*CREDENTIAL_ERRORS, boto_errors.CredentialRetrievalError)):
         return NoAccess(

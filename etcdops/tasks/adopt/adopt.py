@@ -54,7 +54,9 @@ from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 OTHER_CONFIG_HINT = (
     "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
 )
-LOST_PKI_HINT = "put the pki folder back first; if it is lost, see docs/certificates.md"
+LOST_PKI_HINT = (
+    "restore the pki directory first; if it is lost, see docs/certificates.md"
+)
 CA_PURPOSES = {"server": "clients", "peer": "peers"}  # by the role that a CA issues
 
 
@@ -132,9 +134,8 @@ class Adoption:
         """Yield advice for the operator, in addition to the differences."""
         if self.outdated:
             yield (
-                f"cluster.settings loses {', '.join(self.outdated)}: etcd"
-                f" {self.config.cluster.version} has them under other names, or not at"
-                " all"
+                f"dropping {', '.join(self.outdated)} from cluster.settings: renamed"
+                f" or removed in etcd {self.config.cluster.version}"
             )
         yield from self.ca_key_lines()
         if not self.manager:
@@ -150,14 +151,14 @@ class Adoption:
             place, _, path = ca.key_location.partition(":")
             if not place:
                 yield (
-                    f"the key of the CA for {purpose} was not found: the present"
-                    " certificates stay, and expire on"
+                    f"the key of the CA for {purpose} was not found: the current"
+                    " certificates stay in use, and expire on"
                     f" {min(self.certificates.kept.values()):%Y-%m-%d}; put the key"
                     f" into {key}, so that deploy can issue new ones"
                 )
             elif place != "pki.dir":
                 yield (
-                    f"the key of the CA for {purpose} is in {key} now; {place} still"
+                    f"the key of the CA for {purpose} is now in {key}; {place} still"
                     f" has it in {path}: leave it there if another program uses it, as"
                     " Kubernetes and Kubespray may; otherwise keep no copy on a host"
                 )
@@ -266,7 +267,7 @@ def _initial_config(old: ExistingConfig, hosts: str) -> tuple[Config, str]:
         if not all({login, login.rpartition("@")[2]} & known for login in logins):
             addresses = ", ".join(member.address for member in config.members)
             raise Refused(
-                f"{old.path} describes another cluster ({addresses}), and was not"
+                f"{old.path} describes a different cluster ({addresses}), and was not"
                 " changed",
                 hint=OTHER_CONFIG_HINT,
                 kind="config-of-other-cluster",
@@ -306,7 +307,7 @@ def _find_members(run: Run) -> list[RunningMember]:
         if other.started
     }
     if missing := sorted(listed - {member.address for member in running}):
-        run.ui.step(f"Look at {', '.join(missing)}, too")
+        run.ui.step(f"Also inspect {', '.join(missing)}")
         running += _inspect_hosts(
             run, [_unvalidated_member(address, address) for address in missing]
         )
@@ -327,7 +328,7 @@ def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
         if isinstance(reason, Refused)
     )
     responses.raise_errors(
-        "adopt needs all members; remove a member that is lost for good first:"
+        "adopt needs all members; first remove any member that is permanently lost:"
         " `etcdctl member remove ID`"
     )
     return list(responses.values())
@@ -386,9 +387,9 @@ def _recreate_deployed_config(
             _write_config(run, old, text)
             atomic_file.write(script)
             lines = [
-                f"{old.path} describes {names} again, which etcdops has deployed",
-                "add what else it had, such as the section backup, and compare:"
-                " `inv deploy --dry-run`",
+                f"recreated {old.path} for {names}, which etcdops deployed",
+                "add any other settings it had, such as the backup section, then"
+                " compare: `inv deploy --dry-run`",
             ]
             if config.cluster.tls and not _read_pki(config):
                 lines.append(LOST_PKI_HINT)
@@ -421,8 +422,8 @@ def _plan_adoption(
     actual = [member.peer_endpoint.host for member in members]
     if old.has("members") and set(addresses) != set(actual):
         raise Refused(
-            f"{old.path} describes another cluster ({', '.join(addresses)}) than the"
-            f" one that runs ({', '.join(actual)}), and was not changed",
+            f"{old.path} describes a different cluster ({', '.join(addresses)}) from"
+            f" the running one ({', '.join(actual)}), and was not changed",
             hint=OTHER_CONFIG_HINT,
             kind="config-of-other-cluster",
         )
@@ -533,7 +534,7 @@ def _write_adoption(run: Run, old: ExistingConfig, plan: Adoption) -> None:
         run.ui.step(f"Write {script.path}")
         atomic_file.write([script])
     if plan.records:
-        run.ui.step(f"Record it on {', '.join(plan.records)}")
+        run.ui.step(f"Record the adoption on {', '.join(plan.records)}")
         run.config = plan.config
         fleet = run.with_members(plan.config.members).fleet
         fleet.all(
@@ -551,7 +552,7 @@ def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
     copy = path.with_name(f"{path.name}.before-adopt")
     # A second run must not overwrite the saved original with a file that adopt wrote.
     if old.text.strip() and not copy.exists():
-        run.ui.line(f"as it was: {copy}")
+        run.ui.line(f"original file: {copy}")
         new.insert(0, NewFile(copy, before, mode))
     with atomic_file.locked(path.parent):
         atomic_file.write(new)
@@ -583,7 +584,7 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         for line in plan.text.splitlines():
             run.ui.data(f"    {line}")
     if difference_lines := output.group_by_line(plan.differences):
-        run.ui.result("left behind, or other after the first deploy:")
+        run.ui.result("removed or different after the first deploy:")
         for line in difference_lines:
             run.ui.result(f"    {line}")
     for line in plan.notes():
@@ -593,13 +594,13 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         for line in output.group_by_line(changes):
             run.ui.result(f"    {line}")
     if not run.dry_run:
-        outcome = "adopted" if plan.written else "nothing to do: adopted already"
+        outcome = "adopted" if plan.written else "nothing to do: already adopted"
         cluster = plan.config.cluster
         size = output.count(len(plan.members), "member")
         version = plan.members[0].version
         newer = f", with etcd {cluster.version}" if cluster.version != version else ""
         next_step = (
-            f"{plan.manager} goes on to run it"
+            f"{plan.manager} continues to run it"
             if plan.manager
             else f"to take it over{newer}: `inv deploy`"
         )

@@ -102,7 +102,7 @@ def find(
     refusals += [
         Refused(
             f"{name} in pki.dir belongs to another cluster",
-            hint="move that folder away, or set another pki.dir",
+            hint="move that directory away, or set a different pki.dir",
             kind="pki-of-other-cluster",
         )
         for name in ca_files
@@ -166,11 +166,12 @@ def _issuance_refusals(
             )
         except PemError as error:
             yield Refused(
-                f"deploy could not issue its certificates: {error.message}",
+                f"deploy would be unable to issue its certificates: {error.message}",
                 host=member.name,
                 hint=(
-                    "to keep the present certificates, move the CA's key"
-                    f" ({issuer.key_location}) to another machine, then run adopt again"
+                    "to keep the current certificates, move the CA's key"
+                    f" ({issuer.key_location}) to another machine, then run adopt"
+                    " again"
                 ),
                 kind="cannot-issue-certificate",
             )

@@ -151,10 +151,14 @@ def _shared_value_reason(name: str, wanted: str) -> str:
     """Explain why a member cannot keep its own value for a setting."""
     if name in LISTEN_SETTINGS:
         return (
-            f"will be {wanted or 'left out'}, because config.yaml has one value for all"
-            f" members; to listen on every address, write {ANY_ADDRESS} in cluster.settings"
+            f"will be {wanted or 'left out'}, because config.yaml has one value for"
+            f" all members; to listen on every address, write {ANY_ADDRESS} in"
+            " cluster.settings"
         )
-    return f"most members have {wanted or 'none'}, and config.yaml has one for all"
+    return (
+        f"most members have {wanted or 'none'}, and config.yaml has one value for all"
+        " members"
+    )
 
 
 def _url_differences(member: RunningMember, wanted: Member) -> Iterator[Pair]:
@@ -168,7 +172,8 @@ def _url_differences(member: RunningMember, wanted: Member) -> Iterator[Pair]:
     if old_urls and set(map(host_of, old_urls)) <= {LOOPBACK, "localhost", "::1"}:
         yield (
             f"listen-client-urls {','.join(old_urls)}",
-            f"other hosts will reach it, too, at {wanted.client_endpoint.url(scheme)}",
+            "other hosts will also be able to reach it at"
+            f" {wanted.client_endpoint.url(scheme)}",
         )
     for setting, new in new_urls.items():
         for url in member.settings.urls(setting):
@@ -219,8 +224,8 @@ def _warnings(
     if bug := data_loss_bug(cluster.version):
         yield (
             f"etcd {cluster.version}",
-            f"{bug}: set cluster.version to a newer {cluster.minor} release, also"
-            " before the first deploy",
+            f"{bug}: set cluster.version to a newer {cluster.minor} release, which you"
+            " can do before the first deploy",
         )
     if v2 := api_v2.v2_backup_warning(cluster.settings):
         yield v2.message, v2.hint
@@ -238,7 +243,7 @@ def _warnings(
     if member.cluster_token == DEFAULT_TOKEN:
         yield (
             f"initial-cluster-token {DEFAULT_TOKEN}",
-            "stays, because the cluster's id depends on it: never restore its snapshots"
+            "stays, because the cluster ID depends on it: never restore its snapshots"
             " by hand into a second cluster",
         )
     if member.user != paths.USER:
@@ -249,6 +254,6 @@ def _warnings(
     for address in sorted(member.uncertified_addresses):
         yield (
             f"address {address}",
-            "clients cannot use it any more: the certificate lacks it, and the CA's key"
-            " to sign another was not found",
+            "clients will no longer be able to use it: it is not in the certificate,"
+            " and the CA's key to sign a new one was not found",
         )

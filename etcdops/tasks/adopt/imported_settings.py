@@ -32,9 +32,9 @@ DROP_REASONS = {
         "will not be used: etcd connects with the certificate of its port"
     ),
     "discovery": "is used only at a member's first start",
-    "proxy": "is for a proxy, and not for a member",
+    "proxy": "applies to proxies, not to members",
     "strict-reconfig-check=(?i:false)$": "is not safe",
-    "unsafe-no-fsync=": "is not safe: a power cut would lose acknowledged writes",
+    "unsafe-no-fsync=": "is not safe: a power failure could lose acknowledged writes",
 }
 BUILTIN_LIMITS = {("LimitNOFILE", "65536")}  # already in the etcdops unit
 
@@ -140,8 +140,8 @@ def drop_reason(name: str, value: str, version: str) -> str:
     """Return why a setting must be dropped, or '' if it can be kept."""
     if name == "log-outputs" and not set(value.split(",")) <= LOG_STREAMS:
         return (
-            "will be replaced by the journal, because etcd may then write only to its"
-            " data directory"
+            "will be replaced by the journal, because etcd will be allowed to write"
+            " only to its data directory"
         )
     for setting, why in DROP_REASONS.items():
         if re.match(setting, f"{name}={value}"):

@@ -18,7 +18,9 @@ def keep_binaries(run: Run, version: str) -> None:
     """
     directory = f"{paths.RELEASES}/{version}"
     if run.dry_run:
-        run.ui.line(f"for a restore, the hosts get etcd's binaries in {directory}")
+        run.ui.line(
+            f"etcd's binaries will be copied to {directory} on the hosts, for restores"
+        )
         return
     reports = run.fleet.try_all(
         lambda host: Report(host.run(host_scripts.KEEP_BINARIES, version).stdout)
@@ -33,6 +35,7 @@ def keep_binaries(run: Run, version: str) -> None:
     ]
     if failures and not run.config.release.archive:
         run.ui.warn(
-            f"{failures[0]}, so a restore would first download etcd {version}; to do"
-            f" without that, save its archive here, and name it in release.archive"
+            f"{failures[0]}, so a restore would first download etcd {version}; to"
+            " avoid that, save its release archive on this machine and set"
+            " release.archive"
         )

@@ -103,16 +103,16 @@ def kubeadm_pki_dir(runtimes: Iterable[Runtime]) -> str:
 def _warn_about_kubeadm(run: Run, pki: str) -> None:
     """Tell the operator about the kubeadm changes that this run cannot make."""
     run.ui.warn(
-        "kubeadm still takes etcd for its own, so its next upgrade would fail; with the"
-        " kubectl of an administrator, type:"
+        "kubeadm still assumes that it manages etcd, so its next upgrade would fail;"
+        " as a Kubernetes administrator, run:"
     )
     run.ui.line(f"`{external_etcd_command(run.config.client_urls, pki)}`")
     run.ui.warn(
-        "kubeadm certs renew leaves out apiserver-etcd-client from then on; before it"
-        " expires, make a new one and copy it as shown: `inv client.add kubernetes`"
+        "kubeadm certs renew will then skip apiserver-etcd-client; before it expires,"
+        " issue a new one and copy it as shown: `inv client.add kubernetes`"
     )
     run.ui.warn(
-        "kubeadm reset would still delete the data of etcd: on these hosts, always add"
+        "kubeadm reset would still delete etcd's data: on these hosts, always add"
         " --skip-phases=remove-etcd-member"
     )
 
@@ -149,7 +149,7 @@ def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]
     """Yield the reasons why a static pod cannot become a systemd service."""
     if member_count == 2:
         yield facts.refused(
-            "in a cluster of two members, writes stop while one of them moves",
+            "in a two-member cluster, writes stop while one of them moves",
             "add a third one first: `kubeadm join --control-plane`",
             kind="two-members",
         )
@@ -159,9 +159,10 @@ def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]
         directory = state_dir.target
     if directory != paths.STATE_DIR:
         yield facts.refused(
-            f"its data is in {directory}, and {paths.STATE_DIR} must be a folder with it",
-            f"stop its pod; `mount --bind {directory} {paths.STATE_DIR}`; add that mount"
-            " to /etc/fstab; start the pod with that folder",
+            f"its data is in {directory}, but must be in the directory"
+            f" {paths.STATE_DIR}",
+            f"stop its pod; `mount --bind {directory} {paths.STATE_DIR}`; add that"
+            " mount to /etc/fstab; start the pod with that directory",
             kind="data-in-other-folder",
         )
     yield from preflight.release.changed_since_adopt(facts)

@@ -71,7 +71,7 @@ def _check_other_tools(host: EtcdHost) -> Iterator[Refused]:
         if path in markers:
             tool = path.strip("/")
             yield Refused(
-                f"{tool} runs an etcd of its own here, which only {tool} can manage",
+                f"{tool} runs its own etcd here, which only {tool} can manage",
                 hint=f"to back it up: {commands}",
                 kind="managed-elsewhere",
             )
@@ -83,7 +83,7 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         return
     if not host.processes:
         yield Refused(
-            "no etcd runs here",
+            "etcd is not running on this host",
             hint="adopt needs a running cluster: start it, or correct --hosts",
             kind="no-etcd-runs",
         )
@@ -95,17 +95,18 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         )
         yield Refused(
             f"{len(host.processes)} etcd processes run here: {shown}",
-            hint="each host has one member: move the others",
+            hint="each host can have only one member: move the others",
             kind="several-etcds",
         )
         return
     (etcd,) = host.processes
     if not etcd.has_persistent_data:
         yield Refused(
-            f"its data, {etcd.data_dir}, is in its container, and is lost with that",
+            f"its data, {etcd.data_dir}, is inside its container, and would be lost"
+            " with it",
             hint=(
-                "etcdctl snapshot save FILE; then restore that into a folder of the"
-                " host, and start the container with this folder, as with"
+                "etcdctl snapshot save FILE; then restore that file into a directory"
+                " on the host, and mount it in the container, for example with"
                 f" --volume=/var/lib/etcd:{etcd.data_dir}"
             ),
             kind="data-in-container",
@@ -161,8 +162,8 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         )
     if not host.etcdctl:
         yield Refused(
-            "there is no etcdctl",
-            hint=f"install the etcdctl of the same release beside {etcd.executable}",
+            "etcdctl was not found",
+            hint=f"install the etcdctl of the same release next to {etcd.executable}",
             kind="no-etcdctl",
         )
 
@@ -199,8 +200,8 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
         if "cert-allowed-" in name:
             yield Refused(
                 (
-                    f"{name} is set, but the certificates that deploy makes have other"
-                    " names"
+                    f"{name} is set, but the certificates that deploy issues have"
+                    " different names"
                 ),
                 hint=(
                     "remove that setting and restart the members, one at a time; then"
@@ -266,7 +267,7 @@ def _check_urls(member: RunningMember) -> Iterator[Refused]:
         return
     if len(listed.peer_urls) != 1:
         yield Refused(
-            f"its peer URL is {', '.join(listed.peer_urls)}, but must be one",
+            f"its peer URL is {', '.join(listed.peer_urls)}, but only one is supported",
             hint=(
                 f"etcdctl member update {listed.id:x}"
                 f" --peer-urls={scheme}://ADDRESS:{HostPort.of(listed.peer_urls[0]).port}"
@@ -295,9 +296,9 @@ def _check_certificates(member: RunningMember) -> Iterator[Refused]:
         # etcd ignores auto-tls if a certificate is configured.
         if not settings.get(f"{prefix}cert-file"):
             yield Refused(
-                f"{prefix}auto-tls: no CA has signed its certificates",
+                f"{prefix}auto-tls: its certificates are not signed by a CA",
                 hint=(
-                    "give it certificates of a CA, one member at a time; then run"
+                    "install CA-signed certificates, one member at a time; then run"
                     " adopt again"
                 ),
                 kind="auto-tls",
@@ -342,7 +343,7 @@ def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Ref
     if not ca.has_signed(member.files[cert_path]):
         yield Refused(
             f"{cert_path} was not signed by the CA in {ca_path}",
-            hint="add the CA that has signed it to that file, and restart etcd",
+            hint="add the CA that signed it to that file, and restart etcd",
             kind="signed-by-other-ca",
         )
 
@@ -355,7 +356,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     target_dir = member.data_folders[new]
     if not source.has_data:
         yield Refused(
-            f"{old} has no member's data",
+            f"{old} contains no member data",
             hint="check data-dir: it may have changed since etcd was started",
             kind="no-data",
         )
@@ -376,10 +377,10 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     # deploy would not find the WAL after renaming the data directory.
     if member.has_separate_wal and wal_path.startswith(f"{old}/member/"):
         yield Refused(
-            f"its write-ahead log is in {wal_path}, inside of {old}/member",
+            f"its write-ahead log is in {wal_path}, inside {old}/member",
             hint=(
-                f"stop this member; `mv {wal_path} {old}/wal`; set wal-dir to {old}/wal;"
-                " start it"
+                f"stop this member; `mv {wal_path} {old}/wal`; set wal-dir to"
+                f" {old}/wal; start it"
             ),
             kind="wal-inside-member",
         )
@@ -414,7 +415,7 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
     if shown := cluster_id_mismatch(views):
         yield Refused(
             f"the hosts are in different clusters ({shown})",
-            hint="name the hosts of one cluster only",
+            hint="pass the hosts of one cluster only",
             kind="different-clusters",
         )
         return
@@ -445,7 +446,7 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
                 "is a member, but its host was not checked",
                 host=listed.name,
                 hint=(
-                    f"its peer URL is {', '.join(listed.peer_urls)}: name the host in"
+                    f"its peer URL is {', '.join(listed.peer_urls)}: add the host to"
                     " --hosts"
                 ),
                 kind="host-not-checked",

@@ -14,13 +14,13 @@ ADVICE_BY_MARKER = {
         "in Kubespray, add --skip-tags=etcd to every run of cluster.yml and"
         " upgrade-cluster.yml; in KubeKey, set etcd.type to external"
     ),
-    "/opt/kube/bin/etcd": "in kubeasz, leave out step 02 (etcd) from now on",
-    "(?i)puppet": "in Puppet, remove the class for etcd from these hosts",
-    "(?i)ansible": "in Ansible, no longer apply the role for etcd to these hosts",
+    "/opt/kube/bin/etcd": "in kubeasz, skip step 02 (etcd) from now on",
+    "(?i)puppet": "in Puppet, remove the etcd class from these hosts",
+    "(?i)ansible": "in Ansible, stop applying the etcd role to these hosts",
 }
 GENERIC_ADVICE = (
-    "if Ansible, Puppet or the like has set it up, remove etcd from what it manages on"
-    " these hosts"
+    "if Ansible, Puppet or a similar tool set it up, remove etcd from what it manages"
+    " on these hosts"
 )
 
 
@@ -31,6 +31,6 @@ def advice(members: Sequence[RunningMember]) -> str:
         text for marker, text in ADVICE_BY_MARKER.items() if re.search(marker, texts)
     )
     return (
-        "no other tool may write the files of etcd or restart it after the first"
-        f" deploy: {next(matches, GENERIC_ADVICE)}"
+        "no other tool may write etcd's files or restart it after the first deploy:"
+        f" {next(matches, GENERIC_ADVICE)}"
     )

@@ -30,12 +30,12 @@ FOLLOW_UP_TASKS = {
 # The effect that changing these keys has on a cluster that is already deployed.
 WARNINGS = {
     "cluster.name": (
-        "a cluster that is deployed cannot change its name: deploy refuses hosts that"
-        " belong to {old}"
+        "a deployed cluster cannot be renamed: deploy refuses hosts that belong to"
+        " {old}"
     ),
     "cluster.client_port": (
-        "this adds no port: the next deploy closes port {old}, and shuts out every"
-        " client that knows only that one"
+        "this replaces the port: the next deploy closes port {old}, which cuts off"
+        " every client that still uses it"
     ),
 }
 # Subcommands that git and other tools take before the key, and our equivalent flags.
@@ -75,7 +75,7 @@ def show(run: Run, key: str) -> None:
 def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
     if key in VERBS:
         hint = f"`inv config {VERBS[key]}{shlex.quote(typed)}`"
-        raise UsageError(f"unknown word '{key}'", hint=hint)
+        raise UsageError(f"unknown subcommand '{key}'", hint=hint)
     old = Draft.read(run.path)
     full_key = keys.full_key(key)
     _reject_member_key(full_key)
@@ -142,7 +142,7 @@ def _resolve_key(draft: Draft, key: str, *, unset: bool = False) -> str:
 def _reject_member_key(key: str) -> None:
     if re.match(r"members[.\[]", key):
         raise UsageError(
-            f"{key}: config does not change single members",
+            f"{key}: config cannot change individual members",
             hint="edit the file, or use add-member, remove-member or move-member",
         )
 
@@ -195,7 +195,7 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
             removed = quoted(keys.format_value(name, before[name]))
             run.ui.line(f"this removes {name}: {removed}")
     for problem in new.problems:
-        run.ui.warn(f"{run.path.name} has another mistake: {problem.text}")
+        run.ui.warn(f"{run.path.name} still has an error: {problem.text}")
     _warn(run, key, old.valid_part, new.valid_part)
 
 
@@ -215,22 +215,23 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
     for name, warning in WARNINGS.items():
         before = find(old.model_dump(), name)
         if before != find(new.model_dump(), name):
-            revert_hint = f"to go back: `inv config {name} {before}`"
+            revert_hint = f"to revert: `inv config {name} {before}`"
             yield f"{warning.format(old=before)}; {revert_hint}"
     if not is_within(key, "backup"):
         return
     backup = new.backup
     if key == "backup.dir" and (backup.s3 or backup.sftp):
         yield (
-            f"backups still go to {store_address(new)}; to store them in this folder"
-            f" instead: `inv config --unset backup.{'s3' if backup.s3 else 'sftp'}`"
+            f"backups still go to {store_address(new)}; to store them in this"
+            " directory instead: `inv config --unset"
+            f" backup.{'s3' if backup.s3 else 'sftp'}`"
         )
     if old.backup.age and not backup.age:
         yield "new backups are not encrypted, and no task can read the encrypted ones"
     if backup.age and EXAMPLE_RECIPIENT in backup.age.recipients:
         yield (
-            f"{EXAMPLE_RECIPIENT} is only an example, and you cannot read backups for"
-            " it; make your own key: docs/stores.md#encryption"
+            f"{EXAMPLE_RECIPIENT} is only an example, so you cannot decrypt backups"
+            " encrypted for it; generate your own key: docs/stores.md#encryption"
         )
     if mismatch := key_mismatch(new):
         yield mismatch.text

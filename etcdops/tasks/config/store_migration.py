@@ -31,7 +31,7 @@ def warning(old: Config, new: Config) -> str:
     # Older versions of scp need a login shell, which a store's account should not have.
     how = " with OpenSSH 9 or newer," if old.backup.sftp or new.backup.sftp else ""
     return (
-        f"the old backups stay behind in {store_address(old)}, and the tasks use only"
+        f"existing backups remain in {store_address(old)}, but tasks will use only"
         f" {store_address(new)};{how} to copy them there:"
     )
 

@@ -89,8 +89,8 @@ def with_hosts(draft: Draft, logins: Sequence[str]) -> Draft:
         new = draft.with_text_edit("replace the members", replace_members)
     except UsageError:
         raise UsageError(
-            "the members in the stored config.yaml cannot be edited",
-            hint="leave the addresses out, and write them into the file afterwards",
+            "could not edit the members in the stored config.yaml",
+            hint="omit the addresses, and edit them in the file afterward",
         ) from None
     if errors := "; ".join(problem.message for problem in new.problems):
         raise UsageError(f"--hosts: {errors}")

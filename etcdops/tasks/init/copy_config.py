@@ -60,7 +60,8 @@ def write_copy(
     logins = new_config.parse_logins(hosts)
     if not (address and logins and name) or name == of_cluster:
         raise UsageError(
-            f"a copy needs the store of {of_cluster}, another name, and other hosts",
+            f"a copy needs the store of {of_cluster}, a different name, and its own"
+            " hosts",
             hint=(
                 f"`inv init --from={address or 'STORE'} --of-cluster={of_cluster}"
                 " --name=NAME ADDRESS...`"
@@ -72,13 +73,13 @@ def write_copy(
     warn_of_missing_files(run)
     if keys := excluded_keys(parse_config(source.text, run.path).cluster):
         run.ui.warn(
-            f"the copy does not get these settings, which may lead to {of_cluster}:"
-            f" {', '.join('.'.join(('cluster', *key)) for key in keys)}"
+            "the copy does not inherit these settings, which may point to"
+            f" {of_cluster}: {', '.join('.'.join(('cluster', *key)) for key in keys)}"
         )
     if not source.record:
         run.ui.warn(
-            f"the store has no copy of the folder of {of_cluster}, so the copy has its"
-            " etcd version, but none of its settings"
+            f"the store has no project directory for {of_cluster}, so the copy"
+            " inherits its etcd version but none of its etcd settings"
         )
     return f"{wrote}; next: `inv restore latest --of-cluster={of_cluster}`"
 

@@ -26,7 +26,7 @@ def add_firewall(run: Run) -> None:
     firewalls = {host.firewall.name for host in hosts.values() if host.firewall}
     if not firewalls:
         if unreachable := ", ".join(hosts.errors):
-            run.ui.line(f"could not look for a firewall on {unreachable}")
+            run.ui.line(f"could not check for a firewall on {unreachable}")
         return
     names = " and ".join(sorted(firewalls))
     networks = sorted({network for host in hosts.values() for network in host.networks})
@@ -35,5 +35,5 @@ def add_firewall(run: Run) -> None:
     atomic_file.write([atomic_file.NewFile(run.path, content, 0o644)])
     run.ui.line(
         f"found {names}: deploy will open the client port to"
-        f" {', '.join(networks) or 'the members only'}, as firewall.clients says"
+        f" {', '.join(networks) or 'the members only'}, as set in firewall.clients"
     )

@@ -58,7 +58,7 @@ def fetch_directory(
     source = read_source(run, address, identity, name)
     if existing and not source.record:
         raise _config_exists_refusal(
-            run, "exists already, and the store has no copy of the directory"
+            run, "already exists, and the store has no copy of the directory"
         )
 
     def adapted(content: bytes) -> bytes:
@@ -84,13 +84,13 @@ def fetch_directory(
         aside = update.apply(run.path.parent, merged, number)
     atomic_file.write(wrapper_if_missing(run.path))
     if aside:
-        run.ui.step(f"Keep the directory as it was in {aside}")
+        run.ui.step(f"Set aside the previous files in {aside}")
     for warning in update.warnings(aside):
         run.ui.warn(warning)
     if existing and update.incoming:
         run.ui.line(f"from the store: {describe(update.incoming)}")
     if kept := update.own_changes - update.incoming:
-        run.ui.line(f"your changes stay: {describe(kept)}")
+        run.ui.line(f"your changes are kept: {describe(kept)}")
     if existing and not hosts and not source.skipped_numbers:
         Syncer(run, Sync.LOCAL, is_attended=True).push()
     return source
@@ -120,7 +120,7 @@ def _confirm(run: Run, update: Update, *, edits_config: bool) -> None:
     if effects:
         run.confirm(
             f"This update {', and '.join(effects)}; your files are kept in"
-            " replaced-TIME, from where you can put a change back"
+            " replaced-TIME, so you can reapply a change later"
         )
 
 
@@ -143,16 +143,17 @@ def report(run: Run, source: StoredProject) -> None:
     else:
         what = str(run.path)
         run.ui.warn(
-            "the store has no copy of the folder, so this is only what its manifests"
-            " say: check the hosts and the retention, and add your other settings;"
-            f" without your {config.pki.dir}, all clients need new certificates"
+            "the store has no copy of the project directory, so this file is based"
+            " only on the backup manifests: check the hosts and the retention, and"
+            f" add your other settings; without your {config.pki.dir}, all clients"
+            " need new certificates"
         )
     if source.skipped_numbers:
         raise NeedsAttention(
-            f"wrote {what}, but a newer copy may be among those that were not used",
+            f"wrote {what}, but a newer copy may be among those that were skipped",
             hint=(
-                "if the cluster is lost, with any writes that the store lacks:"
-                " `inv restore latest`"
+                "if the cluster is lost, along with any writes that are not in the"
+                " store: `inv restore latest`"
             ),
         )
     local_pki = PkiMetadata.of(run.keystore)
@@ -163,21 +164,22 @@ def report(run: Run, source: StoredProject) -> None:
         raise NeedsAttention(
             f"wrote {what}, but that copy {outdated}",
             hint=(
-                "run the same command where that was changed; if that directory and"
-                " the cluster are lost, with any writes that the store lacks:"
-                " `inv restore latest`"
+                "run the same command in the directory where that change was made; if"
+                " that directory and the cluster are lost, along with any writes that"
+                " are not in the store: `inv restore latest`"
             ),
         )
     run.ui.result(
-        f"wrote {what}; if the cluster is lost, with any writes that the store"
-        " lacks: `inv restore latest`"
+        f"wrote {what}; if the cluster is lost, along with any writes that are not in"
+        " the store: `inv restore latest`"
     )
 
 
 def warn_of_missing_files(run: Run) -> None:
     for key, path in missing_files(run.config):
         run.ui.warn(
-            f"{key} names {path}, which is not here; copy it, or change the key"
+            f"{key} refers to {path}, which does not exist on this machine; copy it"
+            " here, or change the setting"
         )
 
 

@@ -159,7 +159,9 @@ def _choose_cluster(names: set[str], wanted: str, address: str, flag: str) -> st
     what = f"no cluster {wanted}" if wanted else "several clusters"
     raise UsageError(
         f"{address} has {what}",
-        hint=f"in an empty folder, choose one with {flag}: {', '.join(sorted(names))}",
+        hint=(
+            f"in an empty directory, choose one with {flag}: {', '.join(sorted(names))}"
+        ),
     )
 
 
@@ -181,7 +183,7 @@ def _find_trusted_copy(
     is_rejected = False
     for stored in _candidates(history, origin):
         if isinstance(stored, BrokenRecord):
-            run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
+            run.ui.warn(f"{stored.path} is damaged or forged; skipping it")
         elif files := _decrypt_files(run, stored, source):
             if stored.path in authentic or _confirm_copy(run, stored, files):
                 return replace(
@@ -192,7 +194,9 @@ def _find_trusted_copy(
     if is_rejected:
         raise Refused(
             "no copy of the directory was accepted, so nothing was written",
-            hint=f"to do without one, move {records.RECORDS_DIR}/ out of the store",
+            hint=(
+                f"to continue without one, move {records.RECORDS_DIR}/ out of the store"
+            ),
             kind="not-confirmed",
         )
     if not backups:
@@ -204,7 +208,7 @@ def _find_trusted_copy(
     ):
         raise UsageError(
             f"{source.identity} cannot read {backups[0].name}",
-            hint=f"name the file with the secret key for {' or '.join(needed)}",
+            hint=f"pass the file with the secret key for {' or '.join(needed)}",
         )
     files = {CONFIG: config_text(backups, keys.identity_public_keys).encode()}
     return replace(source, files=files, skipped_numbers=skipped_numbers)
@@ -242,7 +246,9 @@ def _require_identity(source: StoredProject) -> None:
     if source.identity is None:
         raise UsageError(
             "this store is encrypted",
-            hint="add --identity=FILE, with the secret key as age-keygen writes it",
+            hint=(
+                "add --identity=FILE, where FILE is the secret key file from age-keygen"
+            ),
         )
 
 
@@ -255,9 +261,9 @@ def _decrypt_files(
         files = records.decrypt(stored, source.keys)
         parse_config(file_encoding.decode(files[CONFIG]), run.path)
     except ConfigError:
-        run.ui.warn(f"{stored.path}: its {CONFIG} has mistakes; it is not used")
+        run.ui.warn(f"{stored.path}: its {CONFIG} is invalid; skipping it")
     except OpsError as error:
-        run.ui.warn(f"{error}; it is not used")
+        run.ui.warn(f"{error}; skipping it")
     else:
         return files
     return None
@@ -272,13 +278,15 @@ def _confirm_copy(run: Run, stored: StoredRecord, files: Files) -> bool:
     run.ui.step("The hosts will trust these CAs (SHA-256)")
     for line in _ca_fingerprint_lines(files):
         run.ui.line(line)
-    run.ui.step("These settings name commands, programs, downloads, hosts and keys")
+    run.ui.step(
+        "Review these settings, which can specify commands, downloads, hosts and keys"
+    )
     config = parse_config(file_encoding.decode(files[CONFIG]), run.path)
     for line in _setting_lines(config.model_dump(exclude_unset=True)):
         run.ui.line(line)
     if not sys.stdin.isatty():
         raise Refused(
-            "a person must check this copy, and --yes does not do that",
+            "this copy must be reviewed interactively, even with --yes",
             hint="run the same command in a terminal",
             kind="no-terminal",
         )

@@ -53,7 +53,7 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
             path, logins or EXAMPLE_ADDRESSES, _prompt_for_name(path), "the name"
         )
         refuse_existing(path)
-    first = "" if logins else " write the addresses of your hosts into it, then"
+    first = "" if logins else " enter the addresses of your hosts in it, then"
     return f"{write_project_dir(path, text)}; next:{first} `inv check`"
 
 
@@ -66,7 +66,7 @@ def write_project_dir(path: Path, text: str) -> str:
     script = wrapper_if_missing(path)
     # Write config.yaml last, because init cannot be retried once it exists.
     atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
-    beside = ", and the script 'inv' beside it" if script else ""
+    beside = ", and the script 'inv' next to it" if script else ""
     return f"wrote {path}{beside}"
 
 
@@ -88,9 +88,9 @@ def _prompt_for_name(path: Path) -> str:
 def refuse_existing(path: Path) -> None:
     if path.is_symlink() or (path.exists() and not is_sample_config(path.read_bytes())):
         variable = "ETCDOPS_CONFIG"
-        named = f", and {variable} names it" if os.environ.get(variable) else ""
+        named = f", and {variable} points to it" if os.environ.get(variable) else ""
         raise Refused(
-            f"{path} exists already{named}",
+            f"{path} already exists{named}",
             hint="to write another file: `inv -f FILE init`",
             kind="config-exists",
         )
