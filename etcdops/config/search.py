@@ -75,7 +75,7 @@ def search(version: str, query: str) -> list[Setting]:
 
 
 def describe_setting(key: str) -> Setting:
-    """Return the manual's description of ``key``; the default is for an etcd flag."""
+    """Look up ``key`` in the manual; an undocumented key counts as an etcd flag."""
     return _documented_settings().get(key, Setting(key))
 
 

@@ -277,8 +277,8 @@ def _prefix(value: str) -> str:
     parts = value.rstrip("/").split("/")
     if value and {"", ".", ".."}.intersection(parts):
         raise ValueError(
-            "write a path such as backups/prod, without a leading '/', '//', '.' or"
-            " '..'"
+            "write a path such as backups/prod, without '//', '.', '..' or a leading"
+            " '/'"
         )
     return _text(value).rstrip("/")
 

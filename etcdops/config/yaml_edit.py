@@ -1,8 +1,8 @@
 """Edit members and settings in the text of config.yaml, leaving the rest untouched.
 
 ruamel.yaml is used only to locate the values, and the text is spliced at those
-positions. Its own output would lose comments and reformat ``name:   x``, ``{ name: x
-}``, ``True`` and ``~``.
+positions. Its own output would lose comments and reformat ``name:   x``,
+``{ name: x }``, ``True`` and ``~``.
 
 In YAML's terms, a *flow* collection uses brackets or braces, and a *block* collection
 uses indentation. Callers must check the result, as ``edit_config.Draft`` does.
@@ -167,7 +167,7 @@ def _range(text: str, node: Node, item: Node) -> tuple[int, int]:
 
 
 def _end(text: str, node: Node) -> int:
-    """Return the end offset of a node or pair, excluding comments and whitespace."""
+    """Return the end offset of a node or pair, before any trailing comments."""
     if isinstance(node, tuple):
         key, value = node
         if _is_empty_value(value):

@@ -267,7 +267,8 @@ def _check_urls(member: RunningMember) -> Iterator[Refused]:
         return
     if len(listed.peer_urls) != 1:
         yield Refused(
-            f"its peer URL is {', '.join(listed.peer_urls)}, but only one is supported",
+            f"its peer URLs are {', '.join(listed.peer_urls)}, but only one is"
+            " supported",
             hint=(
                 f"etcdctl member update {listed.id:x}"
                 f" --peer-urls={scheme}://ADDRESS:{HostPort.of(listed.peer_urls[0]).port}"

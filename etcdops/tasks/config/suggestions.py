@@ -57,7 +57,11 @@ def for_unknown_key(
 def _for_guessed_key(
     draft: Draft, key: str, typed_key: str, typed: str | None, *, unset: bool
 ) -> str:
-    """Suggest a command for ``key``, read-only if a change could weaken security."""
+    """Suggest a command for ``key``.
+
+    The command only shows the setting if a change could weaken security, unless
+    ``typed_key`` spells out its name.
+    """
     is_safe = not security.can_weaken(key) or security.is_named(key, typed_key)
     if is_safe and unset:
         return _labeled(f"inv config --unset {key}", key)
@@ -209,7 +213,10 @@ def _suggestion(draft: Draft, key: str, typed: str | None = None) -> str:
 
 
 def _labeled(command: str, key: str) -> str:
-    """Label ``command`` with the setting's summary, and with ``key`` if it omits it."""
+    """Label ``command`` with the setting's summary.
+
+    The label also names ``key`` if the command sets the enclosing section.
+    """
     is_flag = key.startswith(f"{keys.ETCD_SETTINGS}.")
     summary = describe_setting(key if is_flag else keys.field_name(key)).summary
     name = "" if key in command.split() else f"{key}: "

@@ -21,7 +21,7 @@ def with_store(draft: Draft, store: Mapping[str, Any]) -> Draft:
     """Point ``backup`` to ``store``, which is a result of ``parse_address``.
 
     If the kind of store stays the same, settings that the address omits, such as the
-    region, are kept.
+    region, are kept. An omitted S3 prefix is cleared.
     """
     config = draft.valid_config
     ((kind, location),) = store.items()

@@ -1,7 +1,7 @@
 """``init --of-cluster``: create the project directory for a copy of another cluster.
 
-The copy runs etcd with the same settings as the original. It has its own hosts, CAs and
-store, and only reads from the original's store.
+The copy inherits the original's etcd settings, except those that may point to the
+original. It has its own hosts, CAs and store, and only reads from the original's store.
 """
 
 from __future__ import annotations
