@@ -33,22 +33,24 @@ class RestoreHints:
         """This run once more, without --overwrite."""
         return self._restore_keys(self.selection)
 
-    def with_family(self, k8s_object: KubernetesObject) -> str:
+    def with_family(
+        self, k8s_object: KubernetesObject, *, overwrite: bool = False
+    ) -> str:
         """Writes this object and what it has owned, and looks at its owners."""
         if (self.backup or "").endswith(".json"):  # only a prefix can read that
-            return self.again
-        return self._restore_keys(selector_for(k8s_object).flags)
+            return self._restore_keys(self.selection, overwrite=overwrite)
+        return self._restore_keys(selector_for(k8s_object).flags, overwrite=overwrite)
 
-    def restore(self, k8s_object: KubernetesObject) -> str:
+    def restore(self, k8s_object: KubernetesObject, *, overwrite: bool = False) -> str:
         """Writes only this object."""
         if k8s_object.opaque and not k8s_object.is_container:
-            return self.with_family(k8s_object)
+            return self.with_family(k8s_object, overwrite=overwrite)
         return self._restore_keys(
-            f"{key_argument(k8s_object.key, self.in_hex)} --exact"
+            f"{key_argument(k8s_object.key, self.in_hex)} --exact", overwrite=overwrite
         )
 
     def replace(self, k8s_object: KubernetesObject) -> str:
-        return f"{self.restore(k8s_object).removesuffix('`')} --overwrite`"
+        return self.restore(k8s_object, overwrite=True)
 
     def conflict_hint(
         self, k8s_object: KubernetesObject, old: ObjectGraph, current: Objects
@@ -77,7 +79,7 @@ class RestoreHints:
             f" stores{caution}: `{delete}`; then {self.with_family(top)}"
         )
 
-    def _restore_keys(self, selection: str) -> str:
+    def _restore_keys(self, selection: str, *, overwrite: bool = False) -> str:
         flags = [f"--snapshot={self.backup}"] if self.backup else []
         if self.raw:
             flags.append("--raw")
@@ -86,6 +88,8 @@ class RestoreHints:
                 flags.append(f"--revision={revision}")
             case AtTime(time):
                 flags.append(f"--at={time.isoformat(timespec='seconds')}")
+        if overwrite:
+            flags.append("--overwrite")
         arguments = f"{selection} {shlex.join(flags)}".rstrip()
         return f"`inv restore-keys {arguments}`"
 
