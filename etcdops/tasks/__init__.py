@@ -1,1 +1,5 @@
-"""The tasks, in one package for each subject. No package below this one has a task."""
+"""The task implementations, in one package per subject.
+
+``etcdops.cli.tasks`` defines each task's flags and help text and calls into these
+packages. The lower layers, such as ``recovery`` and ``remote``, contain no tasks.
+"""

@@ -1,6 +1,6 @@
-"""add-member: `etcdctl member add`, and everything around it.
+"""The add-member task: prepare a host and add it to the cluster as a voter.
 
-config.yaml is changed last, so that the same command completes an interrupted one.
+config.yaml is updated last, so that the same command completes an interrupted run.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from etcdops.tasks.members.member_list import ClusterSurvey
 
 
 def add_member(run: Run, name: str, address: str, ssh: str) -> None:
-    """Add a member and make it a voter, or leave the cluster as it was."""
+    """Add a member and promote it to voter, or roll back if that fails."""
     member, edit = _new_member(run, name, address, ssh)
     if run.config.names == [name]:
         raise UsageError(
@@ -51,9 +51,9 @@ def add_member(run: Run, name: str, address: str, ssh: str) -> None:
 
 
 def next_name(names: Sequence[str]) -> str:
-    """A name that follows the last of ``names``: etcd04 after etcd03.
+    """Return the first unused name after the last of ``names``: etcd04 after etcd03.
 
-    ``UsageError`` if they have no numbers at the end.
+    Raise ``UsageError`` if the last name does not end in a number.
     """
     numbered = re.fullmatch(r"(.*?)(\d+)", names[-1])
     if not numbered:
@@ -69,8 +69,7 @@ def next_name(names: Sequence[str]) -> str:
 def without_pending_members(
     run: Run, survey: ClusterSurvey, name: str
 ) -> tuple[Run, ClusterSurvey]:
-    """Leave out the members in config.yaml, other than ``name``, that the cluster does
-    not have yet."""
+    """Exclude the members in config.yaml that have not joined yet, except ``name``."""
 
     def is_listed(member: Member) -> bool:
         identifiers = (member.name, member.peer_endpoint.host)
@@ -129,8 +128,11 @@ def _steps(join: Join) -> list[Step]:
 
 
 def _confirm(join: Join, loss: str) -> None:
-    """Ask before something is lost that a person has made, and say what an earlier run
-    has left. ``loss``: what only the data on its host has."""
+    """Ask before discarding a manually added member or old data.
+
+    Otherwise, report if this run continues an earlier one. ``loss`` describes the
+    writes that exist only on the new member's host, and is empty if there are none.
+    """
     name = join.name
     entry = join.entry
     question = ""
@@ -157,8 +159,10 @@ def _confirm(join: Join, loss: str) -> None:
 def _new_member(
     run: Run, name: str, address: str, ssh: str
 ) -> tuple[Member, Edit | None]:
-    """The new member, and the edit that adds it to config.yaml; None if it is there
-    already."""
+    """Return the new member and the edit that adds it to config.yaml.
+
+    The edit is None if the member is already there.
+    """
     if name not in run.config.names:
         if not address:
             raise UsageError(
@@ -191,10 +195,10 @@ def _new_member(
 
 
 def _require_healthy(join: Join) -> None:
-    """``Refused`` unless all old members are healthy; a full quota does not matter.
+    """Raise ``Refused`` unless all existing members are healthy, ignoring NOSPACE.
 
-    etcd itself adds no member while one is down. A lost member has to be replaced
-    instead.
+    etcd itself refuses to add a member while another is down. A lost member has to be
+    replaced instead.
     """
     own_ids = {
         listed.id for listed in (join.entry.listed, join.entry.remove_first) if listed

@@ -1,6 +1,6 @@
-"""Remove a member from its host, so that it cannot start again.
+"""Remove a member's service and files from its host, so that it cannot start again.
 
-Its data is kept there, in a folder of its own.
+The data is not deleted. It is set aside in /var/lib/etcd/aside-ID on the host.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
 
-# identity.json is removed last: as long as it is there, the unit does not start etcd
-# without data.
+# identity.json is removed last, because it keeps the unit from starting etcd without
+# data.
 MEMBER_FILES = (
     paths.UNIT,
     paths.GUARD,
@@ -34,7 +34,8 @@ MEMBER_FILES = (
     *paths.TIMES_FILES,
     paths.IDENTITY,
 )
-# Not all of /etc/etcd: on a host that was adopted, other programs may have keys there.
+# This does not remove all of /etc/etcd: on an adopted host, other programs may keep
+# keys there.
 MANUAL_CLEANUP = (
     f"`systemctl disable --now etcd etcdops-backup.timer`; `rm -f {paths.CONF}"
     f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.CLIENT_CA}"
@@ -43,7 +44,7 @@ MANUAL_CLEANUP = (
 
 
 def skip_reason(config: Config, fact: HostFacts) -> str:
-    """Why the host must not be cleaned, or ''."""
+    """Return the reason why the host must not be cleaned up, or ''."""
     if fact.view.waits_for_disk:
         return "waits for its disk"
     if fact.is_running and not fact.is_ours:
@@ -54,8 +55,10 @@ def skip_reason(config: Config, fact: HostFacts) -> str:
 
 
 def leftovers(fact: HostFacts) -> str:
-    """What would keep a new member from starting; ``Refused`` if it cannot be moved
-    away."""
+    """Describe what on the host would keep a new member from starting, or return ''.
+
+    Raise ``Refused`` if there is data that cannot be set aside.
+    """
     if fact.data and fact.mounted:
         raise fact.refused(
             f"{paths.DATA_DIR} is a mount point, so the data in it cannot be moved"
@@ -76,7 +79,7 @@ def is_installed(fact: HostFacts) -> bool:
 
 
 def lines(where: str, fact: HostFacts) -> list[str]:
-    """What ``clean`` changes on the host ``where``."""
+    """Return the plan lines for ``clean``, with ``where`` as the host label."""
     changes = []
     if is_installed(fact):
         changes.append("systemctl disable --now etcd, and the timers beside it")
@@ -89,7 +92,7 @@ def lines(where: str, fact: HostFacts) -> list[str]:
 
 
 def remove_all(run: Run, name: str, fact: HostFacts) -> None:
-    """Remove scheduled backups and the member, as far as they are there."""
+    """Remove the backup schedule and the member, if they are installed."""
     if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
         run.fleet.on(
             name,
@@ -100,8 +103,11 @@ def remove_all(run: Run, name: str, fact: HostFacts) -> None:
 
 
 def clean(run: Run, name: str, fact: HostFacts) -> None:
-    """``remove_all`` for a member that has left the cluster, perhaps because its disk
-    is broken. So an error here stops nothing."""
+    """Run ``remove_all`` for a member that has left the cluster.
+
+    The member may have been removed because its disk is broken, so a failure is only a
+    warning.
+    """
     try:
         remove_all(run, name, fact)
     except HostsFailed as error:
@@ -123,7 +129,7 @@ def remove_member(run: Run, name: str) -> None:
 
 
 def facts_after(fact: HostFacts) -> HostFacts:
-    """The facts that the host will have once the member has been removed."""
+    """Return the facts that the host will have once the member is removed."""
     # These are removed if they are empty.
     directories = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
     gone = {*MEMBER_FILES, *directories}
@@ -144,7 +150,7 @@ def facts_after(fact: HostFacts) -> HostFacts:
 
 
 def warn_unreachable(run: Run, name: str) -> None:
-    """Say how to clean a host that did not answer, in case it comes back."""
+    """Explain how to clean up an unreachable host manually if it comes back."""
     run.ui.warn(
         f"{name} did not answer, so its etcd is still installed; when the host is back,"
         f" run there: {MANUAL_CLEANUP}"

@@ -1,8 +1,8 @@
-"""Add a member to a running cluster: what add-member and replace-member have in common.
+"""Join a member to a running cluster, for add-member and replace-member.
 
-The new member joins as a learner, which has no vote until it has copied the data. So
-the cluster is not at risk, and if anything goes wrong before, the learner is removed
-and its host is cleaned.
+The new member joins as a learner, so it does not count toward the quorum until it has
+caught up. If anything fails before it is promoted, the learner is removed and its host
+is cleaned up.
 """
 
 from __future__ import annotations
@@ -41,27 +41,26 @@ from etcdops.tasks.members import clean_host, member_list
 from etcdops.tasks.members.join_state import JoinState, find_join_state, runs_as
 from etcdops.tasks.members.member_list import TRANSIENT_ERRORS, ClusterSurvey, Members
 
-# Seconds for a learner that makes progress and never catches up. A large database gets
-# more.
+# Seconds to wait for a learner that makes progress but never catches up. An allowance
+# for the size of the database is added.
 MAX_SYNC_TIME = 6 * 3600.0
-# If etcd ends, systemd starts it again.
-RESTART_TIMEOUT = 20  # how long to wait for that
-MAX_STARTS = 3  # and how often
-IN_SYNC_RATIO = (
-    0.9  # of the leader's entries: etcd does not promote a learner with fewer
-)
+# If the learner's etcd exits, systemd restarts it.
+RESTART_TIMEOUT = 20  # seconds to wait for a restart
+MAX_STARTS = 3  # after this many exits, wait only a second
+# etcd promotes a learner only if it has this fraction of the leader's entries.
+IN_SYNC_RATIO = 0.9
 
 
 @dataclass(frozen=True)
 class Join:
-    """The plan by which ``member`` becomes a voter."""
+    """The plan for making ``member`` a voter."""
 
-    run: Run  # on the cluster with the new member
+    run: Run  # its config includes the new member
     member: Member
     survey: ClusterSurvey
     entry: JoinState
     token: str
-    edit: Edit | None  # None if config.yaml has the member already
+    edit: Edit | None  # None if the member is already in config.yaml
 
     @classmethod
     def plan(
@@ -72,9 +71,9 @@ class Join:
         members: Members,
         edit: Edit | None,
     ) -> Join:
-        """Decide what to do, without a change; ``Refused`` with every reason at once.
+        """Plan the join, or raise ``Refused`` with all reasons against it.
 
-        ``members``: the member list, without a member that is removed before.
+        ``members`` is the member list, excluding any member that will be removed first.
         """
         name = member.name
         token = host_changes.find_token(run.config, survey.facts.without([name]))
@@ -113,11 +112,10 @@ class Join:
 
     @property
     def has_keys_of_former_member(self) -> bool:
-        """Whether pki.dir has certificates of a member of this name that has left, and
-        that nobody has revoked.
+        """Whether pki.dir has unrevoked certificates of a former member with this name.
 
-        An interrupted run may also have left some, for this host. The others do not
-        know a member of this name then, and the certificates are good.
+        An interrupted run may also have left certificates for this host. Those are safe
+        to reuse, and are recognized by the other hosts not knowing the name.
         """
         if not self.run.config.cluster.tls or self.entry.listed:
             return False
@@ -135,16 +133,20 @@ class Join:
         )
 
     def check_old_data(self) -> str:
-        """Refuse if its host has the last copy of writes, and would set it aside."""
+        """Refuse if the join would set aside the only copy of some writes.
+
+        If the data predates a restore and has writes that no backup has, return a
+        description of that loss instead. Otherwise return ''.
+        """
         is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
         return (
             last_copy.refuse_if_last_copy(self.run, self.name) if is_set_aside else ""
         )
 
     def changes(self) -> Sequence[Change]:
-        """What its host needs before etcd starts.
+        """Return the changes that the host needs before etcd starts.
 
-        A voter only needs its identity file.
+        A member that is already a voter only needs its identity file.
         """
         fact = self.survey.facts[self.name]
         if self.entry.is_voter:
@@ -158,8 +160,8 @@ class Join:
         stage = tls_stage.for_new_member(
             self.other_hosts.values(), self.run.config.cluster.tls
         )
-        # etcd does not start a new member unless its initial-cluster has the same URLs
-        # as the member list.
+        # A new member does not start unless its initial-cluster has the same URLs as
+        # the member list.
         schemes = {
             listed.name: urlsplit(listed.peer_urls[0]).scheme
             for listed in self.survey.members
@@ -169,8 +171,11 @@ class Join:
         return replace(want, joining=True, stage=stage, peer_schemes=schemes)
 
     def certificates(self, *, replaces_keys: bool) -> Step:
-        """Make its certificates. ``replaces_keys``: those that pki.dir has for this
-        name are moved away before."""
+        """Return the step that issues the member's certificates.
+
+        Pass ``replaces_keys`` if an earlier step removes the certificates that pki.dir
+        has for this name.
+        """
         return certificates.step(
             self.run.only([self.name]),
             self.survey.facts,
@@ -178,8 +183,11 @@ class Join:
         )
 
     def download(self) -> Step:
-        """Download the release. This may fail, so it comes before any change to the
-        cluster. A dry run raises the errors that show without a download."""
+        """Return the step that downloads the etcd release.
+
+        The download can fail, so it must precede any change to the cluster. A dry run
+        raises the errors that can be detected without downloading.
+        """
 
         def fetch() -> None:
             changes = {self.name: self.changes()}
@@ -190,10 +198,10 @@ class Join:
         return Step([], fetch)
 
     def steps(self, rollback_message: str) -> list[Step]:
-        """Make it a voter.
+        """Return the steps that make the member a voter and update the configuration.
 
-        ``rollback_message`` describes the cluster if that failed and the new member was removed
-        again.
+        ``rollback_message`` describes the state of the cluster if the join fails and is
+        rolled back.
         """
         run = self.run
         name = self.name
@@ -216,7 +224,7 @@ class Join:
         ]
 
     def _scheduled_backups(self) -> list[Step]:
-        """The timer for backups, if the other hosts have it."""
+        """Return the step that installs the backup timer, if other hosts have one."""
         facts = self.other_hosts.values()
         if not any(paths.BACKUP_SERVICE in fact.paths for fact in facts):
             return []
@@ -229,7 +237,7 @@ class Join:
             self.run.ui.warn(f"{self.name} makes no scheduled backups yet: {error}")
 
     def _join_steps(self) -> list[Step]:
-        """The steps until it is a voter, which can be undone."""
+        """Return the steps up to the promotion, which can be rolled back."""
         run = self.run
         name = self.name
         entry = self.entry
@@ -279,7 +287,7 @@ class Join:
                 self.run.ui.warn(f"etcd {version} {bug.what}; {bug.fixed_in} does not")
 
     def _find(self, members: Members) -> ClusterMember | None:
-        """Before its first start, a member has no name in the list, only its URL."""
+        """Find the new member by peer URL, since it has no name until it starts."""
         return next(
             (listed for listed in members if self.url in listed.peer_urls), None
         )
@@ -297,10 +305,10 @@ class Join:
         )
 
     def _start_and_promote(self) -> None:
-        """Add and start it, and wait until it is a voter.
+        """Add the member as a learner, start it, and promote it once it is in sync.
 
-        ``HostError`` if it does not start, makes no progress, or cannot be reached by
-        one of the others.
+        Raise ``HostError`` if it does not start, makes no progress, or cannot be
+        reached by another member.
         """
         run = self.run
         name = self.name
@@ -309,7 +317,7 @@ class Join:
         run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
         started_at = last_progress_at = time.monotonic()
         copied = (0, 0)
-        exit_count = 0  # how often its etcd has ended
+        exit_count = 0  # polls that found etcd not running
         with run.ui.transfer("copy to") as progress:
             while True:
                 learner = self._poll_learner()
@@ -322,7 +330,8 @@ class Join:
                     self._require_start(
                         RESTART_TIMEOUT if exit_count < MAX_STARTS else 1
                     )
-                # It comes further as long as its WAL or its database grows.
+                # The learner is making progress if its applied index or its database
+                # grows.
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
                     last_progress_at = now
@@ -350,16 +359,16 @@ class Join:
         return Learner(fact, size, self._find(member_list.listed(views)), furthest)
 
     def _promote(self, learner: Learner) -> bool:
-        """Promote a learner that is in sync; False if etcd finds that it still lags."""
+        """Promote the learner, or return False if etcd rejects that for the moment."""
         assert learner.listed
-        # From now on the unit does not start etcd without data: a voter must never
-        # start empty.
+        # The identity file keeps the unit from starting etcd without data. A voter must
+        # never start empty, so write it before the promotion.
         identity = self._identity_changes(learner.fact_with_status)
         host_changes.push(self.run, {self.name: identity})
         if not learner.listed.learner:
             return True
-        # A voter that the others cannot reach would go unnoticed until one of them must
-        # send it a snapshot.
+        # If the others could not reach this voter, it would go unnoticed until one of
+        # them had to send it a snapshot.
         self._require_reachable()
         args = ("promote", f"{learner.listed.id:x}")
         try:
@@ -379,17 +388,17 @@ class Join:
         return True
 
     def _require_reachable(self) -> None:
-        """``HostError`` unless every other member reaches its peer port.
+        """Raise ``HostError`` unless every other member can reach the new peer port.
 
-        A firewall that answers as if nobody listened shows only now that etcd runs.
+        A firewall that rejects connections looks like a closed port, so it can only be
+        detected once etcd is listening.
         """
         for port in ports.find_closed(self.run, [*self.others, self.name]):
             if port.is_for_peers and port.reason.host == self.name:
                 raise HostError(port.reason.text, host=self.name)
 
     def _require_start(self, seconds: int) -> None:
-        """``HostError`` with etcd's own error message if it does not start within
-        ``seconds``."""
+        """Raise ``HostError`` with etcd's error unless it starts within ``seconds``."""
         self.run.fleet.on(
             self.name, lambda host: apply.control_etcd(host, "start", seconds=seconds)
         )
@@ -398,7 +407,7 @@ class Join:
         return diff([*desired.identity_file(self._desired(fact)), Enabled()], fact)
 
     def _roll_back(self, rollback_message: str) -> str:
-        """Remove it again, unless it is a voter; return what the state is then."""
+        """Remove the new member unless it is a voter, and describe the outcome."""
         run = self.run
         name = self.name
         run.reconnect()  # Ctrl-C has closed every connection
@@ -407,7 +416,7 @@ class Join:
             outcome = self._remove() or rollback_message
         except OpsError as failure:
             run.ui.warn(str(failure))
-            # else config.yaml does not know its name yet
+            # If config.yaml does not have the name yet, identify the member by address.
             who = self.member.peer_endpoint.host if self.edit else name
             outcome = (
                 f"{name} is not removed yet; to remove it, which loses no data:"
@@ -418,8 +427,10 @@ class Join:
         return outcome
 
     def _remove(self) -> str:
-        """Remove it from the cluster and from its host; if it is a voter already, say
-        so instead."""
+        """Remove the new member from the cluster and from its host, and return ''.
+
+        If it is already a voter, leave it in place and return a message instead.
+        """
         run = self.run
         name = self.name
         for _ in range(2):
@@ -427,7 +438,7 @@ class Join:
             members = member_list.listed(views)
             if listed := self._find(members):
                 break
-            # `member add` may still take effect after its connection was cut
+            # `member add` can still take effect after its connection was closed.
             time.sleep(1.0)
         if not members:  # it may have been promoted
             message = (
@@ -446,7 +457,7 @@ class Join:
         clean_host.remove_member(run, name)
         ports.remove_all_rules(run, name).do()
         remaining_run = run.only([other for other in run.names if other != name])
-        with suppress(HostsFailed):  # the next deploy removes the rules that are left
+        with suppress(HostsFailed):  # the next deploy removes any leftover rules
             firewall = ports.plan_rules(remaining_run, self.others)
             firewall.without_unsafe_removals(
                 remaining_run.config, members, listed
@@ -456,12 +467,12 @@ class Join:
 
 @dataclass(frozen=True)
 class Learner:
-    """The new member at one moment, as its host and the other members see it."""
+    """One sample of the new member's state, from its host and the other members."""
 
     fact: HostFacts
-    size: int  # bytes of data that it has copied
-    listed: ClusterMember | None  # None if no other member answers
-    furthest: EndpointStatus | None  # of the member that has most entries
+    size: int  # bytes copied so far
+    listed: ClusterMember | None  # None if no other member responds
+    furthest: EndpointStatus | None  # status of the member with the highest index
 
     @property
     def applied(self) -> int:
@@ -469,17 +480,17 @@ class Learner:
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether to try its promotion.
+        """Whether the learner is ready for a promotion attempt.
 
-        With authentication on, a learner does not tell its status. If it is not in sync
-        then, etcd refuses the promotion.
+        With authentication enabled, a learner does not report its status. The promotion
+        is then attempted anyway, and etcd rejects it if the learner is behind.
         """
         if self.fact.unit.active != "active":
             return False
         if not (self.listed and self.listed.started):
             return False
         if not (self.furthest and self.furthest.leader):
-            return False  # its identity file could not be written
+            return False  # the identity file cannot be written yet
         if self.fact.view.status is None:
             return messages.UNSUPPORTED_FOR_LEARNER in self.fact.view.error
         newest = self.furthest.index
@@ -489,17 +500,20 @@ class Learner:
 
     @property
     def fact_with_status(self) -> HostFacts:
-        """The facts with the status that its identity file needs, from the others: the
-        learner may hide its own."""
+        """The host facts, with the status that the identity file requires.
+
+        The status is derived from another member's, because a learner may not report
+        one.
+        """
         assert self.furthest and self.listed
         status = replace(self.furthest, member_id=self.listed.id, learner=True)
         return replace(self.fact, view=replace(self.fact.view, status=status))
 
 
 def _read_learner_host(host: Host) -> tuple[HostFacts, int]:
-    """The facts, and how many bytes of data the learner has.
+    """Return the host facts and the size of the learner's data in bytes.
 
-    Its WAL does not count: etcd reserves 64 MB for each of its files.
+    The WAL is excluded, because etcd preallocates 64 MB for each WAL file.
     """
     database = f"{paths.DATA_DIR}/member/snap"
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()

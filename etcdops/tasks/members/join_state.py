@@ -1,8 +1,7 @@
-"""Decide how a new member gets into the cluster, from the member list and the facts of
-its host.
+"""Determine where a join starts, from the member list and the new host's facts.
 
-Both also show how far an interrupted command has come: the list has a learner, or a
-member that has never started.
+These also show how far an interrupted run got: it may have left a learner, or a member
+that has never started.
 """
 
 from __future__ import annotations
@@ -20,16 +19,19 @@ from etcdops.tasks.members.member_list import addresses, peer_url
 
 @dataclass(frozen=True)
 class JoinState:
-    """How a new member gets into the cluster."""
+    """The starting state of a join.
 
-    # it is in the member list, and can continue from there
+    Attributes:
+        listed: The member's entry in the member list, if the join can continue from it.
+        remove_first: An entry that must be removed before the member is added again.
+        misconfiguration: What is wrong with ``remove_first``, if it was added manually.
+        clean_first: A description of what must be removed from the host, or ''.
+    """
+
     listed: ClusterMember | None = None
-    # it is in the member list, but has to be added again
     remove_first: ClusterMember | None = None
-    misconfiguration: str = (
-        ""  # what was wrong with ``remove_first``, if a person has added it
-    )
-    clean_first: str = ""  # what has to be removed from its host
+    misconfiguration: str = ""
+    clean_first: str = ""
 
     @property
     def is_voter(self) -> bool:
@@ -39,12 +41,13 @@ class JoinState:
 def find_join_state(
     config: Config, members: Sequence[ClusterMember], member: Member, fact: HostFacts
 ) -> JoinState:
-    """Decide how ``member`` gets in from where it is; ``Refused`` if another member, or
-    data, is in its way.
+    """Return the state from which ``member`` joins.
 
-    A learner may continue only if its own etcd runs. If it has lost its data, it lacks
-    entries that the leader thinks it has. Since it has no vote, it is simply added
-    again.
+    Raise ``Refused`` if another member or existing data is in the way.
+
+    A learner that has started can continue only if its etcd is running. If it has lost
+    its data, it is missing entries that the leader believes it has. Since it has no
+    vote, it is simply removed and added again.
     """
     url = peer_url(config, member)
     by_name = [listed for listed in members if listed.name == member.name]
@@ -76,7 +79,7 @@ def find_join_state(
 
 
 def _unfinished_join_error(other: ClusterMember) -> Refused:
-    """etcd adds one member at a time."""
+    """Return the refusal for a join while ``other`` has not finished joining."""
     kind = "a learner" if other.learner else "a member that has never started"
     who = other.name_or_id
     return Refused(
@@ -94,8 +97,10 @@ def _unfinished_join_error(other: ClusterMember) -> Refused:
 def _refuse_other_member(
     listed: ClusterMember, member: Member, url: str, fact: HostFacts
 ) -> None:
-    """``Refused`` if ``listed``, which has started, is another member, or a voter that
-    does not run here."""
+    """Refuse if ``listed`` is a different member, or a voter that is not running here.
+
+    ``listed`` must have started at least once, so that it has a name.
+    """
     if listed.name != member.name:
         raise fact.refused(
             f"{member.peer_endpoint.host} is the address of member {listed.name}",

@@ -1,8 +1,7 @@
-"""Look at the member list and all hosts, change the list with etcdctl, and wait until
-all members know the change.
+"""Read and change the member list, and wait for all members to see a change.
 
-A command may fail and still have taken effect (a timeout, a leader that has just died).
-So the member list alone decides whether a change was made.
+An etcdctl command can fail and still take effect, for example after a timeout or the
+loss of the leader. So only the member list determines whether a change was applied.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.clients import application
 
-# etcd refuses a change until its members have been connected for 5 s
+# etcd rejects membership changes until the members have been connected for 5 s.
 RETRY_TIMEOUT = 15.0
 CONNECTION_LOST = "connection lost"
 TRANSIENT_ERRORS = f"{CONNECTION_LOST}|{messages.UNCERTAIN}|{messages.IS_NOT_READY}"
@@ -57,7 +56,7 @@ Members = tuple[ClusterMember, ...]
 
 @dataclass(frozen=True)
 class ClusterSurvey:
-    """``members``: the member list, from the member that has applied most."""
+    """The facts of all hosts, and the member list from the most up-to-date member."""
 
     facts: HostResults[HostFacts]
     members: Members
@@ -71,7 +70,7 @@ class ClusterSurvey:
         return healthy_ids(self.views)
 
     def others(self, name: str) -> list[str]:
-        """The members that have a quorum, without ``name``. The leader is the first."""
+        """Return the members other than ``name`` that have a quorum, leader first."""
         names = [
             other
             for other, fact in self.facts.items()
@@ -81,7 +80,7 @@ class ClusterSurvey:
 
 
 def healthy_ids(views: Views) -> set[int]:
-    """The ids of the members that have a quorum, even if an alarm is raised."""
+    """Return the IDs of the members that have a quorum, regardless of alarms."""
     return {
         view.status.member_id
         for view in views.values()
@@ -94,8 +93,10 @@ def peer_url(config: Config, member: Member) -> str:
 
 
 def pki_mismatches(run: Run, member: Member, facts: Facts) -> list[Refused]:
-    """What is wrong between pki.dir, which has the files of ``member``, and the
-    hosts."""
+    """Return a refusal for each mismatch between pki.dir and the hosts' CAs.
+
+    The comparison uses the files that ``member`` would receive.
+    """
     if not run.config.cluster.tls:
         return []
     pki = run.keystore.member_files(member, run.now())
@@ -107,13 +108,15 @@ def pki_mismatches(run: Run, member: Member, facts: Facts) -> list[Refused]:
 
 
 def addresses(member: ClusterMember) -> set[str]:
-    """The hosts in the peer URLs."""
+    """Return the host parts of the member's peer URLs."""
     return {urlsplit(url).hostname or "" for url in member.peer_urls}
 
 
 def named(members: Sequence[ClusterMember], name: str, url: str) -> list[ClusterMember]:
-    """The members with this name, and those at this URL that have no name because they
-    have never started."""
+    """Return the members with this name, then any unnamed members at this URL.
+
+    A member has no name until it first starts.
+    """
     by_name = [member for member in members if member.name == name]
     by_url = [
         member for member in members if not member.name and url in member.peer_urls
@@ -124,13 +127,13 @@ def named(members: Sequence[ClusterMember], name: str, url: str) -> list[Cluster
 def find(
     config: Config, members: Sequence[ClusterMember], name: str
 ) -> ClusterMember | None:
-    """Find a member of config.yaml in the member list."""
+    """Find the member list entry for a member in config.yaml."""
     url = peer_url(config, config.member(name))
     return next(iter(named(members, name, url)), None)
 
 
 def find_any(members: Sequence[ClusterMember], who: str) -> ClusterMember | None:
-    """Find a member by its name, its id in hexadecimal, or its address."""
+    """Find a member by name, hexadecimal ID or address."""
     for member in members:
         ids = (f"{member.id:x}", f"{member.id:016x}")
         if who in (member.name, *ids, *addresses(member)):
@@ -139,11 +142,11 @@ def find_any(members: Sequence[ClusterMember], who: str) -> ClusterMember | None
 
 
 def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
-    """Look at every host. ``changed``: the member that comes or goes.
+    """Inspect every host before the member ``changed`` is added or removed.
 
-    ``Refused`` if no other member has a quorum, if a host belongs to another cluster or
-    has an unfinished restore, or if the alarm CORRUPT is raised and the other members
-    hold different data.
+    Raise ``Refused`` if no other member has a quorum, if a host belongs to a different
+    cluster or has an unfinished restore, or if a CORRUPT alarm is active and the
+    members' data differs.
     """
     run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
@@ -168,7 +171,8 @@ def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
         )
     if quorum_and_leader.is_corrupt(views):
         _check_same_data(run, changed)
-    # a new member would lack the CAs and names that somebody has added on the others
+    # A new member would not get the CAs and names that were added manually on the other
+    # hosts.
     if any(fact.ca_files for fact in facts.values()):
         manual_changes = host_changes.find_unmanaged_files(run, facts)
         needed = [
@@ -179,8 +183,10 @@ def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
 
 
 def listed(views: Views) -> Members:
-    """The member list, from the member that has applied most; () if none has a
-    quorum."""
+    """Return the member list from the member with the highest applied index.
+
+    The list is empty if no member has a quorum.
+    """
     newest = max(
         (view for view in views.values() if view.has_quorum and view.members),
         key=lambda view: view.status.applied if view.status else 0,
@@ -190,8 +196,11 @@ def listed(views: Views) -> Members:
 
 
 def _check_same_data(run: Run, changed: str) -> None:
-    """``Refused`` unless a majority of the other members holds the same data: a new
-    member copies it."""
+    """Raise ``Refused`` unless the other members agree on the data and form a quorum.
+
+    A new member copies its data from one of them. Also refuse if ``changed`` is still
+    serving different data.
+    """
     revision, by_member = compare_data.collect(run)
     rest = compare_data.compare(by_member.without([changed]), revision)
     if rest.bad or len(rest.good) < quorum(len(run.names)):
@@ -221,11 +230,14 @@ def change(
     is_done: Callable[[Members], object],
     error: str,
 ) -> Members:
-    """Run `etcdctl member WORDS` through one of ``names`` until the member list
-    ``is_done``; return that list.
+    """Run ``etcdctl member ARGS`` until the member list shows the change.
 
-    Temporary errors are retried. ``error`` begins the error message, as in "does not
-    remove etcd03".
+    Retry transient errors, and return the updated member list.
+
+    Args:
+        names: The members that may run the command.
+        is_done: Returns whether a member list shows the change.
+        error: The start of the error message, such as "could not remove etcd03".
     """
     via = names[0]
     message = ""
@@ -245,7 +257,8 @@ def change(
             if is_final or time.monotonic() >= deadline:
                 why = message or "its list of members does not show it yet"
                 raise HostError(f"{error}: {why}", host=via, hint=RETRY_HINT)
-            # etcd forwards a promotion to the leader without the login
+            # Prefer the leader, because a follower forwards a promotion without the
+            # credentials.
             leaders = [name for name in lists if views[name].is_leader]
             via = next(iter([*leaders, *lists]), via)
             message = run_command(run, via, args)
@@ -253,7 +266,7 @@ def change(
 
 
 def run_command(run: Run, via: str, args: Sequence[str]) -> str:
-    """Run `etcdctl member WORDS` on one host, and return its error message, or ''."""
+    """Run ``etcdctl member ARGS`` on one host and return its error message, or ''."""
     results = run.fleet.try_all(lambda host: etcdctl(host, "member", *args), [via])
     for failure in results.errors.values():
         if isinstance(failure, EtcdctlFailed):
@@ -267,15 +280,17 @@ def has_url(id_: int, url: str, members: Members) -> bool:
 
 
 def set_peer_url(run: Run, names: Sequence[str], id_: int, url: str, name: str) -> None:
-    """Change the URL at which the others reach the member ``name``, or ``id_``."""
+    """Set the peer URL of the member ``id_``, which messages call ``name``."""
     args = ("update", f"{id_:x}", f"--peer-urls={url}")
     is_set = partial(has_url, id_, url)
     change(run, names, args, is_set, f"does not take {url} for {name}")
 
 
 def removal(run: Run, names: Sequence[str], member: ClusterMember, name: str) -> Step:
-    """Remove ``member`` through the members ``names``, and wait until they are healthy
-    without it."""
+    """Return the step that removes ``member`` from the member list.
+
+    The step runs etcdctl on one of ``names``, and waits until they are all healthy.
+    """
     id_ = f"{member.id:x}"
 
     def is_removed(members: Members) -> bool:
@@ -292,8 +307,10 @@ def removal(run: Run, names: Sequence[str], member: ClusterMember, name: str) ->
 def wait_until_known(
     run: Run, names: Sequence[str], is_done: Callable[[Members], object], what: str
 ) -> None:
-    """Wait until these members are healthy, and each has a member list that
-    ``is_done``. Alarms do not matter."""
+    """Wait until these members are healthy and their member lists satisfy ``is_done``.
+
+    Alarms are ignored. ``what`` is a clause that describes the change, for messages.
+    """
     run.ui.step("Check the cluster")
 
     def blockers(views: Views) -> Sequence[Reason]:
@@ -314,8 +331,10 @@ def wait_until_known(
 
 
 def warn_unreachable_hosts(run: Run, facts: HostResults[HostFacts]) -> None:
-    """Say what these hosts need when they are back: the new list of members, and the
-    revocation list."""
+    """Warn that unreachable hosts need a deploy when they come back.
+
+    They miss the new member list and revocation list.
+    """
     for name, error in facts.errors.items():
         run.ui.warn(
             f"{name} does not answer ({error.message}); when it does: `inv deploy`"
@@ -323,8 +342,11 @@ def warn_unreachable_hosts(run: Run, facts: HostResults[HostFacts]) -> None:
 
 
 def leadership_transfer(run: Run, name: str, *, leads: bool) -> Step:
-    """If ``name`` is the leader, move the lead to another voter, which is faster than
-    an election. ``leads``: whether it is the leader so far."""
+    """Return the step that transfers leadership if ``name`` is the leader.
+
+    A transfer is faster than an election. ``leads`` is whether it is the leader at
+    planning time, and only affects the plan line.
+    """
 
     def hand_over() -> None:
         views = query_members(run)
@@ -343,10 +365,10 @@ def change_hosts(
     changes: Callable[[], Changes],
     facts: Mapping[str, HostFacts] = {},
 ) -> Step:
-    """Send ``changes`` to their hosts, as ``host_changes.push``.
+    """Return the step that applies ``changes`` with ``host_changes.push``.
 
-    When the step is done, they are asked for again: earlier steps make certificates,
-    and change the revocation list.
+    ``changes`` is called again when the step runs, because earlier steps may issue
+    certificates or update the revocation list.
     """
 
     def push() -> None:
@@ -360,10 +382,9 @@ def change_hosts(
 def propagation_steps(
     run: Run, others: Facts, edit: Edit | None, edited: str
 ) -> list[Step]:
-    """Write the new list of members to the hosts ``others``, and at last to
-    config.yaml.
+    """Return the steps that write the new member list to ``others``, then config.yaml.
 
-    ``edited`` says what changes there.
+    ``edited`` describes the change to config.yaml in the plan.
     """
     title = "Write the new list of members to"
     steps = [change_hosts(run, title, lambda: initial_cluster_changes(run, others))]
@@ -382,13 +403,13 @@ def _warn_stale_addresses(run: Run) -> None:
 
 
 def initial_cluster_changes(run: Run, others: Facts) -> Changes:
-    """etcd.conf with the new initial-cluster, for all hosts but that of the member that
-    comes or goes.
+    """Return the changes that update initial-cluster in etcd.conf on ``others``.
 
-    etcd reads this list only at the first start of a member, so no restart is needed.
-    From the first removal on, the file also names the revocation list, and etcd would
-    refuse everybody without that. If deploy would change more in etcd.conf, the change
-    is left to deploy.
+    etcd reads that setting only when a member first starts, so no restart is needed.
+    After the first removal, etcd.conf also refers to the revocation list. That file is
+    sent along, because etcd would reject every connection if it were missing.
+
+    A host whose etcd.conf differs in any other setting is left for deploy to update.
     """
     others = {name: fact for name, fact in others.items() if fact.conf}
     changes = {}

@@ -1,8 +1,8 @@
-"""move-member: a member's host has a new address, and its data is still there.
+"""The move-member task: update a member whose host has a new address.
 
-Nothing is copied. The peer URL in the member list, the certificates and the
-configuration get the new address. With the old URL in the list, the member would look
-healthy, because it connects to the others; but they cannot reach it.
+The data stays where it is. The new address goes into the peer URL in the member list,
+the certificates and the configuration. With the old peer URL, the member would appear
+healthy because it connects to the others, but they could not connect to it.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ UNUSED_PORT = 1  # no etcd listens there
 
 @dataclass(frozen=True)
 class Move:
-    """The plan by which the cluster learns the new address of ``member``."""
+    """The plan for giving ``member`` its new address."""
 
-    run: Run  # on the cluster with the new address
+    run: Run  # its config has the new address
     member: Member
     facts: HostResults[HostFacts]
-    listed: ClusterMember  # as in the member list, or else as in its own data
-    # The others have no quorum without it. So it must start before the member list can
-    # change.
+    listed: ClusterMember  # reconstructed from the host if there is no quorum
+    # Whether the others have no quorum without this member. If so, it must start before
+    # the member list can change.
     is_needed_for_quorum: bool
     edit: edit_config.Edit | None
 
@@ -64,8 +64,10 @@ class Move:
 
     @property
     def via_members(self) -> list[str]:
-        """The members through which the member list is changed; itself only if the
-        others cannot do it alone."""
+        """The members that can be used to change the member list.
+
+        The moved member is included only if the others have no quorum without it.
+        """
         others = self.facts.without([self.name])
         if self.is_needed_for_quorum:
             running = [name for name, fact in others.items() if fact.is_running]
@@ -136,10 +138,11 @@ class Move:
         )
 
     def updates(self, members: member_list.Members) -> list[tuple[int, str]]:
-        """The changes of the member list: ids, each with its new URL.
+        """Return the member list updates, as pairs of member ID and new peer URL.
 
-        etcd gives no URL to two members, not even while two hosts change addresses. So
-        the other one first gets a URL that nobody has, until it is moved itself.
+        etcd never lets two members share a URL, even while two hosts swap addresses. A
+        member that still holds the new URL therefore gets a placeholder until it is
+        moved itself.
         """
         listed = next(
             (entry for entry in members if entry.id == self.listed.id), self.listed
@@ -155,18 +158,18 @@ class Move:
         ]
 
     def _update_list(self) -> None:
-        # without this member, there may have been no quorum to tell the list
+        # Read the list again, since there may have been no quorum before this member
+        # started.
         views = query_members(self.run, self.via_members)
         for id_, url in self.updates(member_list.listed(views)):
             member_list.set_peer_url(self.run, self.via_members, id_, url, self.name)
 
 
 def move_member(run: Run, name: str, address: str) -> None:
-    """Change the address of a member in the cluster, in its certificates and in its
-    configuration.
+    """Change a member's address in the member list, certificates and configuration.
 
-    Without ``address`` it is the one in config.yaml, where the operator may have
-    written the new one already.
+    If ``address`` is empty, use the one in config.yaml, which the operator may already
+    have updated.
     """
     known = run.config.member(name)
     new = member_from_options(run.config.cluster, name, address or known.address)
@@ -181,7 +184,7 @@ def move_member(run: Run, name: str, address: str) -> None:
 def _move(move: Move) -> None:
     run = move.run
     where = f"{move.name} is at {move.member.address}"
-    # other hosts may have moved, too, and config.yaml does not know it yet
+    # Other hosts may have moved too, without config.yaml having been updated yet.
     in_place = [
         name
         for name, fact in move.facts.items()
@@ -202,7 +205,7 @@ def _move(move: Move) -> None:
 
 
 def _confirm(move: Move) -> None:
-    """Ask before the cluster stops for a moment."""
+    """Ask for confirmation if restarting the member will interrupt the cluster."""
     if move.is_needed_for_quorum and move.fact.view.has_quorum and move.systemctl_verb:
         question = (
             f"Without {move.name} the others have no quorum: the cluster stops while it"
@@ -212,7 +215,7 @@ def _confirm(move: Move) -> None:
 
 
 def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) -> Move:
-    """Look at every host; ``Refused`` with every reason at once."""
+    """Inspect every host and plan the move, or raise ``Refused`` with all reasons."""
     name = member.name
     run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
@@ -236,10 +239,11 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
 def _rejected_connections(
     run: Run, old: Member, member: Member, facts: Facts
 ) -> Iterator[Refused]:
-    """A host with several addresses may connect to the other members from one that they
-    do not accept.
+    """Yield a refusal if peers would reject the source address that the host uses.
 
-    The old address is left out: if the host still has it, that is a reason of its own.
+    A host with several addresses may connect from one that is not in its certificate.
+    The old address is accepted here, because a separate check refuses a host that still
+    has it.
     """
     others = [other for other in run.config.members if other.name != member.name]
     script = host_scripts.COMMON.then(
@@ -270,8 +274,7 @@ def _rejected_connections(
 def _find_listed(
     run: Run, old: Member, member: Member, facts: Facts
 ) -> tuple[ClusterMember, bool]:
-    """The member as in the member list, and whether the others have no quorum without
-    it."""
+    """Return the member's list entry, and whether the others need it for a quorum."""
     name = member.name
     url = member_list.peer_url(run.config, member)
     members = member_list.listed(views_of(facts))
@@ -291,7 +294,7 @@ def _find_listed(
         )
     address = member.peer_endpoint.host
     for other in members:
-        # else its host has another address by now, too
+        # There is no conflict if the other member's host has also changed its address.
         stays = other.name not in facts or facts[other.name].has_address(address)
         if other != listed and url in other.peer_urls and stays:
             taken = f"{address} is the address of member {other.name_or_id}"

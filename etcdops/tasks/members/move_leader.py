@@ -1,5 +1,8 @@
-"""move-leader: `etcdctl move-leader`, which finds the endpoint and the target itself,
-and waits for the result."""
+"""The move-leader task: transfer leadership and wait for the result.
+
+Unlike ``etcdctl move-leader``, it finds the leader's endpoint and can choose the
+target.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from etcdops.remote.runs.steps import Step, execute_plan
 
 
 def move_leader(run: Run, to: str) -> None:
-    """Make member ``to`` the leader, or else the most up-to-date voter."""
+    """Transfer leadership to ``to``, by default the most up-to-date other voter."""
     if to:
         run.config.member(to)
     views = query_members(run)

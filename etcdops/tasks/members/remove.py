@@ -1,7 +1,7 @@
-"""remove-member: `etcdctl member remove`, and everything around it.
+"""The remove-member task: remove a member, revoke its keys and clean up its host.
 
-The plan follows from what the cluster and the hosts say, and config.yaml is changed
-last. So the same command completes an interrupted one.
+The plan is derived from the state of the cluster and the hosts, and config.yaml is
+updated last, so the same command completes an interrupted run.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ LOW_REDUNDANCY_WARNINGS = {
 
 @dataclass(frozen=True)
 class Removal:
-    """The plan by which ``name`` leaves."""
+    """The plan for removing the member ``name``."""
 
-    run: Run  # on the cluster with the member
+    run: Run  # its config still includes the member
     name: str
     survey: member_list.ClusterSurvey
     member: ClusterMember | None  # None if it is not in the member list
-    cleanup_skip_reason: str  # why its host is left as it is, or ''
-    edit: edit_config.Edit | None  # None if config.yaml does not have the member
+    cleanup_skip_reason: str  # why the host is not cleaned up, or ''
+    edit: edit_config.Edit | None  # None if the member is not in config.yaml
 
     @property
     def voters_left(self) -> int:
@@ -55,7 +55,7 @@ class Removal:
 
     @property
     def host_facts(self) -> HostFacts | None:
-        """The facts of its host, if that answers."""
+        """The facts of the member's host, or None if it is unreachable."""
         return self.survey.facts.get(self.name)
 
     @property
@@ -104,8 +104,12 @@ def leave_steps(
     name: str,
     host_facts: HostFacts | None,
 ) -> list[Step]:
-    """A member leaves the cluster. ``old_run``: on the cluster with it; ``host_facts``: the
-    facts of its host, if that answers."""
+    """Return the steps that take ``member`` out of the member list.
+
+    Args:
+        old_run: A run whose config still includes the member.
+        host_facts: The facts of the member's host, or None if it is unreachable.
+    """
     steps = [Step([], lambda: require_still_removable(run, survey, member, name))]
     if host_facts and host_facts.view.is_leader:
         steps.append(member_list.leadership_transfer(old_run, name, leads=True))
@@ -113,11 +117,10 @@ def leave_steps(
 
 
 def remove_member(run: Run, name: str) -> None:
-    """Remove a member from the cluster, from its host if that answers, and from
-    config.yaml.
+    """Remove a member from the cluster, its host (if reachable) and config.yaml.
 
-    A member that config.yaml does not have may also be given by its id or address: it
-    may not have a name yet.
+    ``name`` may also be an ID or address, because a member that has never started has
+    no name.
     """
     if not name:
         raise UsageError(
@@ -127,7 +130,7 @@ def remove_member(run: Run, name: str) -> None:
     if name not in run.names:
         members = member_list.listed(query_members(run))
         if not members:
-            run.config.member(name)  # raises: nobody knows more than config.yaml
+            run.config.member(name)  # raises the error for an unknown member
     unknown = member_list.find_any(members, name)
     if unknown and unknown.name in run.names:
         name = unknown.name
@@ -189,7 +192,7 @@ def _remove(run: Run, removal: Removal) -> None:
 def _find_unnamed(
     config: Config, members: Sequence[ClusterMember]
 ) -> ClusterMember | None:
-    """A member that has never started, and that is none of config.yaml."""
+    """Return a member that has never started and is not in config.yaml, if any."""
     known = {member_list.peer_url(config, member) for member in config.members}
     for member in members:
         if not member.name and known.isdisjoint(member.peer_urls):
@@ -217,8 +220,10 @@ def _plan(run: Run, name: str) -> Removal:
 
 
 def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
-    """Plan to remove a member that config.yaml does not have, usually because adding it
-    was interrupted."""
+    """Plan the removal of a member that is not in config.yaml.
+
+    Such a member is usually left over from an interrupted add-member.
+    """
     config = run.config
     address = next(iter(member_list.addresses(member)))
     name = member.name_or_id
@@ -251,10 +256,10 @@ def _cleanup_skip_reason(
 def require_still_removable(
     run: Run, survey: member_list.ClusterSurvey, member: ClusterMember, name: str
 ) -> None:
-    """``Refused`` if the cluster would stop without ``member`` by now.
+    """Repeat ``require_removable`` with the members' current health.
 
-    The operator may have been asked for hours, and etcd itself lets a member go while
-    another one hangs.
+    The confirmation prompt may have been open for hours, and etcd itself allows a
+    removal while another member is hanging.
     """
     views = query_members(run, survey.others(name))
     require_removable(survey, member_list.healthy_ids(views), member, name)
@@ -266,9 +271,9 @@ def require_removable(
     member: ClusterMember,
     name: str,
 ) -> None:
-    """``Refused`` if the cluster would stop without ``member``.
+    """Raise ``Refused`` if the cluster would lose its quorum without ``member``.
 
-    Only the remaining voters count, so that a dead member can be removed while enough
+    Only the remaining voters count, so a dead member can be removed as long as enough
     of the others are healthy.
     """
     remaining = [

@@ -1,9 +1,10 @@
-"""replace-member: replace a member whose host, disk or data is lost, in one command.
+"""The replace-member task: replace a member whose host, disk or data is lost.
 
-The old member leaves first, then the new one joins as a learner, with an id and data of
-its own. Why in this order: etcd refuses to add a member while another is down. And a
-member that starts empty with its old id loses writes that the cluster has acknowledged.
-config.yaml is changed last, so that the same command completes an interrupted one.
+The old member is removed first, because etcd refuses to add a member while another is
+down. The new member then joins as a learner with a new ID, because a member that starts
+empty under its old ID loses writes that the cluster has acknowledged.
+
+config.yaml is updated last, so that the same command completes an interrupted run.
 """
 
 from __future__ import annotations
@@ -36,13 +37,13 @@ from etcdops.tasks.members.remove import leave_steps, require_removable
 
 @dataclass(frozen=True)
 class Replacement:
-    """The plan by which a new member takes the place of ``old``."""
+    """The plan for replacing ``old`` with a new member."""
 
-    old_run: Run  # on the cluster with the old member
+    old_run: Run  # its config still has the old member
     old: Member
-    # the old member in the member list; None once it has left
+    # The old member's entry in the member list, or None if it is already removed.
     listed: ClusterMember | None
-    old_host_facts: HostFacts | None  # of the old member's host, if that answers
+    old_host_facts: HostFacts | None  # None if the old host is unreachable
     join: Join
 
     @property
@@ -51,18 +52,20 @@ class Replacement:
 
     @property
     def keeps_keys(self) -> bool:
-        """Whether the certificates in pki.dir are those of the new member, or nobody
-        can issue others for it."""
+        """Whether the new member reuses the certificates in pki.dir.
+
+        That requires the same name, and either that an earlier run already issued them
+        for the new member, or that the CA key needed for new ones is unavailable.
+        """
         join = self.join
         return self.old.name == join.name and bool(
             join.entry.listed or not revoke_member.can_issue(join.run)
         )
 
     def cleanup_skip_reason(self, fact: HostFacts) -> str:
-        """Why the old member's host must not be cleaned, or ''.
+        """Return the reason why the old member's host must not be cleaned up, or ''.
 
-        Its address, or its alias in the SSH configuration, may lead to the host of
-        another member by now.
+        Its address or SSH alias may now point to a different member's host.
         """
         new = self.join.survey.facts[self.join.name]
         if (fact.boot_id, fact.addresses) == (new.boot_id, new.addresses):
@@ -84,11 +87,13 @@ class Replacement:
         join = self.join
         run = join.run
         keeps_keys = self.keeps_keys
-        # the new member has the same name: its keys are made when the old ones are away
+        # If the name stays the same, new keys can only be issued once the old ones are
+        # revoked.
         replaces_keys = not keeps_keys and old.name == join.name
         steps = [firewall.add]
         if old_host_facts and not keeps_keys:
-            # before new ones are made: it says which ones are the old member's
+            # Do this before issuing new certificates, to record which ones belong to
+            # the old member.
             steps.append(
                 Step(
                     [], lambda: revoke_member.record_other_copies(run, [old_host_facts])
@@ -115,15 +120,16 @@ class Replacement:
         if join.member.address == old.address:
             return [*steps, *joining]
         cleaning = Step(self._cleanup_lines(), self.clean)
-        if old_host_facts is None:  # perhaps it is back when the new member has joined
+        if old_host_facts is None:  # it may be back once the new member has joined
             return [*steps, *joining, cleaning]
         if not self.cleanup_skip_reason(old_host_facts):
             steps.append(ports.remove_all_rules(self.old_run, old.name))
-        # an interrupted run finds the old host only while config.yaml has its address
+        # Clean up first: a rerun can find the old host only while config.yaml still has
+        # its address.
         return [*steps, cleaning, *joining]
 
     def _cleanup_lines(self) -> list[str]:
-        """What ``clean`` changes on the old member's host."""
+        """Return the plan lines for ``clean``."""
         where = f"{self.old.name} ({self.old.address})"
         if self.old_host_facts is None:
             return [
@@ -137,8 +143,7 @@ class Replacement:
         )
 
     def clean(self) -> None:
-        """Remove the old member from its host, if that answers by now and is still the
-        old member's."""
+        """Clean up the old member's host, if it is reachable and safe to change."""
         run = self.old_run
         name = self.old.name
         fact = run.fleet.try_all(read_facts, [name]).get(name)
@@ -151,8 +156,8 @@ class Replacement:
 
 
 def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None:
-    """Replace ``old`` by a new member, by default with the same name and address."""
-    # config.yaml is changed already: only the new member may be missing
+    """Replace ``old`` with a new member, by default with the same name and address."""
+    # config.yaml has already been updated, so at most the new member is left to add.
     if old not in run.names and new in run.names:
         add.add_member(run, new, address, ssh)
         return
@@ -217,7 +222,7 @@ def _plan(
     moves_data = any(
         [
             *preflight.host.data_dir_mismatch(run.config, fact),
-            # it serves only until it stops
+            # A member whose data is missing keeps serving only until it stops.
             *preflight.data.data_missing(fact, survey.facts),
             *fact.next_start.lost,
         ]
@@ -245,7 +250,10 @@ def _plan(
 def _warn_if_unnecessary(
     run: Run, old: Member, fact: HostFacts, listed: ClusterMember
 ) -> None:
-    """Say what may be better than to replace ``old``. ``fact``: of its host."""
+    """Warn if there may be a better option than replacing ``old``.
+
+    ``fact`` has the facts of the old member's host.
+    """
     view = fact.view
     if fact.next_start.lost or view.is_missing_data:
         return
@@ -269,13 +277,18 @@ def find_replaced(
     *,
     to_other_dir: bool = False,
 ) -> ClusterMember | None:
-    """Find the member that a new one replaces; None if it has left. ``old`` and
-    ``new``: name and peer URL.
+    """Return the list entry of the member to replace, or None if it is already removed.
 
-    If both have the same name, an interrupted replacement may have added the new one
-    already. That is the one at the new URL, unless it has started and ``fact``, the
-    facts of the new host, say that it does not run there, or that it runs with its data
-    in another folder than the new one will have (``to_other_dir``).
+    If both members have the same name, an interrupted run may already have added the
+    new one. An entry at the new URL is assumed to be the new member, unless it is a
+    voter that is not serving on the new host or whose data has to move.
+
+    Args:
+        old: The name and peer URL of the old member.
+        new: The name and peer URL of the new member.
+        fact: The facts of the new host.
+        to_other_dir: Whether the new member needs a different data directory than the
+            one that is in use on that host.
     """
     old_name, old_url = old
     new_name, new_url = new
@@ -290,8 +303,10 @@ def find_replaced(
 
 
 def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> None:
-    """An old etcd would let the lost member go, and then refuse the new one because
-    another voter is down."""
+    """Refuse if another voter is down and this etcd release cannot add a member.
+
+    Such a release would remove the old member and then reject the new one.
+    """
     version = join.survey.facts[join.others[0]].running_version
     if not version or not needs_all_voters_to_add_member(version):
         return

@@ -1,5 +1,11 @@
-"""Takes the applications from the old cluster to the restored one, for restore and
-recover."""
+"""Move applications from the old cluster to the new one after restore or recover.
+
+Restoring a snapshot also rolls back the state that applications keep in etcd. Patroni
+could act on stale leader keys and promote the wrong PostgreSQL node, and applications
+could lose users or passwords that were created after the snapshot. The cutover edits
+Patroni's keys before the restore, and afterward repairs the users, resumes Patroni and
+waits for Kubernetes.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +37,18 @@ from etcdops.tasks.restore.passwords import PasswordMatch
 
 @dataclass(frozen=True)
 class ApplicationCutover:
-    """``restored``: the applications' keys in the snapshot. ``present``: those in the
-    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni.
+    """The work that the applications need before and after one restore.
 
-    ``is_copy``: the snapshot is of another cluster. Its applications stay with that
-    one, so nobody waits for them, and no advice is about them.
-    ``old_passwords``: the applications whose password in pki.dir is known to be old.
-    ``failed_users``: the applications that ``finish`` could not give their user again.
+    Attributes:
+        restored: The applications' keys in the snapshot.
+        as_it_is: Whether to restore Patroni's keys unedited (``--as-it-is``).
+        present: The applications' keys in the old cluster, or None if they could not be
+            read.
+        is_copy: Whether the snapshot is from a different cluster. That cluster's
+            applications keep using it, so they are not waited for or mentioned in
+            hints.
+        old_passwords: The applications whose password in pki.dir is known to be stale.
+        failed_users: The problems with users that ``finish`` could not recreate.
     """
 
     run: Run
@@ -74,7 +85,7 @@ class ApplicationCutover:
         return cutover.refreshed(old)
 
     def refreshed(self, old: OldCluster) -> Self:
-        """With the keys that the cluster has now, if it tells them."""
+        """Return a copy with the cluster's current keys, if they can be read."""
         prefixes = clusters_in(self.restored)
         reading = (
             state_keys.read_from_cluster(self.run, *prefixes)
@@ -96,13 +107,14 @@ class ApplicationCutover:
         known = Kubernetes.after_restore_of(self.restored, self.present or {})
         original = Kubernetes.find(self.restored) if self.is_copy else None
         if known and original and {*known.servers} <= {*original.servers}:
-            known = None  # no API server of its own runs on the copy
-        # its keys may have any prefix
+            known = None  # the copy has no API server of its own
+        # A kubeadm cluster always runs Kubernetes, even if its keys were not found
+        # because they use a custom prefix.
         return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
 
     @cached_property
     def _without_user(self) -> list[Application]:
-        """The applications of client.add that the snapshot does not know."""
+        """The applications from client.add that have no user in the snapshot."""
         users = snapshots.users_in(self.snapshot.path).users
         return [
             client
@@ -112,7 +124,10 @@ class ApplicationCutover:
 
     @property
     def _to_recreate(self) -> list[Application]:
-        """Evaluated late, because a restore may add revocations to pki.dir."""
+        """The applications whose user must be recreated.
+
+        Not cached, because the restore may add revocations to pki.dir.
+        """
         keystore = self.run.keystore
         return [
             client
@@ -121,7 +136,7 @@ class ApplicationCutover:
         ]
 
     def allows_user(self, name: str) -> bool:
-        """Whether the snapshot has this user, or needs none."""
+        """Return whether the snapshot has this user or has authentication disabled."""
         known = snapshots.users_in(self.snapshot.path)
         return name.encode() in known.users or not known.is_enabled
 
@@ -131,7 +146,7 @@ class ApplicationCutover:
 
     @property
     def known_passwords(self) -> list[str]:
-        """The applications whose password after the restore has been in pki.dir."""
+        """The applications that end up with a password that pki.dir has or once had."""
         known = self._passwords
         names = [name for name in known if known[name] is not PasswordMatch.UNKNOWN]
         return names + [client.name for client in self._to_recreate]
@@ -146,7 +161,7 @@ class ApplicationCutover:
         ]
 
     def reasons_against(self) -> Iterator[Refused]:
-        """Where PostgreSQL could lose commits."""
+        """Yield a refusal for each way in which PostgreSQL could lose commits."""
         for cluster in clusters_in(self.present or {}).values():
             if self.as_it_is and cluster.nodes:
                 yield Refused(
@@ -155,7 +170,8 @@ class ApplicationCutover:
                     hint="leave out --as-it-is, or stop Patroni on all nodes",
                     kind="patroni-runs",
                 )
-        # it cannot be paused if neither a member nor the snapshot has its keys
+        # Patroni cannot be paused if its keys are available from neither a member nor
+        # the snapshot.
         is_newer = any(client.program == "patroni" for client in self._without_user)
         if is_newer and self.present is None and not (self.postgres or self.as_it_is):
             yield Refused(
@@ -170,7 +186,7 @@ class ApplicationCutover:
 
     @property
     def lines(self) -> list[str]:
-        """For the plan."""
+        """The plan lines that describe the cutover."""
         lines = [line for kept in self.postgres for line in kept.lines]
         if self.as_it_is:
             lines.append("restore Patroni's old keys: it must be stopped on all nodes")
@@ -184,7 +200,7 @@ class ApplicationCutover:
         ]
 
     def data(self, work: Path) -> Snapshot:
-        """What is restored: the snapshot, with other keys for Patroni."""
+        """Return the snapshot to restore, with Patroni's keys edited if necessary."""
         snapshot = self.snapshot
         if not self.postgres:
             return snapshot
@@ -195,13 +211,13 @@ class ApplicationCutover:
             return edited_snapshot(snapshot, editor.save(work / "for-patroni.db"))
 
     def finish(self) -> list[Reason]:
-        """In the restored cluster. Returns what is left to do."""
+        """Complete the cutover in the restored cluster and return the follow-ups."""
         with self.warn_on_failure():
             return self._finish(self.run.without_password())
 
     @contextmanager
     def warn_on_failure(self) -> Iterator[None]:
-        """Say what a failure or Ctrl-C in the block leaves behind."""
+        """Warn that Patroni may still be paused if the block raises an exception."""
         try:
             yield
         except BaseException:
@@ -218,7 +234,7 @@ class ApplicationCutover:
             password = application.read_password(run.keystore, client.name)
             try:
                 users_and_roles.change(run, run.names[0], [command], password)
-            except OpsError as error:  # Patroni must be resumed nevertheless
+            except OpsError as error:  # Patroni must still be resumed
                 what = f"{client.name} has the password of the snapshot"
                 hint = f"`inv client.renew {client.name} --password`"
                 run.warn_and_continue(str(error), Reason(what, hint))
@@ -244,7 +260,7 @@ class ApplicationCutover:
         return to_do
 
     def _recreate(self, run: Run, client: Application) -> None:
-        """Repeat what client.add did in etcd after the snapshot was taken."""
+        """Recreate the user and role that client.add created after the snapshot."""
         name = client.name
         try:
             member, access = users_and_roles.read(run, [name])
@@ -253,7 +269,7 @@ class ApplicationCutover:
             commands = users_and_roles.plan(client, access)
             password = application.read_password(run.keystore, name)
             users_and_roles.change(run, member, commands, password)
-        except OpsError as error:  # Patroni must be resumed nevertheless
+        except OpsError as error:  # Patroni must still be resumed
             missing = Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
             run.warn_and_continue(str(error), missing)
             if not self.allows_user(name):

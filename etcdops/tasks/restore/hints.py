@@ -1,4 +1,4 @@
-"""The commands that restore-keys advises for an object that it has not restored."""
+"""Build the commands that restore-keys suggests for objects it did not restore."""
 
 from __future__ import annotations
 
@@ -15,11 +15,16 @@ from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 
 @dataclass(frozen=True)
 class RestoreHints:
-    """``selection``: the words that say what this run restores. The other fields say
-    from where.
+    """A builder of restore-keys commands that read from the same source as this run.
 
-    Each command names the recovery target. Without it, a later run may find a newer
-    deletion, and --at=10m would be another time.
+    Every command includes the recovery target as an absolute time or revision.
+    Otherwise a later run might find a newer deletion, and --at=10m would refer to a
+    different time.
+
+    Attributes:
+        selection: The command-line arguments that select what this run restores.
+        backup: The value for --snapshot, if any.
+        wanted: The recovery target, if any.
     """
 
     selection: str
@@ -30,19 +35,27 @@ class RestoreHints:
 
     @property
     def again(self) -> str:
-        """This run once more, without --overwrite."""
+        """The command that repeats this run, without --overwrite."""
         return self._restore_keys(self.selection)
 
     def with_family(
         self, k8s_object: KubernetesObject, *, overwrite: bool = False
     ) -> str:
-        """Writes this object and what it has owned, and looks at its owners."""
-        if (self.backup or "").endswith(".json"):  # only a prefix can read that
+        """Return the command that restores an object along with the objects it owned.
+
+        That command also checks the object's owners.
+        """
+        # A JSON export can only be restored by key prefix.
+        if (self.backup or "").endswith(".json"):
             return self._restore_keys(self.selection, overwrite=overwrite)
         return self._restore_keys(selector_for(k8s_object).flags, overwrite=overwrite)
 
     def restore(self, k8s_object: KubernetesObject, *, overwrite: bool = False) -> str:
-        """Writes only this object."""
+        """Return the command that restores only this object, where possible.
+
+        An opaque (unreadable) object is restored with ``with_family`` instead, unless
+        it is a container such as a namespace.
+        """
         if k8s_object.opaque and not k8s_object.is_container:
             return self.with_family(k8s_object, overwrite=overwrite)
         return self._restore_keys(
@@ -55,8 +68,11 @@ class RestoreHints:
     def conflict_hint(
         self, k8s_object: KubernetesObject, old: ObjectGraph, current: Objects
     ) -> str:
-        """How to get an old object that must not replace the present one. It can only
-        come back with its owners, so this begins at the topmost one that is gone."""
+        """Return a hint for restoring an object that must not replace the current one.
+
+        The object can only be restored together with its owners, so the hint starts
+        from the topmost owner that no longer exists.
+        """
         top, *owners = old.lineage(k8s_object)
         for owner in owners:
             if is_live(owner, current):
@@ -97,11 +113,15 @@ class RestoreHints:
 def _old_volume_caveat(
     top: KubernetesObject, old: ObjectGraph, current: Objects
 ) -> str:
-    """So that nobody gives up a volume for a claim that has none any more."""
+    """Return a caveat if the old volumes of ``top`` may no longer exist.
+
+    It keeps the operator from deleting a working volume in exchange for a claim whose
+    volume is gone.
+    """
     volumes = [volume for _, volume in old.volumes(old.family(top))]
     if not all(is_live(volume, current) for volume in volumes):
         return ", although the old volume is gone"
-    if top.ref.resource == CLAIMS and not volumes:  # they are outside of the prefix
+    if top.ref.resource == CLAIMS and not volumes:  # the volume is outside the prefix
         return ", if kubectl get pv still shows the old volume"
     return ""
 

@@ -1,5 +1,4 @@
-"""What a restore does on each host, by restore.sh: restore beside the old data,
-swap both, or undo the swap."""
+"""Wrappers for restore.sh, which stages, swaps and rolls back data on one host."""
 
 from __future__ import annotations
 
@@ -15,20 +14,21 @@ from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
 from etcdops.remote.ssh.compression import compress_file
 from etcdops.remote.ssh.timeouts import Timeout
 
-# Seconds for a step that stops etcd. The kubelet gives the API server 30 s, and
-# restore.sh itself gives up after 100.
+# The timeout in seconds for a step that stops etcd. The kubelet gives the API server 30
+# s to stop, and restore.sh itself gives up after 100 s.
 STOP_TIMEOUT = 240
-READ_TIMEOUT = 100  # seconds to read a database; a large one gets more
+READ_TIMEOUT = 100  # seconds to read a database, plus an allowance for its size
 
 
 def first_revision(version: str, known_revision: int, now: float) -> int:
-    """The revision that a restored cluster begins with, so that no watcher gets one
-    twice.
+    """Return the starting revision of a restored cluster, or 0 if etcd cannot bump it.
 
-    It is the time in microseconds. No cluster writes that fast, so it is higher than
-    any revision of an earlier restore, even if nobody is left who knows those.
-    ``known_revision``: the newest revision that anybody knows. It is higher only if a clock is or
-    was wrong. 0 where the release cannot raise revisions.
+    Watchers must never see the same revision twice, so the result is the current time
+    in microseconds. No cluster writes that fast, which makes it higher than any
+    revision after an earlier restore, even if no record of those is left.
+
+    ``known_revision`` is the highest revision known from any source. It can exceed the
+    time only if a clock is or was wrong, and is then used as the base instead.
     """
     if not can_bump_revision(version):
         return 0
@@ -37,8 +37,10 @@ def first_revision(version: str, known_revision: int, now: float) -> int:
 
 
 def stored_revision(host: Host, size: int) -> int:
-    """The newest revision in the database of a member that does not run, 0 if it cannot
-    be read. The database has ``size`` bytes."""
+    """Return the latest revision in a stopped member's database, or 0 if unreadable.
+
+    ``size`` is the size of the database in bytes, which determines the timeout.
+    """
     seconds = READ_TIMEOUT + timeout_for_size(size)
     report = Report(
         step(host, "revision", str(seconds), timeout=TimeoutPolicy(seconds))
@@ -54,10 +56,10 @@ def stage(
     command: Sequence[str],
     progress: Progress,
 ) -> None:
-    """Send the snapshot and restore it with ``command`` beside the old data, while etcd
-    runs on.
+    """Send the snapshot and restore it with ``command`` next to the old data.
 
-    ``wal_path``: for the write-ahead log, if that is on a disk of its own.
+    etcd keeps running. ``wal_path`` is the directory for the WAL if it has a separate
+    disk, and empty otherwise.
     """
     info = snapshot.info
     step(
@@ -97,18 +99,23 @@ def step(
     stdin: bytes | Iterable[bytes] = b"",
     timeout: Timeout = None,
 ) -> str:
-    """Take one step of a restore, and return what it reports. ``args`` begin with the
-    id of the restore.
+    """Run one step of restore.sh and return its output.
 
-    ``halt`` stops etcd, and lets none start until the restore ends. ``swap`` puts the
-    restored data in the place of the old. ``release`` lets etcd start again.
-    ``record_cluster`` names the new cluster in the record of a static pod. ``undo``
-    puts the old data and configuration back, however far it came; if the data was
-    swapped, etcd is stopped then, and may be started. ``resume`` also starts it; pods
-    go back to their kubelet with either.
-    ``seal`` records that the restore has succeeded on every host: from now on it can be
-    finished, not undone. Only then ``commit`` sets the old data aside, and ``drop``
-    deletes that.
+    For most steps, the first of ``args`` is the ID of the restore.
+
+    The main steps are:
+        halt: Stop etcd and block it from starting.
+        swap: Replace the old data with the restored data.
+        release: Allow etcd to start again.
+        record_cluster: Write the new cluster's IDs to the record of a static pod.
+        undo: Put the old data and configuration back, however far the restore got. If
+            the data had been swapped, etcd is left stopped but is allowed to start.
+        resume: Undo, and then start etcd. Static pods are handed back to the kubelet by
+            both ``undo`` and ``resume``.
+        seal: Record that the restore succeeded on every host. From then on it can be
+            completed but not undone.
+        commit: Set the old data aside. Only allowed after ``seal``.
+        drop: Delete data that was set aside.
     """
     if name in {"halt", "undo", "resume"}:
         timeout = STOP_TIMEOUT

@@ -1,5 +1,7 @@
-"""The cluster whose data a restore replaces: what runs on its hosts, and what earlier
-restores have left there."""
+"""Inspect the cluster whose data a restore or recovery is about to replace.
+
+This covers what runs on each host and what interrupted restores left there.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ from etcdops.remote.runs.run import Run
 
 @dataclass(frozen=True)
 class OldCluster:
-    """The facts of every host that answers, and what restores have left there."""
+    """The cluster before a restore, as described by the facts of its hosts."""
 
     facts: HostResults[HostFacts]
 
@@ -32,7 +34,7 @@ class OldCluster:
 
     @property
     def is_kubeadm(self) -> bool:
-        """Whether its members are static pods, which kubeadm has set up."""
+        """Whether the members are static pods set up by kubeadm."""
         return any(
             isinstance(fact.runtime, KubeadmPods) for fact in self.facts.values()
         )
@@ -43,14 +45,16 @@ class OldCluster:
 
     @property
     def running(self) -> list[str]:
-        """The members that run, the leader last: if it stops alone, it does not wait to
-        hand over."""
+        """The running members in the order to stop them, with the leader last.
+
+        A leader that stops after its followers does not wait to transfer leadership.
+        """
         names = [name for name, fact in self.facts.items() if fact.is_running]
         return leader_last(names, views_of(self.facts))
 
     @property
     def stopped(self) -> list[str]:
-        """The members that have data and do not run."""
+        """The members that have data but are not running."""
         return [
             name
             for name, fact in self.facts.items()
@@ -59,19 +63,20 @@ class OldCluster:
 
     @property
     def cluster_ids(self) -> set[int]:
-        """The ids of the clusters that the members run in: more than one if some missed
-        a restore."""
+        """The cluster IDs that members report; several if some missed a restore."""
         return {status.cluster_id for status in self.statuses.values()}
 
     @property
     def split(self) -> SplitBrain | None:
-        """The separate clusters that its hosts have become."""
+        """The separate clusters that the hosts have split into, if any."""
         return preflight.split_brain.detect_split(self.facts)
 
     @property
     def recorded_id(self) -> str:
-        """The hexadecimal id of the cluster that the hosts were last set up for; '' if
-        they record none or several."""
+        """The hexadecimal ID of the cluster that the hosts were last set up for.
+
+        Empty if the hosts record no ID or disagree.
+        """
         ids = {
             str(fact.identity.get("cluster_id", "")) for fact in self.facts.values()
         } - {""}
@@ -79,18 +84,18 @@ class OldCluster:
 
     @property
     def revision(self) -> int:
-        """The newest revision that a running member has, 0 if none runs."""
+        """The highest revision of any running member, or 0 if none responds."""
         return max((status.revision for status in self.statuses.values()), default=0)
 
     @property
     def database_size(self) -> int:
-        """Of the largest database, whether its member runs or not."""
+        """The size of the largest database, including those of stopped members."""
         running = [status.db_size for status in self.statuses.values()]
         stopped = [fact.database_size for fact in self.facts.values()]
         return max([0, *running, *stopped])
 
     def newer_data_warning(self, backup: Manifest | None) -> str:
-        """Return a warning if a restore would replace data that no member reports."""
+        """Return a warning if the hosts have data but no member reports its status."""
         names = [name for name, fact in self.facts.items() if fact.has_data]
         if self.statuses or not names:
             return ""
@@ -109,8 +114,11 @@ class OldCluster:
         )
 
     def abandoned_members(self, config: Config) -> list[str]:
-        """The members that a new cluster on these hosts will not have, with their
-        addresses if config.yaml does not have them."""
+        """Return the members that will not be part of the new cluster.
+
+        Unreachable members come first, followed by those missing from config.yaml,
+        which are listed with their peer URLs.
+        """
         others = preflight.member_list.members_not_in_config(config, self.facts)
         names = [*self.facts.errors]
         for name, member in others.items():
@@ -120,16 +128,17 @@ class OldCluster:
 
     @property
     def unfinished(self) -> str:
-        """The id of a restore that was interrupted, 'recover' for a recovery before its
-        swap of data, '' for nothing."""
+        """The ID of an interrupted restore, or '' if there is none.
+
+        The ID is 'recover' for a recovery that was interrupted before its data swap.
+        """
         return self.unfinished_swap or (
             paths.RECOVERY if self.stopped_by_recover else ""
         )
 
     @property
     def may_have_served(self) -> bool:
-        """Whether etcd was allowed to start with the data of a restore that was
-        interrupted, on some host."""
+        """Whether any host let etcd start with the data of an interrupted restore."""
         return any(
             restore.swapped and not restore.blocked_by
             for restore in self.restores.values()
@@ -137,7 +146,7 @@ class OldCluster:
 
     @property
     def survivors(self) -> list[str]:
-        """The hosts that have a member's data, and etcd can read it."""
+        """The hosts that have member data that is not known to be damaged."""
         return [
             name
             for name, fact in self.facts.items()
@@ -146,8 +155,7 @@ class OldCluster:
 
     @property
     def damaged(self) -> dict[str, str]:
-        """The hosts whose data is damaged, each with the error with which etcd ends
-        there."""
+        """The hosts with damaged data, mapped to the error that etcd exits with."""
         return {
             name: fact.view.failure
             for name, fact in self.facts.items()
@@ -156,14 +164,14 @@ class OldCluster:
 
     @property
     def with_quorum(self) -> list[str]:
-        """The members that can commit, whatever alarm is raised."""
+        """The members that have a quorum, regardless of alarms."""
         return [name for name, fact in self.facts.items() if fact.view.has_quorum]
 
     @property
     def stopped_by_recover(self) -> list[str]:
-        """The hosts where a recovery that was interrupted keeps etcd from starting.
+        """The hosts where an interrupted recovery blocks etcd from starting.
 
-        Their data is as it was.
+        Their data is unchanged.
         """
         return [
             name
@@ -173,21 +181,23 @@ class OldCluster:
 
     @property
     def unfinished_swap(self) -> str:
-        """The id of a swap of data that was interrupted, '' if there is none, or only a
-        recovery before its swap."""
+        """The ID of an interrupted data swap, or '' if there is none.
+
+        A recovery that was interrupted before its swap does not count.
+        """
         ids = {restore.unfinished for restore in self.restores.values()}
         return next(iter(ids - {"", paths.RECOVERY}), "")
 
 
 def read(run: Run) -> OldCluster:
-    """Read every host.
+    """Inspect every host, and fail if any is unreachable.
 
-    None may be missing: it would come back later with the old data.
+    A host that missed the restore would come back later with the old data.
     """
     old = _read(run)
     runtimes = [fact.runtime for fact in old.facts.values()]
     for runtime in runtimes:
-        # restore.sh can swap only what is there
+        # restore.sh can only swap data that is in STATE_DIR.
         if runtime.in_container and runtime.data_dir != paths.STATE_DIR:
             raise runtime_support.container_refusal("restore", runtime)
     if len({runtime.manager for runtime in runtimes}) > 1:
@@ -207,10 +217,11 @@ def read(run: Run) -> OldCluster:
 
 
 def lost_hosts_hint(config: Config, old: OldCluster) -> str:
-    """What to do if hosts do not answer.
+    """Return the hint for a restore that cannot reach some hosts.
 
-    If they are a quorum of the cluster, they would serve the old data when they are
-    back. So then nobody is told to leave them out, unless the others have no data.
+    If those hosts form a quorum, they will serve the old data when they come back. In
+    that case the hint does not suggest removing them from config.yaml, unless the other
+    hosts have no usable data.
     """
     for split in preflight.split_brain.separate_clusters(old.facts):
         return f"{split}; {split.hint}"
@@ -234,7 +245,7 @@ def lost_hosts_hint(config: Config, old: OldCluster) -> str:
 
 
 def unsaved_data_reason(names: str) -> Reason:
-    """What is left to do if the data of these members has not been saved."""
+    """Return the follow-up for members whose old data has no rescue backup."""
     return Reason(
         f"no rescue backup has the old data of {names}, which is only set aside there",
         "`inv snapshot.list --set-aside`",
@@ -242,7 +253,7 @@ def unsaved_data_reason(names: str) -> Reason:
 
 
 def warn_abandoned_members(run: Run, old: OldCluster) -> None:
-    """Say who is not in the new cluster, and must not come back."""
+    """Warn about members that are not in the new cluster and must not start again."""
     if abandoned_members := old.abandoned_members(run.config):
         run.ui.warn(
             f"not in the new cluster: {', '.join(abandoned_members)}; their old etcd must never"
@@ -253,9 +264,10 @@ def warn_abandoned_members(run: Run, old: OldCluster) -> None:
 
 
 def read_reachable(run: Run) -> OldCluster:
-    """Read every host that answers.
+    """Inspect every reachable host.
 
-    ``HostsFailed`` if one answers but refuses the login: it is not lost.
+    Raise ``HostsFailed`` if no host is reachable, or if a host responds but fails, for
+    example by rejecting the login. Such a host is not lost.
     """
     old = _read(run)
     if failed := [

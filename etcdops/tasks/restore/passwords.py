@@ -1,4 +1,4 @@
-"""Compares the passwords in a snapshot with those in pki.dir."""
+"""Compare the application passwords in a snapshot with those in pki.dir."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from etcdops.tasks.clients import application
 
 
 class PasswordMatch(Enum):
-    """What the password of an application in a snapshot is to pki.dir."""
+    """Which of an application's passwords a snapshot has, compared with pki.dir."""
 
     PRESENT = auto()
     FORMER = auto()
-    UNKNOWN = auto()  # it may be newer
+    UNKNOWN = auto()  # possibly newer than the one in pki.dir
 
 
 def compare(keystore: Keystore, snapshot: Path) -> dict[str, PasswordMatch]:
-    """For each application that has a password both in pki.dir and in the snapshot."""
+    """Classify the password of each application that has one in both places."""
     hashes = password_hashes_in(snapshot)
     result = {}
     for client in application.read_all(keystore):
@@ -44,5 +44,5 @@ def compare(keystore: Keystore, snapshot: Path) -> dict[str, PasswordMatch]:
 def _matches(password: bytes, hashed: bytes) -> bool:
     try:
         return bcrypt.checkpw(password, hashed)
-    except ValueError:  # the password is too long, or this is no hash
+    except ValueError:  # the password is too long, or the hash is invalid
         return False

@@ -1,4 +1,9 @@
-"""Looks at the cluster, and plans which old keys are written in which order."""
+"""Plan which old keys restore-keys writes, and in which order.
+
+Kubernetes deletes objects whose owners are missing, so objects are written in stages
+that respect their dependencies, and those that would not survive are omitted. Keys that
+are not Kubernetes objects are written first.
+"""
 
 from __future__ import annotations
 
@@ -24,17 +29,27 @@ from etcdops.tasks.restore.write_keys import Stage
 
 @dataclass(frozen=True)
 class WritePlan:
-    """What is written, and each object that cannot be with the reason."""
+    """The keys to write, and the objects that cannot be written.
+
+    Attributes:
+        stages: The keys to write, in order.
+        needs: For each key, the keys of the missing owners or claim that it must not be
+            written without.
+        present: The relevant objects that are currently in the cluster.
+        left_out: The omitted objects, each with the reason.
+        taken: The subset of ``left_out`` whose address is used by another object.
+        harmful: The objects that must not overwrite the current ones, each with the
+            reason. If there are any, nothing may be written.
+        has_hidden_addresses: Whether some Services are unreadable, so that address
+            conflicts cannot be ruled out.
+    """
 
     stages: Sequence[Stage]
-    # for a key: those of its owners or its claim, without which it must not be written
     needs: Mapping[bytes, set[bytes]]
     present: Objects
     left_out: Mapping[KubernetesObject, str]
-    taken: Mapping[
-        KubernetesObject, str
-    ]  # of these, the objects whose address another one has
-    harmful: Mapping[KubernetesObject, str]  # with one of these, nothing may be written
+    taken: Mapping[KubernetesObject, str]
+    harmful: Mapping[KubernetesObject, str]
     has_hidden_addresses: bool
 
     @property
@@ -45,7 +60,10 @@ class WritePlan:
 def make_plan(
     client: KeyClient, old: ObjectGraph, wanted: Sequence[KeyValue], root_key: bytes
 ) -> WritePlan:
-    """``root_key``: the key that the user has named."""
+    """Plan how to write the ``wanted`` keys.
+
+    ``root_key`` is the key that the user requested.
+    """
     entries = {entry.key: entry for entry in wanted}
     objects = old.in_keys(wanted)
     volumes = [volume for _, volume in old.volumes(objects)]
@@ -65,7 +83,7 @@ def make_plan(
         stages.append(
             [[entries[k8s_object.key] for k8s_object in group] for group in stage]
         )
-    # A key that was missing is only written if it still is.
+    # A missing key is written only if it is still missing, so it overwrites nothing.
     replacing = [
         k8s_object for k8s_object in to_restore if entries[k8s_object.key].changed
     ]
@@ -86,7 +104,7 @@ def make_plan(
 def read_current(
     client: KeyClient, old: ObjectGraph, objects: Iterable[KubernetesObject]
 ) -> Objects:
-    """What is now in the keys of these objects, and of those that they depend on."""
+    """Read the current versions of these objects and of their dependencies."""
     keys = set()
     for k8s_object in objects:
         keys |= {k8s_object.key, *container_keys(k8s_object.ref)}
@@ -101,8 +119,10 @@ def find_harmful(
     present: Objects,
     to_restore: Collection[KubernetesObject] = (),
 ) -> dict[KubernetesObject, str]:
-    """Those ``objects`` that must not replace the ``present`` ones, and why. It reads
-    all objects of the cluster only if a UID would change."""
+    """Return the ``objects`` that must not replace the ``present`` ones, with reasons.
+
+    This reads all objects in the cluster, but only if a UID would change.
+    """
     keys = [candidate.key for candidate in objects if candidate.key in present]
     if not keys:
         return {}
@@ -120,7 +140,10 @@ def find_harmful(
 
 
 def objects_among(client: KeyClient, entries: Iterable[KeyValue]) -> Objects:
-    """The objects in these old keys; none if only another program uses /registry/."""
+    """Return the Kubernetes objects among these old keys.
+
+    The result is empty if /registry/ appears to belong to a different application.
+    """
     objects = read_objects(entries)
     if objects and all(k8s_object.may_be_foreign for k8s_object in objects.values()):
         return objects if any(client.read_each([DEFAULT_NAMESPACE])) else {}
@@ -128,8 +151,11 @@ def objects_among(client: KeyClient, entries: Iterable[KeyValue]) -> Objects:
 
 
 def with_current_owners(client: KeyClient, objects: Objects) -> ObjectGraph:
-    """The old ``objects`` below a prefix, and their owners and claims outside of it
-    that still exist."""
+    """Return a graph of the old ``objects`` and their existing owners and claims.
+
+    The old objects were read from one prefix, so any owners and claims outside it are
+    looked up in the cluster.
+    """
     named = {uid for k8s_object in objects.values() for uid in k8s_object.references}
     outside = named - {k8s_object.uid for k8s_object in objects.values()}
     by_uid = LiveObjects(_all_but_events(client)).by_uid if outside else {}
@@ -152,7 +178,7 @@ def _missing_dependencies(
 def _address_holders(
     client: KeyClient, wanted: Sequence[KubernetesObject]
 ) -> list[KubernetesObject]:
-    """The present Services and Nodes, if one of the same kind is ``wanted``."""
+    """Return the current Services and Nodes, for each of these kinds in ``wanted``."""
     entries = (
         entry
         for prefix in (SERVICE_KEYS, NODE_KEYS)

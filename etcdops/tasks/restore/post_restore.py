@@ -1,7 +1,7 @@
-"""Makes a cluster ready for the next disaster, right after a restore or a recovery.
+"""Make a cluster recoverable again right after a restore or recovery.
 
-The new cluster has another id, and no WAL leads there from an older backup. So there is
-no point-in-time recovery until it has a backup of its own.
+The new cluster has a different ID, and no WAL connects it to an older backup.
+Point-in-time recovery is therefore impossible until it has a backup of its own.
 """
 
 from __future__ import annotations
@@ -43,13 +43,19 @@ def steps(
     *,
     may_be_new: bool = False,
 ) -> list[Step]:
-    """Wait for the applications, store a backup, schedule backups where the cluster had
-    that, and list what is left to the operator. None of it can fail the restore.
+    """Return the steps that follow a successful restore.
 
-    ``facts``: of the hosts before it. ``stored``: the store before it.
-    ``finish_cutover`` returns what is left to do for the applications. ``may_be_new``: the
-    ``facts`` do not tell whether the hosts had a cluster before. ``timers``: the tasks
-    whose timers the hosts had, as far as the store knows.
+    They wait for the applications, take a backup, reinstall the timers that the cluster
+    had, and list the follow-ups for the operator. An ``OpsError`` in any of them
+    becomes a follow-up and does not fail the restore.
+
+    Args:
+        facts: The host facts from before the restore.
+        stored: The store's catalog from before the restore.
+        finish_cutover: Completes the application cutover and returns its follow-ups.
+        timers: The tasks that had timers on the hosts, according to the store.
+        may_be_new: Whether the hosts may have been empty before the restore, even if
+            ``facts`` show a cluster.
     """
     run = repository.run
     without_timer = [
@@ -82,7 +88,7 @@ def steps(
             run.warn_and_continue(error.summary, missing)
 
     def check_applications() -> None:
-        run.left_to_do[:0] = finish_cutover()  # they are the most urgent
+        run.left_to_do[:0] = finish_cutover()  # these are the most urgent
 
     return [
         Step([], lambda: attempt(check_applications, APPLICATIONS_UNCHECKED)),
@@ -115,14 +121,14 @@ def finish_interrupted(
     finish_cutover: Callable[[], Sequence[Reason]] = lambda: [APPLICATIONS_UNCHECKED],
     timers: Collection[str] = (),
 ) -> None:
-    """Do the ``steps`` of a run that was killed when its cluster already served."""
+    """Run ``steps`` for a restore that was killed after its cluster had started."""
     stored = repository.catalog()
     run_steps(steps(repository, facts, stored, finish_cutover, timers, may_be_new=True))
     ports.for_restore(repository.run.without_password(), facts).remove.do()
 
 
 def was_scheduled(backups: Sequence[Manifest]) -> bool:
-    """Whether the hosts made backups by themselves when the newest one was taken."""
+    """Return whether backups were scheduled when the newest regular one was taken."""
     newest = next((backup for backup in backups if backup.purpose == "backup"), None)
     if newest is None:
         return False

@@ -1,16 +1,18 @@
-"""recover: quorum is lost for good, and what the survivors hold becomes a new cluster.
-No backup is needed, unless every database is damaged.
+"""The recover task: build a new cluster from the survivors after losing quorum.
 
-A survivor's own data is neither started nor changed. A copy of it is started, which
-gives a snapshot with everything that its write-ahead log holds. The newest of these
-snapshots is then restored on every host that can be reached.
+A survivor is a reachable host whose data is not damaged. No backup is needed unless
+every database is damaged.
 
-The store, and the WAL of a member whose database is damaged, may lead further than any
-survivor has come. Then that result is restored instead (recover_from_wal.py).
+A survivor's own data is never modified. Instead, etcd is started on a copy, which
+yields a snapshot that includes everything in the survivor's WAL. The newest of these
+snapshots is then restored on every reachable host.
 
-Lost members that come back are not in the new cluster. If a quorum of them does, they
-form the old cluster beside it. Nothing here can prevent that, so the user is told never
-to start them again.
+The store, or the WAL of a member with a damaged database, may have later writes than
+any survivor. In that case those are restored instead (recover_from_wal.py).
+
+Lost members are not part of the new cluster. If a quorum of them comes back, the old
+cluster runs alongside the new one. This cannot be prevented from here, so the operator
+is warned never to start them again.
 """
 
 from __future__ import annotations
@@ -78,8 +80,7 @@ PATRONI_PLAN_LINE = (
 
 
 def recover(run: Run) -> None:
-    """Make a new cluster of what the survivors hold, on all hosts that can be
-    reached."""
+    """Build a new cluster on all reachable hosts from the survivors' data."""
     hosts = old_cluster.read_reachable(run)
     reachable_run = run.only(list(hosts.facts))
     if hosts.unfinished_swap:
@@ -104,14 +105,14 @@ def recover(run: Run) -> None:
             backups.repository, hosts.facts, executor.stored, recovery.finish_cutover
         )
         steps = [firewall.add, *recovery.steps(), *post_steps, firewall.remove]
-        # the handover asks the applications
+        # No effects are declared, because the cutover checks the applications itself.
         execute_plan(run, steps, recovery.confirm, effects=())
 
 
 def _refusals(
     run: Run, reachable_run: Run, hosts: OldCluster, not_lost: Sequence[Refused]
 ) -> Iterator[Refused]:
-    """What forbids a recovery. The data matters only if the quorum is lost."""
+    """Yield the reasons to refuse; check the data only if quorum is lost."""
     if not_lost:
         yield from not_lost
     else:
@@ -126,7 +127,7 @@ def _refusals(
 
 
 def _show_survivors(run: Run, hosts: OldCluster) -> None:
-    """Show what is lost and what is left, for the user who has to confirm it."""
+    """Show what is lost and what survives, before asking for confirmation."""
     for error in hosts.facts.errors.values():
         run.ui.line(f"lost: {error}")
     if unknown := hosts.abandoned_members(run.config)[len(hosts.facts.errors) :]:
@@ -146,26 +147,32 @@ def _show_survivors(run: Run, hosts: OldCluster) -> None:
 
 @dataclass
 class Recovery:
-    """The plan by which the data of the survivors becomes a new cluster."""
+    """The plan for turning the survivors' data into a new cluster."""
 
     run: Run
-    reachable_run: Run  # on the hosts that can be reached
+    reachable_run: Run  # limited to the reachable hosts
     hosts: OldCluster
     backups: Backups
-    from_wals: Snapshot | None = None  # if there is no survivor
-    started_at: float = 0.0  # when the user had agreed
-    _cutover: ApplicationCutover = field(init=False)  # when the data is known
+    from_wals: Snapshot | None = None  # set only if there is no survivor
+    started_at: float = 0.0  # monotonic time of the confirmation
+    _cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
 
     @property
     def sources(self) -> Sequence[str]:
-        """The survivors whose data may be taken. The WALs of separate clusters cannot
-        be compared."""
+        """The survivors whose data may be used.
+
+        WALs from separate clusters cannot be compared, so after a split brain only the
+        largest cluster is considered.
+        """
         split = self.hosts.split
         return sorted(split.largest.names) if split else self.hosts.survivors
 
     def read_wals(self) -> None:
-        """Without a survivor no WAL changes any more, so the user can see the result
-        before the question."""
+        """Rebuild the data from a backup and the WALs when there is no survivor.
+
+        No WAL can change in that case, so this runs before the confirmation prompt and
+        the operator can see the result first.
+        """
         snapshot = recover_from_wal.recover_without_survivor(self.backups)
         if not snapshot:
             raise Refused(
@@ -195,7 +202,7 @@ class Recovery:
             hosts.facts,
             answer=run.config.cluster.name,
         )
-        # pki.dir may be another one by now
+        # pki.dir may have changed while the prompt was open.
         preflight.refuse(data_cannot_be_replaced(self.reachable_run, hosts))
         self.started_at = time.monotonic()
 
@@ -227,8 +234,7 @@ class Recovery:
         ]
 
     def _replace_or_restart(self, new_keys: Sequence[Step]) -> None:
-        """Start the new cluster; if anything fails before it serves, start etcd on the
-        survivors as it was."""
+        """Start the new cluster, or on error restart the survivors as they were."""
         try:
             swap = self._start_new_cluster(new_keys)
         except BaseException:
@@ -246,7 +252,11 @@ class Recovery:
         return self._cutover.finish()
 
     def _newest_data(self) -> Snapshot:
-        """Save what the survivors hold, and what the store and damaged members add."""
+        """Save the survivors' data and return the newest snapshot.
+
+        Except after a split brain, it includes any later writes from the store and from
+        the WALs of damaged members.
+        """
         hosts = self.hosts
         backups = self.backups
         if hosts.split:
@@ -288,7 +298,7 @@ class Recovery:
         swap = DataSwap.plan(reachable_run, old, snapshot, known_revision, data)
         swap.prepare()
         with swap.discard_on_error():
-            # saving and sending may have taken long
+            # Saving and sending the data may have taken a long time, so check again.
             _refuse_if_any_reachable(run, list(hosts.facts.errors))
             preflight.refuse(running_members_not_in_config(run, hosts.facts, "health"))
         swap.start_new_cluster()
@@ -296,8 +306,7 @@ class Recovery:
 
 
 def _refuse_if_any_reachable(run: Run, lost: Sequence[str]) -> None:
-    """Try the lost hosts again: saving and sending may have taken long, and with them
-    the old cluster may serve."""
+    """Refuse if a lost host is back, since the old cluster may have a quorum again."""
     results = run.fleet.try_all(lambda host: host.retry_open(), lost)
     reachable = [
         name
@@ -313,12 +322,11 @@ def _refuse_if_any_reachable(run: Run, lost: Sequence[str]) -> None:
 
 
 def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -> bool:
-    """End a swap of data that was interrupted. Returns whether there is still something
-    to recover.
+    """Resolve an interrupted data swap, and return whether recovery is still needed.
 
-    Where etcd has not been allowed to start since, the old data is put back. Elsewhere
-    clients may have written to the new data, so that is kept, and the old data is set
-    aside.
+    If the swap still blocks etcd from starting on any host, put the old data back on
+    all of them. Otherwise clients may have written to the new data, so keep it and set
+    the old data aside.
     """
     id_ = hosts.unfinished_swap
     is_blocked = any(restore.blocked_by == id_ for restore in hosts.restores.values())
@@ -359,7 +367,7 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
 
 
 def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None:
-    """Do the last step of the swap that was interrupted."""
+    """Complete the last step of an interrupted data swap."""
     id_ = hosts.unfinished_swap
     if hosts.with_quorum:
         views = swap_data.wait_for_quorum(reachable_run, reachable_run.names)
@@ -377,8 +385,10 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
 
 
 def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) -> None:
-    """Cancel a recovery that was interrupted and is not needed any more: start the
-    members that it stopped."""
+    """Cancel an interrupted recovery that is no longer needed.
+
+    This starts the members that the recovery had stopped.
+    """
     run.ui.line(reason.message)
     stopped = hosts.stopped_by_recover
     names = ", ".join(stopped)
@@ -405,13 +415,10 @@ def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) ->
 
 
 def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
-    """Start etcd where it ran before the recovery, after an error or Ctrl-C.
-
-    Returns what failed.
-    """
+    """Start etcd where it was running before the recovery, and return any errors."""
 
     def restart(host: Host) -> bool:
-        # its old data is not back, as the user has been told
+        # The rollback failed on this host, which has already been reported.
         if query_member(host, queries="").restore.swapped:
             return False
         fact = hosts.facts[host.name]
@@ -439,8 +446,8 @@ def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
     return failed
 
 
-# Sends the files of the write-ahead log in the order of their names, which are numbers,
-# and reports the size of the last one
+# Sends the WAL files in name order, which is also their sequence order, and reports the
+# size of the last one.
 READ_WAL_SCRIPT = r"""
 find_member
 set -- "$member_wal"/*.wal
@@ -452,8 +459,10 @@ report last "$(stat -c %s -- "$last")" >&2
 
 
 def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
-    """The cluster has its quorum, or will have it once the hosts that have data are
-    started. Separate clusters have none together."""
+    """Yield a refusal if the cluster has a quorum or could regain it without recovery.
+
+    After a split brain, the quorums of the separate clusters do not count.
+    """
     if hosts.split:
         return
     if hosts.with_quorum:
@@ -467,7 +476,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         return
     total = preflight.member_list.expected_member_count(run.config, hosts.facts)
     have_moved = preflight.member_list.too_many_have_moved(run.config, hosts.facts)
-    # one without its WAL cannot start, but its database can be saved
+    # A member without its WAL cannot start, although its database can still be saved.
     intact = [
         name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
     ]
@@ -503,7 +512,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
 
 
 def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
-    """No host has data, or they have that of different clusters."""
+    """Yield a refusal if no host has data, or if the data is from several clusters."""
     tokens = {name: hosts.facts[name].token for name in hosts.survivors}
     if not tokens and not hosts.damaged:
         yield Refused(
@@ -535,7 +544,7 @@ def save_survivors(
 ) -> tuple[Snapshot, wal.Position]:
     """Stop the survivors ``names`` and save a snapshot of each in the store.
 
-    Returns the newest, and where the WAL of that member ends.
+    Return the newest snapshot and the position at which that member's WAL ends.
     """
     name, snapshot, position = save_stopped(run, names, backups, runtime)
     run.ui.line(
@@ -552,8 +561,11 @@ def save_stopped(
     *,
     stores_rescues: bool = True,
 ) -> tuple[str, Snapshot, wal.Position]:
-    """Stop and save members of one cluster. Returns the one that has come furthest,
-    with its snapshot and the end of its WAL."""
+    """Stop members of a single cluster and take a snapshot of each.
+
+    Return the name, snapshot and final WAL position of the member with the newest data.
+    The snapshots are stored as rescue backups if ``stores_rescues`` is set.
+    """
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: host_steps.step(host, "halt", paths.RECOVERY), names)
@@ -563,7 +575,7 @@ def save_stopped(
         )
     raise_local_error(wals.errors.values())
     wals.raise_errors()
-    snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
+    snapshots: dict[str, Snapshot] = {}  # ordered by WAL position, newest first
     with_truncated_wal = set()
 
     def save_host(host: Host) -> tuple[Manifest, bool]:
@@ -584,7 +596,8 @@ def save_stopped(
             continue
         raise_local_error(saved.errors.values())
         if error:
-            # only this survivor is known to have everything that any survivor has
+            # Only the first survivor is known to have everything that the others have,
+            # so its failure is fatal.
             if not snapshots:
                 raise HostsFailed(
                     [error],
@@ -622,7 +635,7 @@ def save_stopped(
 
 
 def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
-    """This machine has no room for the data of a survivor that is not the source."""
+    """Skip a survivor that is not the source because the control machine is full."""
     for suffix in ("wal", "db"):
         (work / f"{name}.{suffix}").unlink(missing_ok=True)
     warning = f"the data of {name} is not saved: {error.message}"
@@ -632,21 +645,24 @@ def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
 def newest_survivor(
     revisions: Mapping[str, int], with_truncated_wal: Collection[str]
 ) -> str:
-    """The survivor with the newest data. ``revisions`` has that with the newest WAL
-    first.
+    """Return the survivor with the newest data.
 
-    ``with_truncated_wal``: their databases have entries that their WALs lack. All of a
-    database is committed, so a member with a lower revision lacks committed entries.
+    This is normally the one with the newest WAL. But everything in a database is
+    committed, so a member with a truncated WAL wins if its revision is higher.
+
+    Args:
+        revisions: The revision of each survivor, newest WAL first.
+        with_truncated_wal: The survivors whose database has entries that are missing
+            from their WAL.
     """
     by_wal = next(iter(revisions))
     return max([by_wal, *with_truncated_wal], key=revisions.__getitem__)
 
 
 def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]:
-    """Read the write-ahead log on ``host``: the WAL, and at which byte of its last file
-    it ends.
+    """Return the WAL of ``host`` and the offset at which it ends in its last file.
 
-    It is copied to ``path`` first, as it may have hundreds of MB.
+    The WAL can be hundreds of megabytes, so it is first copied to ``path``.
     """
     script = partial(host.run, host_scripts.PACK.then(READ_WAL_SCRIPT))
     report = fetch_file(host, script, path, progress)

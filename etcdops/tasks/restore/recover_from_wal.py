@@ -1,6 +1,7 @@
-"""What the store and the WAL of damaged members add to a recovery.
+"""Extend a recovery with writes from the store and from damaged members' WALs.
 
-The store is one more survivor. But a recovery needs no store, and goes on without it.
+The store is treated as an additional survivor. It is optional: the recovery continues
+without it if it cannot be read.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from etcdops.tasks.restore.old_cluster import OldCluster
 
 
 def show_stored(executor: Executor, hosts: OldCluster) -> None:
-    """Say what the store has, for the user who has to confirm the recovery."""
+    """Show what the store can contribute, before asking for confirmation."""
     ui = executor.backups.run.ui
     catalog = executor.stored
     id_ = hosts.recorded_id
@@ -53,11 +54,15 @@ def _require_key(executor: Executor, backup: Manifest) -> None:
 
 
 def recover_without_survivor(backups: Backups) -> Snapshot | None:
-    """The end of all WAL; None if the hosts have none, or no backup leads into it."""
+    """Return a snapshot of the state at the end of the available WALs.
+
+    Return None if the hosts have no WAL, or if no backup connects to it.
+    """
     executor = Executor.with_hosts(backups)
     catalog = executor.catalog
     for timeline in (*catalog.followed, *catalog.timelines.values()):
         if not all(wal.aside for _, wal in timeline.wals):
+            # If no replay is possible, the caller refuses the recovery.
             with suppress(PlanRefused):
                 return end_of_wal(executor, timeline.id, None)
             break
@@ -67,8 +72,13 @@ def recover_without_survivor(backups: Backups) -> Snapshot | None:
 def recover_later_writes(
     backups: Backups, saved: Snapshot, position: Position, damaged: Collection[str]
 ) -> Snapshot | None:
-    """The end of all WAL, if that is later than what a survivor has ``saved``. The WAL
-    of that survivor ends at ``position``."""
+    """Return a snapshot with later writes than ``saved``, or None if there is none.
+
+    Args:
+        saved: The snapshot of the survivor with the newest data.
+        position: The end of that survivor's WAL.
+        damaged: The members with a damaged database, whose WALs may still be usable.
+    """
     assert saved.manifest
     ui = backups.run.ui
     id_ = saved.manifest.cluster_id
@@ -76,8 +86,8 @@ def recover_later_writes(
     try:
         store = Executor.of_store(backups, id_)
         stored = store.stored.timeline(id_)
-        # As in raft. A leader that was cut off may have more revisions, but they were
-        # never committed.
+        # Compare term and index, as Raft does. A partitioned leader may have more
+        # revisions, but they were never committed.
         is_overtaken = _archive_end(store, stored) > (position.term, position.index)
         if is_overtaken or stored.stored_revision > saved.info.revision:
             sources.append("the store")
@@ -103,9 +113,9 @@ def recover_later_writes(
 
 
 def _archive_end(executor: Executor, timeline: Timeline) -> tuple[int, int]:
-    """The term and the index of the last entry; zeros if it cannot be read."""
+    """Return the term and index of the last archived entry, or zeros if unknown."""
     if timeline.archive_end:
-        with suppress(OpsError):  # the revisions in the names decide then
+        with suppress(OpsError):  # the caller can still compare revisions
             entries = executor.archive_of(timeline).entries_from(
                 timeline.archive_end.entry
             )
@@ -114,5 +124,5 @@ def _archive_end(executor: Executor, timeline: Timeline) -> tuple[int, int]:
 
 
 def _progress(snapshot: Snapshot) -> tuple[int, int]:
-    """How often keys have changed, and how often users and roles."""
+    """Return the snapshot's key revision and auth revision."""
     return snapshot.info.revision, users_in(snapshot.path).revision

@@ -1,5 +1,12 @@
-"""restore: replace the data of the whole cluster by one snapshot, or change nothing;
-restore-undo."""
+"""The restore and restore-undo tasks.
+
+``restore`` replaces the data of every member with one snapshot, and rolls back if that
+fails. swap_data.py performs the swap. This module selects the snapshot, shows what will
+be lost, and deals with an earlier restore that was interrupted: one that had already
+succeeded on every host is completed, and any other is undone first.
+
+``restore-undo`` undoes an interrupted restore without starting a new one.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +83,8 @@ ROLLBACK_ACTIVITY = (
 )
 
 SAVE_LAST_SNAPSHOT = "save a last snapshot of the cluster as it is"
-# After these, a healthy cluster is not replaced without its last snapshot.
+# If the last snapshot of a healthy cluster fails with one of these errors, the restore
+# stops instead of continuing without it.
 RETRYABLE_ERRORS = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
 
 
@@ -91,8 +99,10 @@ def restore(
     as_it_is: bool = False,
     timeline: str | None = None,
 ) -> None:
-    """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
-    ``revision`` name."""
+    """Replace all data in the cluster with the source given on the command line.
+
+    See ``parse_source`` for how the arguments select the source.
+    """
     source = parse_source(run, which, at, revision, raw, timeline)
     old = old_cluster.read(run)
     if old.with_quorum and not isinstance(source, MemberSource):
@@ -104,7 +114,8 @@ def restore(
     is_copy = of_cluster not in ("", run.config.cluster.name)
     with find.open_backups(run, old.recorded_id) as backups:
         if isinstance(source, Latest) and not (is_copy or finished):
-            backups.repository.require_store()  # before anything goes on without it
+            # Fail now, before any step continues without the store.
+            backups.repository.require_store()
         stale = StaleDirectory.find(backups.repository)
 
         def plan() -> ApplicationCutover:
@@ -154,9 +165,11 @@ def _complete_interrupted(
     plan: Callable[[], ApplicationCutover],
     stale: StaleDirectory,
 ) -> None:
-    """After the interrupted restore was finished by this run. Clients may have written
-    to the restored cluster for hours: its data is not replaced before the user knows of
-    it."""
+    """Run the post-restore steps for an interrupted restore that this run completed.
+
+    Clients may have been writing to the restored cluster for hours, so its data is not
+    replaced again. If the command refers to a different snapshot, refuse and explain.
+    """
     repository = backups.repository
     restored = None
     try:
@@ -168,7 +181,8 @@ def _complete_interrupted(
             "`inv status`; do not run this again: it would restore the snapshot once"
             " more and lose newer writes",
         )
-    finally:  # last, so that `latest` means what it meant to the first run
+    # Record the timeline last, so that `latest` resolves as it did in the first run.
+    finally:
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         start_timeline(repository, "restore", *fork)
     post_restore.finish_interrupted(repository, old.facts, cutover.finish, stale.timers)
@@ -178,10 +192,13 @@ def _complete_interrupted(
 def _restore_from_member(
     run: Run, old: OldCluster, name: str, work: Callable[[], None]
 ) -> None:
-    """``work`` saves what one member holds, and restores that. A dry run ends before
-    it, because etcd might have to stop for the snapshot."""
+    """Run ``work``, which saves the data of member ``name`` and restores it everywhere.
+
+    A dry run does not call ``work``, because taking the snapshot may require stopping
+    etcd.
+    """
     other = old.restores.get(name, NO_RESTORE).blocked_by
-    # After its data is saved, the member would be allowed to start again.
+    # Saving the member's data would lift the block that keeps it from starting.
     if other not in ("", paths.RECOVERY):
         raise Refused(
             f"restore {other} was interrupted here",
@@ -197,15 +214,17 @@ def _restore_from_member(
 
 
 def _pod_preparation_lines(run: Run, old: OldCluster, name: str) -> list[str]:
-    """What changes on the host of a pod that does not serve, to read its data."""
+    """Return the plan lines for reading the data of a static pod that is down."""
     if name in old.statuses or not old.is_kubeadm:
         return []
     return [f"install etcd {run.config.cluster.version}", KubeadmPods.stop]
 
 
 def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
-    """The latest backup and the WAL after it, as the store has them. Warns if a host
-    has later writes."""
+    """Return the store's latest backup with the archived WAL after it replayed.
+
+    Warn if a host has a backup with a higher revision.
+    """
     snapshot = latest_in_store(backups, target)
     latest = snapshot.manifest
     newer = [
@@ -232,7 +251,7 @@ def _replace_data(
     *,
     is_member_source: bool,
 ) -> None:
-    """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
+    """Run the preflight checks, show what will be lost, confirm, and restore."""
     run = backups.run
     old = cutover.old
     snapshot = cutover.snapshot
@@ -265,7 +284,7 @@ def _replace_data(
         *post_steps,
         firewall.remove,
     ]
-    # the handover asks the applications
+    # No effects are declared, because the cutover checks the applications itself.
     execute_plan(run, steps, restoration.confirm, effects=())
     if not run.dry_run:
         stale.require_access(restoration.cutover)
@@ -273,8 +292,10 @@ def _replace_data(
 
 
 def _refuse_relative_time(old: OldCluster, source: Source) -> None:
-    """``UsageError`` if the same command means another time than it did when it was
-    interrupted."""
+    """Raise ``UsageError`` if a relative --at is used after an interrupted restore.
+
+    The same command would refer to a later time than it did in the first run.
+    """
     at = source.typed if isinstance(source, AtTime) else ""
     if old.unfinished_swap and time_args.AGO.fullmatch(at.strip()):
         raise UsageError(
@@ -286,13 +307,13 @@ def _refuse_relative_time(old: OldCluster, source: Source) -> None:
 
 @dataclass
 class Restoration:
-    """The plan by which ``snapshot`` replaces all data of the cluster ``old``."""
+    """The plan for replacing all data in the cluster ``old`` with ``snapshot``."""
 
     backups: Backups
     old: OldCluster
     snapshot: Snapshot
     cutover: ApplicationCutover
-    started_at: float = 0.0  # when the user had agreed
+    started_at: float = 0.0  # monotonic time of the confirmation
 
     def confirm(self) -> None:
         run = self.backups.run
@@ -309,7 +330,7 @@ class Restoration:
             old.facts,
             answer=run.config.cluster.name,
         )
-        # pki.dir may be another one by now
+        # pki.dir may have changed while the prompt was open.
         preflight.refuse(restore_preflight.data_cannot_be_replaced(run, old))
         self.started_at = time.monotonic()
 
@@ -322,7 +343,7 @@ class Restoration:
             if old.may_have_served:
                 undo.insert(0, f"here  {SAVE_LAST_SNAPSHOT}")
             steps.append(Step(undo, lambda: _undo_before_restore(self.backups, old)))
-        if not old.is_kubeadm:  # which issues those of its members itself
+        if not old.is_kubeadm:  # kubeadm issues its members' certificates itself
             steps += certificates.for_new_cluster(run, old.facts.values())
         lines = host_lines({"here": self.cutover.lines})
         lines += _swap_plan_lines(run, old, self.snapshot)
@@ -331,13 +352,13 @@ class Restoration:
     def _swap_data(self) -> None:
         run = self.backups.run
         old = self.old
-        if old.unfinished:  # it is undone now
+        if old.unfinished:  # the previous steps have undone it
             old = old_cluster.read(run)
         stopped = {name: old.facts[name] for name in old.stopped}
         known_revision = swap_data.newest_revision(
             run, self.backups.repository.manifests(), {} if old.statuses else stopped
         )
-        # the question may have been open for long
+        # The confirmation prompt may have been open for a long time.
         self.cutover = self.cutover.refreshed(old)
         with patroni.paused(run, self.cutover.postgres):
             data = self.cutover.data(self.backups.work)
@@ -353,7 +374,11 @@ class Restoration:
         old_cluster.warn_abandoned_members(run, self.old)
 
     def _save_old_cluster(self) -> OldCluster:
-        """Sending may have taken long, and somebody may have started etcd since."""
+        """Inspect the old cluster again, take its last snapshot, and return its state.
+
+        Sending the snapshot may have taken a long time, and etcd may have been started
+        in the meantime.
+        """
         run = self.backups.run
         current = old_cluster.read(run)
         preflight.refuse(
@@ -366,16 +391,16 @@ class Restoration:
 
 
 def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
-    """A snapshot of what one member holds, which may be more than the others have.
+    """Take a snapshot of one member, which may have writes that the others do not.
 
-    If it does not serve, etcd is stopped there for that.
+    If the member does not respond, etcd is stopped on its host while the data is saved.
     """
     run = backups.run
     if name not in old.statuses:
         member_run = run.only([name])
         member_facts = old.facts.without({*run.names} - {name})
         runtime = member_facts[name].runtime
-        if runtime.in_container:  # whose programs end with it
+        if runtime.in_container:  # its binaries are unavailable once it stops
             wanted = host_changes.desired_states(member_run, member_facts, "")
             changes = host_changes.changes_for(wanted, desired.release)
             host_changes.push(member_run, changes, member_facts)
@@ -392,8 +417,10 @@ def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
 
 
 def undo(run: Run) -> None:
-    """Put the old data back where a restore was interrupted, and start the members that
-    have data."""
+    """Undo an interrupted restore and start the members that have data.
+
+    A restore that had already succeeded on every host is completed instead.
+    """
     old = old_cluster.read(run)
     if _is_sealed(old):
         _finish_interrupted(run, old)
@@ -431,7 +458,8 @@ def undo(run: Run) -> None:
 
 
 def _undo_hint(run: Run, old: OldCluster) -> str:
-    """How to undo the restore that has made this cluster; '' if that is unknown."""
+    """Return a hint for undoing the restore that created this cluster, or ''."""
+    # The hint is optional, so an unreadable store is not an error.
     with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
         here = repository.local_rescues()
         if command := undo_command(repository.catalog(), old.recorded_id, here):
@@ -451,8 +479,9 @@ def _undo_and_report(run: Run, old: OldCluster) -> None:
 
 
 def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
-    """Undo a restore that was interrupted, so that another one can begin."""
-    # clients may have written to it, even if a host is still kept from starting
+    """Undo an interrupted restore so that a new one can start."""
+    # Clients may have written to the restored data, even if some host is still blocked
+    # from starting.
     if old.may_have_served:
         save_last_snapshot(backups, old)
     _, start_error = _undo(backups.run, old.unfinished)
@@ -463,8 +492,10 @@ def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
 
 
 def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
-    """Save a snapshot of each cluster that runs; without a quorum, what its furthest
-    member gives."""
+    """Store a rescue backup of the running cluster, or of each after a split brain.
+
+    Without a quorum, the snapshot comes from the most up-to-date member.
+    """
     run = backups.run
     parts = find_subclusters(views_of(old.facts))
     for part in parts:
@@ -488,20 +519,21 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
                 unsaved_data_reason(", ".join(sorted(part.names))),
             )
         finally:
-            # this run may save another snapshot of the same cluster
+            # This run may save another snapshot to the same path.
             path.unlink(missing_ok=True)
 
 
 def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
-    """Undo restore ``id_`` and start every member that has data: those members, and
-    what keeps them from serving.
+    """Undo restore ``id_`` and start every member that has data.
 
-    ``HostsFailed`` if a host cannot undo it. The others are started nevertheless: they
-    may be a quorum.
+    Return those members and the error, if any, from starting them. Raise
+    ``HostsFailed`` if a host cannot undo the restore. The other hosts are started
+    first, because they may form a quorum.
     """
     names: list[str] = []
     start_error = None
-    # Once the data is back, nothing on the hosts says that etcd has to be started.
+    # Defer Ctrl-C: once the data is back, nothing on the hosts records that etcd still
+    # has to be started.
     with run.interrupts.defer(ROLLBACK_ACTIVITY):
         undone = swap_data.roll_back_data(run, id_)
         try:
@@ -523,8 +555,10 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
 
 
 def _finish_interrupted(run: Run, old: OldCluster) -> str:
-    """Finish a restore that was interrupted after it had succeeded. Returns its id, ''
-    if there is none."""
+    """Complete a restore that was interrupted after it had succeeded.
+
+    Return its ID, or '' if there is no such restore.
+    """
     if not (_is_sealed(old) or _is_recorded(run, old)):
         return ""
     id_ = old.unfinished_swap
@@ -542,9 +576,10 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
 
 
 def _is_sealed(old: OldCluster) -> bool:
-    """Whether a restore was interrupted after it had succeeded on every host.
+    """Return whether an interrupted restore had been marked successful on all hosts.
 
-    It cannot be undone any more: some hosts may have set their old data aside.
+    Such a restore cannot be undone, because some hosts may already have set their old
+    data aside.
     """
     return any(
         old.unfinished_swap in (*restore.sealed, *restore.set_aside)
@@ -553,11 +588,11 @@ def _is_sealed(old: OldCluster) -> bool:
 
 
 def _is_recorded(run: Run, old: OldCluster) -> bool:
-    """Whether a restore was interrupted just before that: every member is recorded, so
-    the new cluster has been checked.
+    """Return whether a restore was interrupted just before it was sealed.
 
-    ``Unhealthy`` if it does not serve now: clients may have written to it, and one slow
-    member is no reason to undo it.
+    In that state every host has its new identity file, which means that the new cluster
+    passed its checks. Raise ``Unhealthy`` if some member has no quorum now: clients may
+    have written to the cluster, and one slow member is no reason to undo the restore.
     """
     id_ = old.unfinished_swap
     swapped = all(
@@ -575,10 +610,10 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
 
 
 def _require_restored(cutover: ApplicationCutover, source: Source) -> None:
-    """``Refused`` unless the interrupted restore was of this snapshot.
+    """Raise ``Refused`` unless the interrupted restore used this snapshot.
 
-    If an archiver has followed the restored cluster since, `latest` means its present
-    data, and nothing is left to restore.
+    If the restored cluster's WAL has been archived since, ``latest`` refers to that
+    cluster's current data. This is accepted too, since there is nothing to restore.
     """
     old = cutover.old
     snapshot = cutover.snapshot
@@ -604,7 +639,7 @@ def _wait_for_quorum(run: Run, hint: str) -> None:
 
 
 def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
-    """Show what is restored and what is lost, for the user who has to confirm it."""
+    """Show what will be restored and lost, before asking for confirmation."""
     run = repository.run
     info = snapshot.info
     manifest = snapshot.manifest
@@ -651,7 +686,8 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
         address for member in run.config.members for address in member.own_addresses
     }
     clients = connected_clients.read(run.fleet) - members
-    # those on the members' own hosts, such as API servers, cannot be told from etcd
+    # Clients on the members' own hosts, such as API servers, cannot be distinguished
+    # from etcd itself.
     connected = "no client on another host"
     if clients:
         connected = f"{count(len(clients), 'client host')} connected"
@@ -664,15 +700,18 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
         and manifest.cluster_id
         and int(manifest.cluster_id, 16) not in old.cluster_ids
     )
-    # a restore has raised them, so they do not count writes
+    # After a revision bump or a rollback, or across clusters, the difference in
+    # revisions is not the number of lost writes.
     if is_other_cluster or newer >= BUMP or _has_rolled_back(repository):
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
 
 
 def _has_rolled_back(repository: Repository) -> bool:
-    """Whether old data has come back. The cluster has then used the same revisions
-    again, for other writes than a backup has."""
+    """Return whether the cluster has reverted to older data.
+
+    If so, it has reused revisions that refer to different writes in the backups.
+    """
     views = query_members(repository.run, also=rollback.PROBES)
     return rollback.find(repository, views) is not None
 
@@ -687,7 +726,7 @@ def _undo_plan_lines(old: OldCluster) -> Iterator[str]:
 
 
 def _describe_undo(id_: str) -> str:
-    if id_ == paths.RECOVERY:  # it was interrupted before it replaced anything
+    if id_ == paths.RECOVERY:  # interrupted before it replaced any data
         return (
             "cancel the recovery that was interrupted, and start etcd with its present"
             " data"
@@ -696,7 +735,7 @@ def _describe_undo(id_: str) -> str:
 
 
 def _swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
-    """How the data is swapped, host by host."""
+    """Return the plan lines for the data swap, host by host."""
     swap = DataSwap.plan(run, old, snapshot)
     lines = [
         f"{member}  not in the new cluster: its old etcd must never start again"
@@ -720,6 +759,6 @@ def _swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]
             fact.runtime.start,
         ]
         lines += host_lines({name: steps})
-    # The token is among the changes of etcd.conf, and a run makes another one than the
-    # dry run before it.
+    # The changes to etcd.conf include the cluster token. Hide it, because the real run
+    # generates a different token than the dry run.
     return [line.replace(swap.token, "a new one") for line in lines]

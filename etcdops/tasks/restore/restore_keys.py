@@ -1,5 +1,4 @@
-"""restore-keys: brings back keys that were deleted or changed, while the cluster
-serves."""
+"""The restore-keys task: restore deleted or changed keys in a running cluster."""
 
 from __future__ import annotations
 
@@ -37,13 +36,18 @@ from etcdops.tasks.restore.plan_objects import (
 from etcdops.tasks.restore.write_keys import KeyDifferences, compare
 from etcdops.tasks.restore.write_objects import KeyRestorer
 
-MAX_SHOWN_KEYS = 100  # keys in the plan
+MAX_SHOWN_KEYS = 100  # in the plan
 
 
 @dataclass(frozen=True)
 class Selection:
-    """The keys that begin with ``start``, or only the key ``start``; in their new
-    names, ``target`` stands instead."""
+    """The keys to restore.
+
+    Attributes:
+        start: The key prefix, or the entire key if ``exact`` is set.
+        target: What replaces ``start`` in the keys that are written.
+        in_hex: Whether keys are given and shown in hexadecimal.
+    """
 
     start: bytes
     target: bytes
@@ -52,13 +56,13 @@ class Selection:
 
     @property
     def arguments(self) -> str:
-        """As the user types them, without --to."""
+        """The command-line arguments for this selection, without --to."""
         return key_argument(self.start, self.in_hex) + (
             " --exact" if self.exact else ""
         )
 
     def __str__(self) -> str:
-        """The words behind 'no key' in a message."""
+        """Return the text that follows 'no key' in a message."""
         if self.exact:
             return f" {to_single_line(self.start, self.in_hex)}"
         return prefix_clause(self.start, self.in_hex)
@@ -77,12 +81,16 @@ def restore_keys(
     in_hex: bool,
     raw: bool = False,
 ) -> None:
-    """Write the keys that begin with ``prefix`` as they were in a backup.
+    """Restore the keys that start with ``prefix`` to an earlier state.
 
-    ``at`` and ``revision``: as they were at an earlier point in time. Without a backup
-    ``which``, a revision is read from the running cluster. ``to`` replaces the prefix
-    in the names that are written. A key that exists with another value stays, unless
-    ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
+    Args:
+        which: The backup or JSON export to read.
+        at: The point in time to restore.
+        revision: The revision to restore. Without ``which``, it is read from the
+            running cluster if that still has it.
+        to: A replacement for the prefix in the keys that are written.
+        exact: Whether to restore only the key ``prefix`` itself.
+        overwrite: Whether to replace keys that exist with a different value.
     """
     start = parse_key(prefix, in_hex)
     stored = None if which is None else parse_snapshot_ref(which, raw=raw)
@@ -137,7 +145,7 @@ def restore_keys(
         run.ui.line(
             f"if keys are missing, they were deleted before that; {source_hint}"
         )
-    # under other names, the objects are none that Kubernetes knows
+    # Under a different prefix, Kubernetes does not see the keys as objects.
     objects = objects_among(client, old.values()) if target == start else {}
     relations = with_current_owners(client, objects)
     backup = which or (None if wanted else source)
@@ -164,7 +172,7 @@ def _compare_with_cluster(
     old: Mapping[bytes, KeyValue],
     source_hint: str,
 ) -> KeyDifferences:
-    """Compare the ``old`` keys with the present ones, and say how they differ."""
+    """Compare the ``old`` keys with the current ones and report the differences."""
     start = selection.start
     target = selection.target
     if selection.exact:
@@ -183,13 +191,16 @@ def _compare_with_cluster(
 def _read_before_deletion(
     client: KeyClient, prefix: bytes, missing: Sequence[KeyValue]
 ) -> tuple[int, dict[bytes, KeyValue] | None]:
-    """The revision right before the ``missing`` keys were deleted, and the keys at that
-    time; None if the cluster has dropped that history."""
+    """Return the last revision that had the ``missing`` keys, and the keys at it.
+
+    The keys are None if the cluster no longer has that history.
+    """
     names = [key.key for key in missing]
     begin = max(key.changed for key in missing)
     revision = last_revision_with(client, names, begin)
     keys = read_history(client, prefix, revision)
-    # a restore in between may have brought them back
+    # An intervening restore may have recreated the keys, so check that this revision
+    # really has all of them.
     return revision, keys if keys and keys.keys() >= {*names} else None
 
 

@@ -1,5 +1,7 @@
-"""restore-keys with --namespace or --object: takes back a `kubectl delete`, while the
-cluster serves."""
+"""Undo a ``kubectl delete`` in a running cluster.
+
+This implements restore-keys with --namespace or --object.
+"""
 
 from __future__ import annotations
 
@@ -31,10 +33,11 @@ from etcdops.tasks.restore.plan_objects import find_harmful
 from etcdops.tasks.restore.write_keys import compare
 from etcdops.tasks.restore.write_objects import KeyRestorer
 
-# After etcd's own history: the nearer the search begins, the less WAL it replays.
+# How far back to search if etcd's own history does not have the deletion. Shorter spans
+# come first because they replay less WAL.
 LOOKBACK_SPANS = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
-DELETION_TIMEOUT = 120  # for a deletion that is under way; pods usually get 30
-POLL_INTERVAL = 2
+DELETION_TIMEOUT = 120  # seconds; a pod's grace period is usually 30
+POLL_INTERVAL = 2  # seconds
 SPECIFY_TIME_HINT = (
     "to see what was deleted, and in which namespace: `inv snapshot.changes`; or name"
     " a time at which it was there: --at=TIME, or --snapshot=NAME"
@@ -55,10 +58,10 @@ def restore_objects(
     overwrite: bool,
     raw: bool = False,
 ) -> None:
-    """Write the ``target`` and all that belongs to it, as far as that is missing now.
+    """Restore ``target`` and everything that belongs to it, where missing.
 
-    They are as in the backup ``which``, or ``at`` a time or a ``revision``; without
-    these, as right before the target was deleted.
+    The objects come from the backup ``which``, the time ``at``, or ``revision``. By
+    default, they are restored as they were just before the target was deleted.
     """
     stored = None if which is None else parse_snapshot_ref(which, raw=raw)
     wanted = parse_point_target(run, stored, at, revision)
@@ -104,7 +107,7 @@ def restore_objects(
 def _revision_before_deletion(
     backups: find.Backups, target: ObjectSelector
 ) -> AtRevision:
-    """The revision before the request that has deleted the ``target`` last."""
+    """Return the revision just before the latest deletion of ``target`` started."""
     run = backups.run
     run.ui.step(f"Find the deletion of {target}")
     for change_log in _widening_change_logs(backups):
@@ -126,7 +129,7 @@ def _revision_before_deletion(
 
 
 def _widening_change_logs(backups: find.Backups) -> Iterator[ChangeLog]:
-    """The changes in etcd's own history, then those of each span of ``LOOKBACK_SPANS``."""
+    """Yield the changes in etcd's own history, then those in each lookback span."""
     keys = KeyFilter(REGISTRY)
     yield (change_log := collect_until_now(backups, None, keys))
     for span in LOOKBACK_SPANS:
@@ -134,13 +137,17 @@ def _widening_change_logs(backups: find.Backups) -> Iterator[ChangeLog]:
         if since.revision_before(change_log.known) < change_log.after:
             yield (change_log := collect_until_now(backups, since, keys))
         if since.revision_before(change_log.known) < change_log.after:
-            return  # nothing older is known
+            return  # no older history is available
 
 
 def _family(
     run: Run, client: KeyClient, old: ObjectGraph, root: KubernetesObject
 ) -> list[KubernetesObject]:
-    """``root`` and what belongs to it. Of opaque objects, only the name can tell."""
+    """Return ``root`` and the objects that belong to it.
+
+    An opaque object (one whose value is encrypted or cannot be decoded) has no readable
+    owner references, so its owner is inferred from its name.
+    """
     family = old.family(root)
     opaque = old.opaque_in_same_namespaces(family)
     current = {
@@ -158,7 +165,8 @@ def _family(
             f"also deleted, and {others[0].opaque}, so their owners are unknown:"
             f" {write_objects.names(others)}; --object restores each of them"
         )
-    # A present one may be overwritten, so the name of a Deployment is not enough.
+    # An existing object may be overwritten, so it needs stronger evidence: its name
+    # must match a custom resource, and not just a Deployment, for example.
     members = {*family}
     existing = [k8s_object for k8s_object in opaque if k8s_object.key in current]
     owned += [
@@ -172,8 +180,11 @@ def _family(
 def _wait_for_deletion(
     run: Run, client: KeyClient, old: ObjectGraph, family: Sequence[KubernetesObject]
 ) -> list[KubernetesObject]:
-    """Wait while Kubernetes still deletes some of these objects: it would take along
-    what is written now. A dry run does not wait, and returns them."""
+    """Wait until Kubernetes has finished deleting these objects.
+
+    A deletion in progress would also remove whatever is restored. A dry run does not
+    wait, and returns the objects that are still being deleted.
+    """
     terminating = [k8s_object for k8s_object in family if not k8s_object.deletion]
     for attempt in range(DELETION_TIMEOUT // POLL_INTERVAL):
         current = read_objects(

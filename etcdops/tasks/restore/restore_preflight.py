@@ -1,4 +1,4 @@
-"""Reasons to refuse a restore."""
+"""Preflight checks for a restore. Some are shared with recover and destroy."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from etcdops.tasks.restore.old_cluster import OldCluster
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
-    """``Refused``, with every reason not to restore this snapshot on these hosts."""
+    """Raise ``Refused`` with every reason not to restore this snapshot here."""
     preflight.refuse(
         [
             *data_cannot_be_replaced(run, old),
@@ -41,8 +41,11 @@ def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> Non
 
 
 def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refused]:
-    """The snapshot is of another cluster, and pki.dir is a copy of that one's: it has a
-    certificate for one of its hosts. Each host here could then read and write there."""
+    """Yield a refusal if pki.dir was copied from the snapshot's original cluster.
+
+    This is detected by a peer certificate for one of that cluster's hosts. With the
+    same CAs, every host of this cluster could read and write in the original one.
+    """
     config = run.config
     if (
         not manifest
@@ -55,7 +58,7 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
     }
     theirs -= {name for member in config.members for name in member.own_addresses}
     for path in sorted(run.keystore.directory.glob(f"{MEMBERS}/*/peer.pem")):
-        with suppress(PemError):
+        with suppress(PemError):  # an unreadable certificate is not evidence
             if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
                 yield Refused(
                     f"{config.pki.dir} is that of the cluster {manifest.cluster}, with"
@@ -73,8 +76,10 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
 def incompatible_snapshot(
     config: Config, info: SnapshotInfo, manifest: Manifest | None, of_cluster: str
 ) -> Iterator[Refused]:
-    """The snapshot is not of the cluster ``of_cluster`` (this one if ''), or its etcd,
-    users or size do not fit."""
+    """Yield a refusal for each mismatch of cluster, authentication, size or version.
+
+    ``of_cluster`` is the cluster that the snapshot must be from, or '' for this one.
+    """
     expected = of_cluster or config.cluster.name
     if manifest and manifest.cluster != expected:
         yield Refused(
@@ -121,8 +126,11 @@ def incompatible_snapshot(
 
 
 def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
-    """Reasons against any restore: the hosts are not suitable, or their data cannot be
-    renamed."""
+    """Return the refusals that apply regardless of the snapshot.
+
+    They cover unsuitable hosts, a pki.dir that does not match them, and data
+    directories that cannot be renamed.
+    """
     reasons = [*preflight.for_restore(run.config, old.facts)]
     for want in host_changes.desired_states(run, old.facts, "").values():
         reasons += (
@@ -142,15 +150,15 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
 
 
 def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Refused]:
-    """Members of the cluster that config.yaml does not have, and that run: they would
-    go on with the old data.
+    """Return a refusal for each running member that is missing from config.yaml.
 
-    ``query``: "status", which each member answers, or "health", which takes a quorum.
+    Such a member would keep running with the old data. ``query`` selects how to probe
+    it: any running member responds to "status", whereas "health" requires a quorum.
     """
     members = preflight.member_list.members_not_in_config(run.config, facts)
     if not members:
         return []
-    # this one has etcdctl and certificates
+    # A host with data also has etcdctl and certificates.
     query_hosts = [name for name, fact in facts.items() if fact.has_data][:1]
     urls = {name: ",".join(member.client_urls) for name, member in members.items()}
     running = run.fleet.all(

@@ -1,5 +1,7 @@
-"""snapshot.list --set-aside, snapshot.drop: the data that restores have replaced and
-set aside on the hosts."""
+"""List and delete the old data that was set aside on the hosts.
+
+This implements snapshot.list --set-aside and snapshot.drop.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.restore import host_steps
 
-# The size, time and name of each folder. Another run may delete it at this moment.
+# Prints the size, modification time and name of each directory. It skips directories
+# that another run deletes concurrently.
 LIST_SCRIPT = """
 for each in /var/lib/etcd/aside-*; do
     state="$(du -s -k "$each" 2>/dev/null | cut -f1) $(stat -c %Y "$each" 2>/dev/null)"
@@ -49,7 +52,7 @@ def list_(run: Run) -> None:
 
 
 def drop(run: Run, name: str) -> None:
-    """Delete the old data ``name`` on every host that has it and answers."""
+    """Delete the set-aside data ``name`` on every reachable host that has it."""
     results = _read(run)
     hosts = [host for host, directories in results.items() if name in directories]
     if not hosts:
@@ -74,8 +77,10 @@ def drop(run: Run, name: str) -> None:
 
 
 def newest(run: Run) -> dict[str, datetime]:
-    """The old data on all hosts that answer: its names, and when a host has set it
-    aside last."""
+    """Map the name of each set-aside directory to its latest time on any host.
+
+    Unreachable hosts are ignored.
+    """
     times = []
     for directories in _read(run).values():
         for name, (_, time) in directories.items():
@@ -84,7 +89,7 @@ def newest(run: Run) -> dict[str, datetime]:
 
 
 def _read(run: Run) -> HostResults[dict[str, tuple[int, datetime]]]:
-    """The size and time of the old data on each host, by its name."""
+    """Return the size and time of each host's set-aside directories, by name."""
     return run.fleet.try_all(lambda host: parse(host.run(LIST_SCRIPT).stdout))
 
 

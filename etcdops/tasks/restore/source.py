@@ -1,4 +1,4 @@
-"""What `inv restore` restores: one of six cases, read from the command line."""
+"""Parse the command-line arguments that select the source of a restore."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from etcdops.remote.runs.run import Run
 
 @dataclass(frozen=True)
 class MemberSource:
-    """The data that one member holds now."""
+    """The current data of one member."""
 
     name: str
 
@@ -35,9 +35,11 @@ def parse_source(
     raw: bool = False,
     timeline: str | None = None,
 ) -> Source:
-    """``word`` may be a time or the name of a member, unless a file has that name.
+    """Return the source that the arguments of ``inv restore`` select.
 
-    With ``at`` or ``revision``, it names the backup whose history is used, or is None.
+    ``word`` is the positional argument. It can be a snapshot reference, a time or a
+    member name; a file with that name takes precedence. Together with ``at`` or
+    ``revision`` it is optional, and selects the backup whose history is used.
     """
     if word and at is None and time_args.is_time(word) and not _is_file_name(word):
         at = word
@@ -53,12 +55,13 @@ def parse_source(
         return replace(wanted or Latest(), timeline=timeline)
     if wanted:
         return wanted
-    assert stored  # the task has refused a command line with none of the three
+    assert stored  # the task requires at least one of word, at and revision
     if stored.word in run.names and not Path(stored.word).is_file():
         return MemberSource(stored.word)
     return stored
 
 
 def _is_file_name(word: str) -> bool:
+    # 2026-12-26T04:00:00Z_etcd.
     """Names of files may begin with a time: RKE writes 2026-12-26T04:00:00Z_etcd."""
     return word.endswith(("_etcd", ".db", ".gz", ".zip")) or Path(word).exists()

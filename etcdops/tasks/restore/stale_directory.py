@@ -1,7 +1,9 @@
-"""Keeps a restore from a stale project directory from doing harm unnoticed.
+"""Detect and report the damage from restoring with a stale project directory.
 
-A restore is never blocked, and new hosts cannot tell that pki.dir is old. The store
-can, and so can the snapshot.
+A stale pki.dir may be missing CAs, revocations or passwords, which locks applications
+out or lets revoked clients back in. A restore is never refused for this reason, and new
+hosts have nothing to compare pki.dir with, so it is compared with the store and the
+snapshot instead.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ CA_MISMATCH = Reason(
 
 @dataclass(frozen=True)
 class StaleDirectory:
-    """What pki.dir was missing before the restore: nothing, if it is current."""
+    """What pki.dir was missing before the restore; nothing if it is up to date."""
 
     run: Run
     comparison: StoreComparison
@@ -49,7 +51,8 @@ class StaleDirectory:
         run = repository.run
         stale = cls(run, StoreComparison(ProjectDir(run.config), History()))
         try:
-            # A store that fails has no backups, and is reported there.
+            # An unreadable store lists no backups, and that error is reported
+            # separately.
             if repository.manifests():
                 stale = cls(run, StoreComparison.read(run.config, repository.store))
         except (OpsError, OSError) as error:
@@ -60,7 +63,10 @@ class StaleDirectory:
         return replace(stale, enforced=checked)
 
     def with_backup(self, backup: Manifest | None) -> Self:
-        """Add the revocations of the restored backup, which may not be in the store."""
+        """Return a copy that includes the revocations recorded in ``backup``.
+
+        The backup may not be in the store.
+        """
         if not backup or not backup.trust or backup.cluster != self.run.cluster_name:
             return self
         revoked = self.enforced.revoked.union(backup.trust.revoked)
@@ -75,7 +81,7 @@ class StaleDirectory:
         return self.comparison.stored_facts
 
     def warn(self) -> None:
-        """Warn before the question, so that the operator can update the directory."""
+        """Warn before the confirmation prompt, while the operator can still update."""
         ui = self.run.ui
         pki = self.run.config.pki.dir
         if self._is_missing_cas:
@@ -102,7 +108,7 @@ class StaleDirectory:
         return self._local_pki.outdated_passwords(self._stored_pki)
 
     def revocation(self) -> Step:
-        """Add the revocations that the store knows to the list that the hosts get."""
+        """Return the step that adds the store's revocations to those in pki.dir."""
         run = self.run
         known = PkiMetadata(revoked=(*self._stored_pki.revoked, *self.enforced.revoked))
         serials = (
@@ -118,7 +124,7 @@ class StaleDirectory:
         )
 
     def require_access(self, cutover: ApplicationCutover) -> None:
-        """Raise ``Unhealthy`` if the restored cluster admits the wrong clients."""
+        """Raise ``Unhealthy`` if applications are locked out or the CAs differ."""
         for name in filter(cutover.allows_user, self._added_elsewhere):
             if self._stored_pki.passwords.get(name, 0) > 1:
                 self.run.ui.warn(
@@ -168,7 +174,7 @@ class StaleDirectory:
 
     @property
     def _added_elsewhere(self) -> list[str]:
-        # Without any CA, all applications need new files.
+        # Without a CA, every application needs new files anyway.
         return (
             self._local_pki.missing_applications(self._stored_pki)
             if self._local_pki.cas
@@ -177,7 +183,11 @@ class StaleDirectory:
 
     @cached_property
     def _is_missing_cas(self) -> bool:
-        """Without any pki.dir, new CAs are expected, unless the store has the old."""
+        """Whether pki.dir is missing CAs that the store records.
+
+        If pki.dir has no CAs at all, new ones are expected, so that counts only if the
+        store has a copy of the old ones.
+        """
         comparison = self.comparison
         copy = comparison.copy
         is_avoidable = bool(self._local_pki.cas or copy)

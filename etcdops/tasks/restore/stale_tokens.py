@@ -1,7 +1,8 @@
-"""Lets a restored cluster answer clients that have logged in to the old one.
+"""Keep clients with auth tokens from the old cluster from hanging after a restore.
 
-etcd_files/raft_index.py says why they would wait. This changes the restored data on a
-host, before it replaces the old.
+A token contains the Raft index at which it was issued, and etcd waits until it reaches
+that index (see formats/etcd_files/raft_index.py). This module raises the index in the
+staged data on each host, before it replaces the old data.
 """
 
 from __future__ import annotations
@@ -16,18 +17,18 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import host_steps
 
-BLOCK_SIZE = 128 << 10  # bytes that are fetched at once, as in restore.sh
+BLOCK_SIZE = 128 << 10  # bytes per fetch; must match restore.sh
 
 
 def raise_raft_index(host: Host, id_: str, index: int) -> None:
-    """Let the member begin at ``index`` with the data of the restore ``id_``."""
+    """Make the data staged by restore ``id_`` start at Raft index ``index``."""
     staged = Report(host_steps.step(host, "show_staged", id_))
     database = _StagedDatabase(host, id_, int(staged["size"]))
     database_offset = database.value_offset(b"meta", b"consistent_index")
     log_offset, records = raft_index.wal_records_for_index(
         b64decode(staged["log"]), index
     )
-    snap = b64decode(staged["snap"])  # etcd plans to do without this file
+    snap = b64decode(staged["snap"])  # may be empty: etcd plans to drop this file
     contents = (
         index.to_bytes(8),
         records,
@@ -43,7 +44,7 @@ def raise_raft_index(host: Host, id_: str, index: int) -> None:
 
 
 class _StagedDatabase(Database):
-    """The restored database on a host. Only the pages that are read come here."""
+    """The staged database on a host, fetched on demand in blocks."""
 
     def __init__(self, host: Host, id_: str, size: int) -> None:
         self.path = Path(f"{host.name}:restore-{id_}")

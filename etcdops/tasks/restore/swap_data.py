@@ -1,10 +1,10 @@
-"""Replace a cluster's data by that of a snapshot, on all hosts or on none: for restore
-and recover.
+"""Replace a cluster's data with a snapshot, on all hosts or on none.
 
-Everything that takes long or can fail happens while the old cluster runs: the snapshot
-is sent to every host, and restored there beside the old data. Only then is the cluster
-stopped, two directories are renamed on each host, and the new cluster is started. If
-anything fails after that, the old data is put back and the old cluster started.
+Both restore and recover use this. The slow and error-prone work happens while the old
+cluster is still running: the snapshot is sent to every host and staged, that is,
+restored next to the old data. Only then is the cluster stopped, two directories are
+renamed on each host, and the new cluster is started. If that fails, the old data is put
+back and the old cluster is started again.
 """
 
 from __future__ import annotations
@@ -57,18 +57,26 @@ from etcdops.tasks.restore.stale_tokens import raise_raft_index
 
 @dataclass(frozen=True)
 class DataSwap:
-    """The ``old`` cluster, the snapshot that replaces its data, and what else has to
-    change on each host."""
+    """The plan for replacing the data of the ``old`` cluster with ``snapshot``.
+
+    Attributes:
+        id: The ID of the restore, used in its directory name on every host.
+        token: The initial cluster token of the new cluster.
+        bump: The amount by which revisions are raised.
+        changes: The other changes that each host needs.
+        source: The manifest of the snapshot before it was edited for applications.
+        last_entry: The last WAL entry that the unedited snapshot includes.
+    """
 
     run: Run
     old: OldCluster
     snapshot: Snapshot
-    id: str  # in the name of the restore's folder on every host
-    token: str  # of the new cluster
-    bump: int  # by how much revisions are raised
+    id: str
+    token: str
+    bump: int
     changes: Mapping[str, Sequence[Change]]
-    source: Manifest | None = None  # of the data before any application has changed it
-    last_entry: int = 0  # of that data
+    source: Manifest | None = None
+    last_entry: int = 0
 
     @classmethod
     def plan(
@@ -79,11 +87,12 @@ class DataSwap:
         known_revision: int = 0,
         data: Snapshot | None = None,
     ) -> Self:
-        """Decide what to do, with the certificates that are in pki.dir now. Changes
-        nothing.
+        """Plan the swap with the certificates currently in pki.dir, changing nothing.
 
-        ``known_revision``: the newest revision that clients may have seen although no running
-        member has it. ``data``: what is restored, if that was made of the ``snapshot``.
+        Args:
+            known_revision: The highest revision that clients may have seen, even if no
+                running member has it.
+            data: An edited version of ``snapshot`` to restore in its place.
         """
         config = run.config
         data = data or snapshot
@@ -105,10 +114,12 @@ class DataSwap:
             for name, fact in old.facts.items()
         }
         changes = {}
-        # as for a deploy, but without a new WAL: the restored data brings one
+        # The changes are those of a deploy, except that the restored data brings its
+        # own WAL.
         for name, want in host_changes.desired_states(run, new_hosts, token).items():
             stage = tls_stage.after_restore(want.facts, config.cluster.tls)
-            # a container keeps its setup, and only needs the binaries that restore
+            # A container keeps its configuration and needs only the binaries that
+            # perform the restore.
             steps = [desired.release] if want.facts.runtime.in_container else []
             resources = [
                 resource
@@ -135,7 +146,7 @@ class DataSwap:
 
     @property
     def result(self) -> str:
-        """What the user has after it."""
+        """A summary of the outcome for the operator."""
         old_data = (
             f"; the old data is set aside as {self.id}: `inv snapshot.list --set-aside`"
         )
@@ -146,9 +157,9 @@ class DataSwap:
         )
 
     def prepare(self) -> None:
-        """Do everything that can be done while the old cluster runs.
+        """Do everything that is possible while the old cluster is running.
 
-        If it fails, nothing of it is left.
+        If staging fails, the staged data is deleted.
         """
         run = self.run
         early = {
@@ -156,7 +167,7 @@ class DataSwap:
             for name, changes_on_host in self.changes.items()
         }
         host_changes.push(run, early, self.old.facts)
-        # before the cluster is stopped for it
+        # Find configuration errors before the cluster is stopped.
         host_changes.test_config(run, self.changes)
         run.ui.step(
             f"Send the snapshot to {', '.join(run.names)} and restore it there, beside"
@@ -174,7 +185,8 @@ class DataSwap:
                 )
             )
             if self._may_have_stale_tokens():
-                # as with revisions, no cluster counts faster than the microseconds
+                # As with revisions, no cluster's index grows faster than once per
+                # microsecond.
                 index = int(run.now().timestamp() * 1_000_000)
                 run.fleet.all(lambda host: raise_raft_index(host, self.id, index))
 
@@ -184,8 +196,7 @@ class DataSwap:
         return bool(self.old.with_quorum) and auth_state.is_known_to_be_on(self.run)
 
     def _restore_command(self, name: str) -> list[str]:
-        """The program of etcd that restores the snapshot for this member, and its
-        flags."""
+        """Return the etcdutl or etcdctl command that restores this member's data."""
         cluster = self.run.config.cluster
         binary = restore_tool(cluster.version)
         scheme = "https" if cluster.tls else "http"
@@ -210,8 +221,7 @@ class DataSwap:
 
     @contextmanager
     def discard_on_error(self) -> Iterator[None]:
-        """Delete what ``prepare`` has staged if something fails meanwhile, or on
-        Ctrl-C."""
+        """Delete the staged data if the block fails or is interrupted."""
         try:
             yield
         except BaseException:
@@ -230,8 +240,10 @@ class DataSwap:
         self.run.ui.line("the new files are deleted again; nothing was restored")
 
     def start_new_cluster(self) -> None:
-        """Stop the old cluster, swap the data, start the new cluster and check it: only
-        meanwhile nobody is served."""
+        """Stop the old cluster, swap the data, then start and verify the new cluster.
+
+        This is the only part of the swap with downtime. It rolls back on any error.
+        """
         run = self.run
         id_ = self.id
         late = {
@@ -274,8 +286,10 @@ class DataSwap:
         self.run.fleet.all(record)
 
     def commit(self, repository: Repository, task: str) -> None:
-        """Set the old data aside, and record the new timeline. After this the swap
-        cannot be undone."""
+        """Set the old data aside and record the new timeline.
+
+        After this, the swap cannot be undone.
+        """
         try:
             record = partial(
                 start_timeline, repository, task, self.source, self.last_entry
@@ -289,9 +303,9 @@ class DataSwap:
             raise HostsFailed(error.reasons, hint=hint) from None
 
     def _stop_old_cluster(self) -> None:
-        """Stop the leader last.
+        """Stop all members, the leader last.
 
-        Hosts where no etcd runs are kept from starting one, too.
+        Hosts where etcd is not running are also blocked from starting it.
         """
         run = self.run
         running = self.old.running
@@ -305,15 +319,14 @@ class DataSwap:
             run.fleet.all(lambda host: host_steps.step(host, "halt", self.id), names)
 
     def _check(self, run: Run, views: Views) -> None:
-        """Check that this is a new cluster, healthy, and with the snapshot's content on
-        every member."""
+        """Verify that the cluster is new and healthy and has the snapshot's data."""
         statuses = statuses_of(views).values()
         ids = {status.cluster_id for status in statuses}
         if ids & self.old.cluster_ids:
             raise Unhealthy(
                 f"the members still run in the old cluster ({next(iter(ids)):x})"
             )
-        # an election may still be going on
+        # An election may still be in progress.
         health_gate.wait_healthy(run, poll=health_gate.query_ignoring_alarms)
         alarms = {alarm.kind for status in statuses for alarm in status.alarms}
         if alarms:
@@ -336,9 +349,9 @@ class DataSwap:
                 )
 
     def _roll_back(self) -> str:
-        """Put the old data back and start the old cluster, on the hosts that answer.
+        """Put the old data back and start the old cluster on the reachable hosts.
 
-        Returns the outcome in words.
+        Return a description of the outcome.
         """
         run = self.run
         old = self.old
@@ -372,14 +385,15 @@ class DataSwap:
 
 
 def precedes_stop(change: Change) -> bool:
-    """Whether the change is made while the old cluster runs: it does not affect that,
-    and the restore needs it."""
+    """Return whether the change is applied while the old cluster is still running.
+
+    Staging depends on these changes, and they do not affect the running members.
+    """
     return isinstance(change.resource, Release | User | DataDirMount | Directory)
 
 
 def newest_revision(run: Run, stored: Iterable[Manifest], stopped: Facts) -> int:
-    """The newest revision that a backup of this cluster or one of the ``stopped``
-    members has."""
+    """Return the highest revision in this cluster's backups and ``stopped`` members."""
     backups = [
         backup.revision
         for backup in stored
@@ -393,16 +407,15 @@ def newest_revision(run: Run, stored: Iterable[Manifest], stopped: Facts) -> int
 
 
 def record_joined(run: Run, facts: Facts, views: Views, token: str) -> None:
-    """Write identity.json on hosts that had that of another cluster until now."""
+    """Write identity.json on every host, replacing the old cluster's identity."""
     unrecorded = {name: replace(fact, identity={}) for name, fact in facts.items()}
     host_changes.record_joined(run, unrecorded, views, token, run.names)
 
 
 def roll_back_data(run: Run, id_: str) -> HostResults[str]:
-    """Undo restore ``id_`` on every host that answers: the hosts where that is done,
-    and what failed on the others.
+    """Undo restore ``id_`` on every reachable host and return the per-host results.
 
-    It starts no unit, but the kubelet starts its pods again.
+    This starts no systemd unit, but the kubelet restarts static pods.
     """
     return run.fleet.try_all(lambda host: host_steps.step(host, "undo", id_))
 
@@ -413,11 +426,14 @@ def set_old_data_aside(
     names: Sequence[str],
     on_sealed: Callable[[], None] = lambda: None,
 ) -> None:
-    """Finish restore ``id_``: the data that it has replaced is set aside.
+    """Complete restore ``id_`` by setting aside the data that it replaced.
 
-    Every host is sealed first: one that had no data keeps no trace of a commit. If it
-    was the only one to commit, the next run must still know that the others are not to
-    be undone. If the run is killed in ``on_sealed``, the next one still finds it.
+    Every host is sealed before any commits, because a commit leaves no trace on a host
+    that had no data. If only that host had committed, the next run would not know that
+    the others must not be undone.
+
+    ``on_sealed`` runs between the two rounds, so if the run is killed during it, the
+    next run still finds the restore unfinished.
     """
     run.fleet.all(lambda host: host_steps.step(host, "seal", id_), names)
     on_sealed()
@@ -425,17 +441,19 @@ def set_old_data_aside(
 
 
 def start(run: Run, names: Sequence[str], size: int) -> Views:
-    """Start these members, which have data, and wait until every one has a quorum.
+    """Start these members from their existing data and wait for each to have a quorum.
 
-    ``size``: of their database.
+    ``size`` is the size of their database in bytes.
     """
     start_members(run, dict.fromkeys(names, "start"), names, size)
     return wait_for_quorum(run, names)
 
 
 def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
-    """Wait until each of these members can commit, whatever alarms are raised;
-    ``Unhealthy`` if that takes too long."""
+    """Wait until each of these members has a quorum, regardless of alarms.
+
+    Raise ``Unhealthy`` on timeout.
+    """
 
     def blockers(views: Views) -> Sequence[Reason]:
         return [

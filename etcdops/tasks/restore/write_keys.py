@@ -1,5 +1,7 @@
-"""Compares old keys with the present ones, and writes them unless somebody else changes
-them in the meantime."""
+"""Compare old keys with current ones, and write them back with compare-and-swap.
+
+A key that a client changes after the comparison is not overwritten.
+"""
 
 from __future__ import annotations
 
@@ -15,21 +17,25 @@ from etcdops.remote.runs.client_impact import OldValues
 from etcdops.remote.runs.run import Run
 
 BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB
-STAGE_INTERVAL = (
-    1.0  # seconds between two stages, in which those who watch see the first
-)
+# Seconds between stages, so that watchers see one stage before the next is written.
+STAGE_INTERVAL = 1.0
 
-Stage = Sequence[Sequence[KeyValue]]  # groups of keys that belong into one transaction
+Stage = Sequence[Sequence[KeyValue]]  # groups of keys to write in one transaction each
 
 
 @dataclass(frozen=True)
 class KeyDifferences:
-    """How old keys differ from the present ones.
+    """The differences between the old keys and the current ones.
 
-    Keys that exist only now are not in it. ``missing`` and ``changed`` have the old
-    values, each with the revision that the key has now; 0 for none. ``leased``: how
-    many had a lease, or have another value and a lease now, which would be lost with
-    the old value.
+    Keys that exist only in the cluster are ignored.
+
+    Attributes:
+        missing: The old entries whose key no longer exists, with revision 0.
+        changed: The old entries whose key has a different value, each with the key's
+            current revision.
+        same: The number of unchanged keys.
+        leased: The number of keys that are skipped because they had a lease, or because
+            they now have a different value and a lease that a write would detach.
     """
 
     missing: Sequence[KeyValue]
@@ -53,7 +59,7 @@ class KeyDifferences:
 
 
 def compare(old: Collection[KeyValue], current: Iterable[KeyValue]) -> KeyDifferences:
-    """What has happened to the ``old`` keys."""
+    """Classify the ``old`` keys by comparing them with the ``current`` ones."""
     missing = {entry.key: entry for entry in old if not entry.lease}
     leased = len(old) - len(missing)
     changed = []
@@ -79,7 +85,7 @@ def compare(old: Collection[KeyValue], current: Iterable[KeyValue]) -> KeyDiffer
 def confirm(
     run: Run, wanted: Sequence[KeyValue], plan: Sequence[str], source: str, noun: str
 ) -> None:
-    """Ask whether to write these keys. A dry run prints the ``plan`` instead."""
+    """Ask for confirmation to write these keys, or print ``plan`` in a dry run."""
     run.announce(OldValues(frozenset(entry.key for entry in wanted)))
     if run.dry_run:
         for line in plan:
@@ -98,14 +104,17 @@ def write(
     needs: Mapping[bytes, set[bytes]],
     noun: str,
 ) -> set[bytes]:
-    """Write one stage after the other. Returns the keys that were missed: somebody else
-    has changed them first, or a key that they need."""
+    """Write the stages in order, and return the keys that were skipped.
+
+    A key is skipped if a client changed it first, or if a key that it needs was
+    skipped.
+    """
     total = count(sum(len(group) for stage in stages for group in stage), noun)
     missed: set[bytes] = set()
     tried = 0
     run.interrupts.progress = f"0 of {total} restored"
     for number, stage in enumerate(stages):
-        time.sleep(STAGE_INTERVAL if number else 0)
+        time.sleep(STAGE_INTERVAL if number else 0)  # let watchers catch up
         for batch in batches(stage):
             try:
                 _write(client, batch, needs, missed)
@@ -121,8 +130,10 @@ def write(
 
 
 def batches(stage: Stage) -> Iterator[list[KeyValue]]:
-    """The keys for each transaction of etcd. A group is split only if it is too large
-    for one."""
+    """Yield the keys for each etcd transaction.
+
+    A group is split only if it is too large for a single transaction.
+    """
     batch: list[KeyValue] = []
     size = 0
     for group in stage:
@@ -147,8 +158,10 @@ def _write(
     needs: Mapping[bytes, set[bytes]],
     missed: set[bytes],
 ) -> None:
-    """Write the keys that nobody has changed in the meantime, and add the others to
-    ``missed``."""
+    """Write the keys that are still unchanged, and add the others to ``missed``.
+
+    A failed transaction is bisected to find the conflicting keys.
+    """
     for key in batch:
         if not missed.isdisjoint(needs.get(key.key, ())):
             missed.add(key.key)

@@ -1,5 +1,9 @@
-"""Writes objects of Kubernetes so that its controllers leave them there, and then looks
-whether they do."""
+"""Write restored keys and Kubernetes objects, and verify that the objects survive.
+
+Controllers react to each write and may delete or replace a restored object, so the
+objects are read back after a delay. An object is called opaque if its value is
+encrypted or cannot be decoded.
+"""
 
 from __future__ import annotations
 
@@ -27,15 +31,21 @@ from etcdops.tasks.restore.plan_objects import (
 )
 from etcdops.tasks.restore.write_keys import KeyDifferences
 
-# Kubernetes begins to empty a namespace 5 s after it has seen its time of deletion.
+# Kubernetes starts emptying a namespace 5 s after it sees the deletion timestamp.
 SETTLE_SECONDS = 10
-MAX_NAMES = 20  # of one kind in a line
+MAX_NAMES = 20  # per kind, in one line of output
 
 
 @dataclass(frozen=True)
 class KeyRestorer:
-    """One run of restore-keys. ``old``: the objects among the keys of ``source``.
-    ``root_key``: the key that the user has named. ``noun``: what messages count."""
+    """One run of restore-keys.
+
+    Attributes:
+        old: The Kubernetes objects among the old keys.
+        source: A description of where the old keys come from, for messages.
+        root_key: The key that the user requested.
+        noun: What messages count: "key" or "object".
+    """
 
     run: Run
     client: KeyClient
@@ -51,9 +61,12 @@ class KeyRestorer:
     def warn_kept(
         self, differences: KeyDifferences, chosen: WritePlan, kept: str, advice: str
     ) -> None:
-        """Say what the ``chosen`` plan has ``kept``. Add the ``advice`` to overwrite it
-        if that would work, or else why not."""
-        if self.old.in_keys(chosen.entries):  # these may come to need what is kept
+        """Warn that the ``chosen`` plan does not overwrite the changed keys.
+
+        ``kept`` is the warning. Append ``advice`` if overwriting would work, and list
+        any objects that it would harm.
+        """
+        if self.old.in_keys(chosen.entries):  # restored objects may depend on the kept
             advice = "afterwards, the same command says whether they can be replaced"
         plan = self._plan(differences.wanted(overwrite=True))
         replaces = any(entry.changed for entry in plan.entries)
@@ -64,7 +77,10 @@ class KeyRestorer:
             self.run.ui.line(line)
 
     def plan(self, wanted: Sequence[KeyValue]) -> WritePlan:
-        """Says what will be missing. ``Refused`` if it would harm a present object."""
+        """Return the write plan and report what it omits.
+
+        Raise ``Refused`` if it would harm an existing object.
+        """
         plan = self._plan(wanted)
         self._refuse_harm(plan)
         for why, group in _group_by_value(plan.left_out).items():
@@ -92,7 +108,7 @@ class KeyRestorer:
 
     def _refusals(self, harmful: Mapping[KubernetesObject, str]) -> list[Refused]:
         old = self.old
-        # The line of a Deployment also has the way out for its ReplicaSet.
+        # The hint for a Deployment also covers its ReplicaSet, so skip such objects.
         named = [
             k8s_object for k8s_object in harmful if not k8s_object.is_routine
         ] or list(harmful)
@@ -121,8 +137,11 @@ class KeyRestorer:
             )
 
     def carry_out(self, plan: WritePlan, lines: Sequence[str]) -> int:
-        """Ask, write, and return how many keys were written. ``OpsError`` unless all
-        is there in the end. ``lines``: the plan in words."""
+        """Confirm and execute the plan, and return the number of keys written.
+
+        ``lines`` describes the plan for the operator. Raise ``OpsError`` if anything is
+        still missing afterward.
+        """
         run = self.run
         entries = plan.entries
         if entries:
@@ -143,7 +162,7 @@ class KeyRestorer:
         return written
 
     def _refuse_stale_plan(self, plan: WritePlan) -> None:
-        """The cluster has gone on while the question was open."""
+        """Refuse if the cluster changed during the prompt and invalidated the plan."""
         newer = self._plan(plan.entries)
         self._refuse_harm(newer)
         for k8s_object, why in newer.left_out.items():
@@ -165,7 +184,7 @@ class KeyRestorer:
     def _missing_objects(
         self, entries: Sequence[KeyValue], missed: Collection[bytes]
     ) -> Iterator[OpsError]:
-        """Each object of the plan that is not there when the controllers have acted."""
+        """Wait for the controllers, then yield errors for objects that are missing."""
         old = self.old
         objects = old.in_keys(entries)
         if not objects:
@@ -190,8 +209,12 @@ class KeyRestorer:
     def _recreated_opaque_keys(
         self, written: Sequence[KubernetesObject], present: Objects
     ) -> Iterator[bytes]:
-        """The keys of the opaque objects that were deleted and made anew, which no
-        UID shows. One that was only changed may have got no more than a label."""
+        """Yield the keys of opaque objects that were deleted and recreated.
+
+        Their UIDs are unreadable, so the create revision is used instead. An object
+        that was merely modified only gets a warning, since the change may be just a
+        label.
+        """
         pairs = (
             (k8s_object, present.get(k8s_object.key, k8s_object))
             for k8s_object in written
@@ -247,7 +270,7 @@ class KeyRestorer:
 
 
 def refuse_if_root_omitted(root: KubernetesObject, plan: WritePlan) -> None:
-    """``Refused`` if the plan lacks the very object that was asked for."""
+    """Raise ``Refused`` if the plan omits the very object that was requested."""
     if why := plan.taken.get(root):
         raise Refused(
             f"{root} cannot be restored: {why}",
@@ -263,8 +286,11 @@ def refuse_if_root_omitted(root: KubernetesObject, plan: WritePlan) -> None:
 
 
 def refuse_without_namespace(old: ObjectGraph, plan: WritePlan) -> None:
-    """A prefix may leave out the deleted namespace of an object. The API server changes
-    nothing in there, so an object with a finalizer could not even be deleted again."""
+    """Raise ``Refused`` if an object's namespace is deleted and is not being restored.
+
+    A prefix can select an object without its namespace. The API server rejects changes
+    in a missing namespace, so an object with a finalizer could not even be deleted.
+    """
     for k8s_object in plan.left_out:
         namespace = restore_order.deleted_container(
             k8s_object, old, old.objects, plan.present
@@ -299,7 +325,10 @@ def _require_no_errors(errors: Sequence[OpsError], done: str) -> None:
 
 
 def require_none_terminating(left_out: Iterable[KubernetesObject], source: str) -> None:
-    """``OpsError`` if the time was too late for an object that somebody misses."""
+    """Raise ``OpsError`` if an object was already being deleted in ``source``.
+
+    Objects that controllers routinely replace are ignored.
+    """
     for k8s_object in left_out:
         if k8s_object.deletion and not k8s_object.is_routine:
             raise OpsError(
@@ -312,7 +341,7 @@ def require_none_terminating(left_out: Iterable[KubernetesObject], source: str) 
 
 
 def by_kind(objects: Iterable[KubernetesObject]) -> list[str]:
-    """A line for each kind, such as '2 Services: shop/db, shop/web'."""
+    """Return one line per kind, such as '2 Services: shop/db, shop/web'."""
     kinds = _group_by_value({k8s_object: k8s_object.kind for k8s_object in objects})
     return [
         f"{count_of_kind(len(group), kind)}: {names(group)}"

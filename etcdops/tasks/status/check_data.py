@@ -1,4 +1,4 @@
-"""check-data: whether all members hold the same data."""
+"""The check-data task: verify that all members have the same data."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from etcdops.remote.runs.run import Run
 
 
 def check_data(run: Run) -> None:
-    """Show whether all members hold the same data; ``Unhealthy`` names those that do
-    not."""
-    # separate clusters have the same data up to the revision at which they have parted
+    """Compare the members' data hashes, and raise ``Unhealthy`` if they differ."""
+    # Check for a split brain first, because separate clusters have identical data up to
+    # the revision at which they diverged.
     if split := find_split_brain(query_members(run)):
         raise Unhealthy(str(split), hint=split.reason.hint)
     revision, results = compare_data.collect(run)

@@ -1,7 +1,7 @@
-"""What status finds out about the cluster, the store and this machine.
+"""Collect the state of the cluster, the store and the control machine for status.
 
-Every member is asked on its own host, all at the same time, so that a host that is down
-hides no other. The store is listed meanwhile.
+All members are queried in parallel, each on its own host, so that one host being down
+does not hide the others. The store is listed in the background at the same time.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
 
 
-STORE_TIMEOUT = 15.0  # seconds that a store may take longer than the hosts
+STORE_TIMEOUT = 15.0  # seconds to wait for the store after querying the hosts
 
 
 def _parse_certificate(report: Report) -> bytes:
@@ -68,8 +68,17 @@ PROBES = (*rollback.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
 
 @dataclass(frozen=True)
 class Situation:
-    """``split`` says why the hosts are not one cluster. ``store`` is an empty one if it
-    could not be read, and ``store_error`` says why."""
+    """Everything that status has collected.
+
+    Attributes:
+        split: The reasons why the hosts are not a single cluster, if any.
+        store: The state of the store, which is empty if it could not be read.
+        store_error: The error from reading the store, if any.
+        expired_ca: The file name of an expired CA, or ''.
+        recovery_hint: A line with the command that recreates the project directory from
+            the store, or ''.
+        warnings: Problems with the control machine's project directory and timer.
+    """
 
     config: Config
     now: datetime
@@ -80,11 +89,10 @@ class Situation:
     known_loss: HighWaterMark | None
     store: StoreHealth
     store_error: OpsError | None
-    expired_ca: str  # the name of its file
+    expired_ca: str
     ca_rotation: CaRotation | None
     upkeep: UpkeepRecord | None
-    recovery_hint: str = ""  # a line with the command that writes the folder again
-    # about this machine: its copy of the folder, and its timer
+    recovery_hint: str = ""
     warnings: Sequence[Reason] = ()
 
 
@@ -157,7 +165,7 @@ def _store_health(
         health = repository.health(running)
         if not health.timeline:  # a restore may have finished since the listing
             repository.forget_listing()
-            with suppress(OpsError):
+            with suppress(OpsError):  # keep the result of the first listing
                 health = repository.health(running)
         return health
     run = repository.run
@@ -172,8 +180,10 @@ def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
 
 
 def _mark_abandoned(views: Views) -> None:
-    """Do not advise to bring back a host that the cluster has gone on without, as after
-    `inv recover`: its old etcd must not start."""
+    """Correct the hints for unreachable hosts that are no longer members.
+
+    After ``inv recover``, for example, the old etcd on such a host must not start.
+    """
     serving = {name: view for name, view in views.items() if view.has_quorum}
     for name, error in views.errors.items():
         if is_non_member(name, serving):
@@ -185,7 +195,10 @@ def _mark_abandoned(views: Views) -> None:
 
 
 def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
-    """Hosts that have only missed a restore are marked in their rows instead."""
+    """Return the reasons why the hosts are not a single cluster.
+
+    Hosts that merely missed a restore are marked in their table rows instead.
+    """
     if preflight.member_list.hosts_in_old_cluster(facts):
         return []
     causes = [
@@ -197,19 +210,21 @@ def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
 
 
 def _with_older_clusters(views: Views, facts: Facts) -> Views:
-    """Mark the members that still run in the cluster from before a restore."""
+    """Mark the members that are still running in the cluster from before a restore."""
     older = preflight.member_list.hosts_in_old_cluster(facts)
     marked = {
         name: replace(views[name], healthy=False, error=IN_OLD_CLUSTER, members=None)
         for name in older
-        if name in views  # it may answer only now
+        if name in views  # it may have failed the first query
     }
     return HostResults({**views, **views.errors, **marked}) if marked else views
 
 
 def _with_moved_hosts(run: Run, views: Views) -> Views:
-    """Mark the members that are down because their hosts have new addresses: `inv
-    start` refuses these."""
+    """Mark the members that are down because their host has a new address.
+
+    They need a different hint, because ``inv start`` refuses to start them.
+    """
     suspects = [
         name
         for name, view in views.items()
@@ -238,7 +253,7 @@ def _with_moved_hosts(run: Run, views: Views) -> Views:
 def _expired_ca(run: Run) -> str:
     directory = run.config.resolve(run.config.pki.dir)
     for path in (directory / "ca.pem", directory / "peer-ca.pem"):
-        # who may not read pki.dir, or has none, may still look at the cluster
+        # status must work even if pki.dir is missing or unreadable.
         with suppress(OSError, UsageError):
             authority = read_certificate.inspect(path.read_bytes())
             if run.config.cluster.tls and authority.days_left(run.now()) < 0:
@@ -247,15 +262,14 @@ def _expired_ca(run: Run) -> str:
 
 
 def _ca_rotation(run: Run) -> CaRotation | None:
-    """How far a CA rotation has come on the hosts that answer; None if pki.dir has
-    none."""
+    """Return the progress of a CA rotation, or None if pki.dir shows none."""
     try:
         stage = ca_rollover.current_stage(run.config.resolve(run.config.pki.dir))
-    except PermissionError:  # who may not read pki.dir may still look at the cluster
+    except PermissionError:  # status must work even if pki.dir is unreadable
         return None
     if not (stage and run.config.cluster.tls):
         return None
-    from etcdops.remote.cluster import host_changes  # it loads all that a deploy needs
+    from etcdops.remote.cluster import host_changes  # slow to import
     from etcdops.tasks.certificates.rotate_ca import CaRotation, find_pending
 
     facts = run.fleet.try_all(read_facts)

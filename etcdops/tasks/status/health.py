@@ -1,4 +1,4 @@
-"""health: whether each member can commit, as `etcdctl endpoint health` says."""
+"""The health task: report whether each member can commit a proposal."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ YES_NO = {True: "yes", False: "no"}
 
 
 def health(run: Run) -> None:
-    """Show whether each member has a quorum, in one cluster."""
+    """Show the health of each member; after a split brain, none counts as healthy."""
     views = query_members(run, queries="health members")
     if any(member_list_differences(views)):
         views = query_members(run)
@@ -58,7 +58,10 @@ def health(run: Run) -> None:
 
 
 def with_applicable_hint(reason: Reason, views: Views) -> Reason:
-    """Drop advice that does not apply during a restore, or under another tool."""
+    """Adapt ``reason`` to a running restore or to the tool that manages etcd.
+
+    During a restore, report the restore instead of its symptoms.
+    """
     if restore := running_restore(views):
         return replace(restore, host=reason.host)
     manager = max((view.manager for view in views.values()), default="")
@@ -67,8 +70,7 @@ def with_applicable_hint(reason: Reason, views: Views) -> Reason:
 
 
 def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:
-    """End with exit code 4 if a host did not answer, 5 if the cluster is not
-    healthy."""
+    """Raise for exit code 4 if a host failed, or 5 if there are other ``reasons``."""
     views.raise_errors()
     if reasons:
         kinds = {kind for view in views.values() for kind in view.alarm_kinds}

@@ -1,4 +1,7 @@
-"""history: what the records of runs say, as a table or one run in full."""
+"""The history task: list past runs, or show one in detail.
+
+A run's record is a JSON Lines file with one event per line.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 @dataclass(frozen=True)
 class PastRun:
-    """What a record says about its run, as `history --json` prints it.
+    """The summary of a recorded run, as printed by ``history --json``.
 
-    ``exit`` is None if the run has no end.
+    ``exit`` is None if the run is still in progress or was killed.
     """
 
     run: str
@@ -34,25 +37,24 @@ class PastRun:
     began: str  # such as 2026-11-28T16:04:50Z
     seconds: float
     exit: int | None
-    state: str  # ended, running, or cut short
+    state: str  # "ended", "running" or "cut short"
 
 
 def past_runs(directory: Path) -> list[PastRun]:
-    """Every run that has a record, the newest first."""
+    """Return all recorded runs, newest first."""
     paths = sorted(directory.glob("*.jsonl"), reverse=True)
     return [recorded_run for path in paths if (recorded_run := past_run(path))]
 
 
 def past_run(path: Path) -> PastRun | None:
-    """Read the first and the last line of a record; None if the file is not a
-    record."""
+    """Summarize a record from its first and last events, or return None if invalid."""
     try:
         with path.open("rb") as file:
             lines = file.readlines()
             is_running = _is_locked(file.fileno())
         first = next(_events(lines[:1]), {})
         last = next(_events(reversed(lines)), {})
-        code = last.get("code")  # only the end of a run has one
+        code = last.get("code")  # only the final event has an exit code
         state = "running" if is_running else "cut short"
         texts = ("task", "command", "who", "cluster")
         return PastRun(
@@ -68,14 +70,14 @@ def past_run(path: Path) -> PastRun | None:
 
 
 def events(path: Path) -> list[Event]:
-    """All events of a record, without a last line that a killed run has written in
-    part."""
+    """Return all valid events in a record."""
     with path.open("rb") as file:
         return list(_events(file))
 
 
 def _events(lines: Iterable[bytes]) -> Iterator[Event]:
     for line in lines:
+        # A killed run may leave a truncated last line.
         with contextlib.suppress(ValueError):
             event = json.loads(line)
             if event and isinstance(event, dict):
@@ -93,8 +95,15 @@ def _is_locked(handle: int) -> bool:
 def history(
     run: Run, which: str, limit: int, since: datetime | None = None, *, calls: bool
 ) -> None:
-    """Show a table of the newest runs, or of all ``since`` a time; or one run:
-    ``latest``, or any part of an id that no other run has."""
+    """Show a table of the latest runs, or the details of one run.
+
+    Args:
+        which: The run to show: "latest" or a unique part of its ID. If empty, show the
+            table.
+        limit: The maximum number of rows, or 0 for no limit.
+        since: If set, list all runs since this time, regardless of ``limit``.
+        calls: Whether to show each remote call on its own line.
+    """
     directory = records_dir(run.path)
     runs = past_runs(directory)
     if which:
@@ -169,7 +178,7 @@ def _time(recorded_run: PastRun) -> str:
 def _show_run(run: Run, directory: Path, recorded_run: PastRun, *, calls: bool) -> None:
     recorded = events(directory / f"{recorded_run.run}.jsonl")
     for event in recorded:
-        event.pop("refused", None)  # for tests: what --json prints is a promise
+        event.pop("refused", None)  # internal; --json output is a stable interface
 
     def show() -> None:
         run.ui.result(
@@ -188,13 +197,14 @@ def _show_run(run: Run, directory: Path, recorded_run: PastRun, *, calls: bool) 
 
 
 def describe(events: Iterable[Event], *, calls: bool) -> Iterator[str]:
-    """The events as text.
+    """Yield the events as lines of text.
 
-    Successful calls of the same script on several hosts are one line, unless ``calls``.
+    Consecutive successful calls of the same script share a line, unless ``calls`` is
+    set.
     """
 
     def script(event: Event) -> str | None:
-        """The script of a successful call that may share its line with others."""
+        """Return the script name if the event is a call that can share a line."""
         if calls or event.get("rc") != 0:
             return None
         return str(event.get("what"))
@@ -214,9 +224,9 @@ def _with_timestamp(event: Event, line: str) -> str:
 
 
 def _merge_call_events(events: Iterable[Event]) -> Iterator[Event]:
-    """The events, where beginning and end of a remote call are one event.
+    """Yield the events, merging the start and end of each remote call into one.
 
-    It stands where the call ended. Those without an end come last.
+    A merged event takes the position of the call's end. Unfinished calls come last.
     """
     pending: dict[int, Event] = {}
     for event in events:

@@ -1,5 +1,7 @@
-"""logs: what etcd has written to the journals of its hosts or to the log of its pod,
-in the order of time."""
+"""The logs task: show etcd's logs from several hosts, merged by time.
+
+The logs come from the journal, or from /var/log/pods for a static pod.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +22,8 @@ from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, keepalive_input, line_splitter
 
-# In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
-# ends journalctl itself, and not only a shell around it.
+# Timestamps are in UTC so that lines from different hosts can be merged. `exec` lets
+# while_connected kill journalctl itself rather than a wrapping shell.
 JOURNAL = host_scripts.JOURNAL.then("""
 unit=$1
 shift
@@ -30,7 +32,7 @@ journal() {
         --no-hostname --no-pager --quiet "$@"
 }
 """)
-# The newest come first, so that it need not read more than it prints.
+# Read newest first, so that journalctl can stop once there are enough lines.
 NEWEST = JOURNAL.then('journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"')
 FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
 POD = host_scripts.JOURNAL.then(
@@ -46,16 +48,16 @@ case $2 in
 esac
 while_connected follow_pod_log "$lines"
 """)
-# What --errors omits. Each pattern means the same to grep and to Python.
+# The lines that --errors omits. Each pattern must mean the same to grep and Python.
 HARMLESS = (
     '"level":"[id]',  # info and debug
-    # port probes, by doctor, upkeep or a load balancer
+    # Port probes by doctor, upkeep or a load balancer:
     '"msg":"rejected connection.*"error":"EOF"',
-    '"msg":"rejected connection.*"error":"[a-z]* tcp ',  # read or write: it hung up
+    '"msg":"rejected connection.*"error":"[a-z]* tcp ',  # disconnected by the client
     '"msg":"rejected connection.*"error":"tls: unsupported SSLv2 ',
 )
 MATCH_EMPTY = "^$"
-MAX_LINES = 1_000_000  # lines
+MAX_LINES = 1_000_000  # per member, with --since
 TIMESTAMP_LENGTH = len("2026-12-22T05:17:38")
 DAY = 86400.0  # seconds
 
@@ -69,10 +71,13 @@ def logs(
     errors: bool,
     follow: bool,
 ) -> None:
-    """Show the newest ``lines`` of each of these members, or all since a time; without
-    ``members``, of all.
+    """Show the logs of ``members``, or of all members if it is empty.
 
-    ``errors``: only warnings and errors. ``follow``: go on with new lines until Ctrl-C.
+    Args:
+        lines: The number of recent lines per member. Ignored if ``since`` is set.
+        since: The time from which to show all lines.
+        errors: Whether to show only warnings and errors.
+        follow: Whether to keep printing new lines until Ctrl-C.
     """
     if lines < 1:
         raise UsageError("--lines must be at least 1")
@@ -83,6 +88,7 @@ def logs(
         start = f"@{time.timestamp():.0f}"
     if follow:
         range_flag = f"--since={start}" if since else f"--lines={lines}"
+        # Ctrl-C is the normal way to stop following.
         with suppress(KeyboardInterrupt), spinner.paused():
             run.fleet.all(partial(_follow, run, range_flag, errors), names)
         return
@@ -97,7 +103,7 @@ def logs(
     results = run.fleet.try_all(newest, names)
     entries = []
     for name, text in results.items():
-        # not splitlines: it also splits at characters that a field may have
+        # Avoid splitlines(), which also splits at characters that can occur in a field.
         for line in map(to_journal_format, reversed(re.findall(".+", text))):
             entries.append((line[:TIMESTAMP_LENGTH], format_line(line, name)))
     for _, text in sorted(entries, key=itemgetter(0)):
@@ -106,8 +112,10 @@ def logs(
 
 
 def _unit(host: Host) -> str:
-    """The unit whose journal has the log; '' for a pod. If there is no way to the log,
-    only this host fails."""
+    """Return the systemd unit whose journal has etcd's log, or '' for a static pod.
+
+    If the log is inaccessible, raise ``HostError`` so that only this host fails.
+    """
     runtime = read_runtime(host)
     if not runtime_support.is_supported("logs", runtime):
         raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
@@ -119,7 +127,7 @@ def _follow(run: Run, range_flag: str, errors: bool, host: Host) -> None:
         if not (errors and re.search("|".join(HARMLESS), line)):
             run.ui.data(format_line(to_journal_format(line), host.name))
 
-    relay = line_splitter(show), None  # for standard output, and for standard error
+    relay = line_splitter(show), None  # handlers for stdout and stderr
     unit = _unit(host)
     script = FOLLOW if unit else FOLLOW_POD
     host.run(
@@ -128,20 +136,23 @@ def _follow(run: Run, range_flag: str, errors: bool, host: Host) -> None:
 
 
 def to_journal_format(line: str) -> str:
-    """A line of a pod's log as the journal would have it: in UTC. Others stay."""
+    """Convert a pod log line to journal format in UTC; return other lines as is."""
     if parts := re.fullmatch(r"(\S+) std(?:out|err) [FP] (.*)", line):
-        with suppress(ValueError):
+        with suppress(ValueError):  # not a timestamp, so not a pod log line
             time = datetime.fromisoformat(parts[1]).astimezone(UTC)
             return f"{time.isoformat()} etcd: {parts[2]}"
     return line
 
 
 def format_line(line: str, name: str) -> str:
-    """A line of the journal of the member ``name``, with etcd's JSON as words:
-    '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'."""
-    _, _, text = line.partition(" ")  # without the time
-    with suppress(ValueError, KeyError, TypeError, AttributeError):
-        _, _, payload = text.partition(": ")  # without the name of the program
+    """Format a journal line of the member ``name``, flattening etcd's JSON.
+
+    For example: '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'. Lines
+    that are not in etcd's JSON format keep their text.
+    """
+    _, _, text = line.partition(" ")  # drop the timestamp
+    with suppress(ValueError, KeyError, TypeError, AttributeError):  # not etcd's JSON
+        _, _, payload = text.partition(": ")  # drop the program name
         fields = json.loads(payload)
         level = fields.pop("level")
         message = fields.pop("msg")

@@ -1,4 +1,4 @@
-"""members: etcd's own list of members."""
+"""The members task: show etcd's member list."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Whether the database of each member leaves room for the next write, now and after a
-restart. etcd itself says that only when it has refused one."""
+"""Check each member's database size against its quota, now and after a restart.
+
+etcd itself reports a full quota only after it has rejected a write.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +47,9 @@ def _describe_usage(ratio: float) -> str:
 
 
 def _usage_ratios(views: Views) -> Iterator[tuple[str, float, float]]:
-    """Each member with the share of its quota that it takes now, and after a restart.
+    """Yield each member's name and its quota usage, now and after a restart.
 
-    None if the alarm is raised, which says it already.
+    Skip members that report a NOSPACE alarm, since the alarm is reported anyway.
     """
     for name, status in statuses_of(views).items():
         if NOSPACE not in views[name].alarm_kinds:
@@ -61,7 +63,7 @@ def _usage_ratios(views: Views) -> Iterator[tuple[str, float, float]]:
 
 
 def _usage_ratio(size: int, settings: EffectiveSettings) -> float:
-    """0 if there is no quota, or it is not known."""
+    """Return the fraction of the quota in use, or 0 if it is disabled or unknown."""
     with suppress(ValueError, ZeroDivisionError):
         if settings.values:
             return size / quota(settings.get("quota-backend-bytes"))

@@ -1,5 +1,4 @@
-"""The requests that took etcd more than 300 ms, as slow-requests.sh reports them
-from its log."""
+"""Parse the output of slow-requests.sh: the requests that took more than 300 ms."""
 
 from __future__ import annotations
 
@@ -9,11 +8,11 @@ from etcdops import host_scripts
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 
-SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and folder
+SlowRequests = Counter[tuple[str, str]]  # counts by client address and key prefix
 
 
 def parse(report: Report) -> SlowRequests | str:
-    """The requests, or why the log does not tell them."""
+    """Return the slow requests, or the reason why the log could not be read."""
     requests: SlowRequests = Counter()
     for address, number, prefix in report.of_kind("slow"):
         requests[address, prefix] += int(number)

@@ -1,4 +1,7 @@
-"""ssh: log in to the host of a member, as the tasks do, or run a command there."""
+"""The ssh task: log in to a member's host or run a command on it.
+
+The task uses the same SSH settings as all other tasks.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +18,15 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.echo import HiddenArgument
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 
-# what ~/.ssh/config says of a host
+# Returns the settings for a host from ~/.ssh/config.
 Lookup = Callable[[str], Mapping[str, Any]]
 
 
 def log_in(run: Run) -> int:
-    """The first word names the member, or ``all``; the others are a command for its
-    host.
+    """Run the ssh task and return the exit code of the remote command.
 
-    Returns the exit code of the command.
+    The first argument is a member name or ``all``, and the rest is the command. For a
+    single member, the process is replaced by ssh and this function does not return.
     """
     if not run.words:
         raise UsageError("no member", hint=f"such as `inv ssh {run.names[0]}`")
@@ -40,7 +43,7 @@ def _exec_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     member = run.config.member(run.config.name_of(name))
     if not shutil.which("ssh"):
         raise UsageError("there is no program ssh here", hint="install openssh-client")
-    # it needs Fabric, which is slow to import
+    # This imports Fabric, which is slow to load.
     from etcdops.remote.ssh.ssh_config import UserConfig
 
     argv = ssh_command(run.config, member, UserConfig().lookup)
@@ -49,9 +52,9 @@ def _exec_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
 
 
 def _run_on_all_hosts(run: Run, command: str) -> int:
-    """Run a command on all hosts as root, and print what each says.
+    """Run a command as root on all hosts and print each host's output.
 
-    Returns the first exit code that is not 0.
+    Return the first nonzero exit code, or 0.
     """
     if not command:
         raise UsageError("no command for all hosts", hint="`inv ssh all COMMAND`")
@@ -72,15 +75,17 @@ def _run_on_all_hosts(run: Run, command: str) -> int:
 
 
 def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
-    """The command that logs in to the host of ``member``; what config.yaml does not
-    set comes from ~/.ssh/config."""
+    """Return the ssh command that logs in to the host of ``member``.
+
+    Settings that config.yaml omits come from ~/.ssh/config.
+    """
     ssh = config.ssh
     target = member_address(member, ssh)
     command = _with_options(config, target, lookup)
     if ssh.gateway.lower() == "none":
         command.append("-oProxyJump=none")
     elif ssh.gateway:
-        # ProxyJump would not use the user, the key and the known hosts of config.yaml.
+        # ProxyJump would ignore the user, key and known_hosts file from config.yaml.
         gateway = split_address(ssh.gateway)
         jump = _with_options(config, gateway, lookup)
         jump.append(gateway.host)
@@ -90,7 +95,7 @@ def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
 
 
 def _with_options(config: Config, address: Address, lookup: Lookup) -> list[str]:
-    """``ssh`` with what config.yaml says, but without the host."""
+    """Return an ssh command with the options from config.yaml, but no host yet."""
     ssh = config.ssh
     key = f'"{config.resolve(ssh.key)}"' if ssh.key else ""
     user = address.user or lookup(address.host).get("user") or ssh.user

@@ -1,4 +1,4 @@
-"""status: the whole cluster on one screen."""
+"""The status task: summarize the state of the whole cluster on one screen."""
 
 from __future__ import annotations
 
@@ -44,7 +44,6 @@ from etcdops.tasks.status.collect import Situation, collect_situation
 from etcdops.tasks.status.verdict import Verdict, evaluate
 
 NO_BACKUP = "no backup yet"
-# of the table that `inv status` prints
 COLUMNS = (
     "member",
     "role",
@@ -59,7 +58,7 @@ COLUMNS = (
 
 
 def status(run: Run) -> None:
-    """Show the state of every member, of backups, and of unfinished changes."""
+    """Show the state of the members, the backups and any unfinished changes."""
     situation = collect_situation(run)
     verdict = evaluate(situation)
     _report(run, situation, verdict)
@@ -136,8 +135,10 @@ def _show(
 
 
 def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP) -> str:
-    """The answer in one line: 'prod is healthy: 3 of 3 members, etcd 3.7.4, last backup
-    2 h ago'."""
+    """Return a one-line summary of the cluster's state.
+
+    For example: 'prod is healthy: 3 of 3 members, etcd 3.7.4, last backup 2 h ago'.
+    """
     if document["healthy"]:
         state = "is healthy"
     elif split := find_split_brain(views):
@@ -162,8 +163,11 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
 
 
 def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
-    """Such as 'last backup 2 h ago'. One that only a host has does not count, nor one
-    of a timeline that was replaced."""
+    """Describe the latest backup in the store, as in 'last backup 2 h ago'.
+
+    Backups that exist only on a host, or that belong to a superseded timeline, do not
+    count.
+    """
     chosen = map(store.catalog.timeline, store.catalog.history.chosen)
     times = [base.taken for timeline in chosen for base in timeline.bases]
     if times:
@@ -172,7 +176,10 @@ def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
 
 
 def backup_line(backup: ScheduleStatus) -> str:
-    """Such as 'backup: 2 h ago on etcd02, revision 81240'."""
+    """Describe the latest scheduled backup on the hosts.
+
+    For example: 'backup: 2 h ago on etcd02, revision 81240'.
+    """
     newest = backup.newest
     if newest is None:
         where = " on the hosts that answer" if backup.has_unresponsive_hosts else " yet"
@@ -186,9 +193,9 @@ def backup_line(backup: ScheduleStatus) -> str:
 
 
 def _status_cells(row: dict[str, Any], limit: int) -> tuple[str, ...]:
-    """A cell is empty if nothing is known.
+    """Return the table cells for one member, leaving unknown values empty.
 
-    ``limit`` is the quota of a database in bytes; 0: none.
+    ``limit`` is the database quota in bytes, or 0 if there is none.
     """
     size = days = ""
     if "db_size" in row:

@@ -1,4 +1,4 @@
-"""What status makes of a situation. This asks no host and reads no file."""
+"""Evaluate the state that status has collected, without doing any I/O."""
 
 from __future__ import annotations
 
@@ -50,14 +50,21 @@ from dataclasses import dataclass
 
 from etcdops.tasks.status.collect import CERTIFICATE, Situation
 
-Row = dict[str, Any]  # of one member, as --json prints it
+Row = dict[str, Any]  # one member, as printed by --json
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """``reasons``: why the cluster is not healthy. ``backup_reasons``: what else makes
-    status fail. ``cost``: what the loss of all hosts would cost, or has cost; '' if
-    that is not known."""
+    """The conclusions that status draws from a ``Situation``.
+
+    Attributes:
+        reasons: The reasons why the cluster is unhealthy.
+        backup_reasons: Other problems that make status fail, mostly with backups.
+        scheduled: The state of the scheduled backups on the hosts, if any.
+        back_to: The earliest time that can be restored, if known.
+        cost: The data that would be lost with all hosts or, if the hosts are empty,
+            what the store can restore. Empty if unknown.
+    """
 
     rows: Sequence[Row]
     reasons: Sequence[Reason]
@@ -99,7 +106,7 @@ def evaluate(situation: Situation) -> Verdict:
     continuous = situation.config.backup.continuous
     if error := situation.store_error:
         unknown = Reason(f"it is not known what the store has: {error}", error.hint)
-        # Only with continuous backups does the store have to answer all the time.
+        # The store has to be available at all times only with continuous backups.
         if continuous:
             backup_reasons.append(unknown)
         else:
@@ -124,7 +131,7 @@ def _describe_data_loss(store: StoreHealth, *, is_empty: bool) -> str:
 
 
 def _too_new(situation: Situation) -> list[Reason]:
-    """If the members, or the backup that would be restored, are of such a release."""
+    """Return a reason if a member or the latest backup has an unsupported release."""
     versions = [status.version for status in statuses_of(situation.views).values()]
     if timeline := situation.store.timeline:
         versions += [base.etcd_version for base in timeline.bases[-1:]]
@@ -132,8 +139,10 @@ def _too_new(situation: Situation) -> list[Reason]:
 
 
 def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
-    """Why the cluster is not healthy, or would not stay so. What endangers data comes
-    first: it says what not to do."""
+    """Yield the reasons why the cluster is unhealthy or about to become so.
+
+    Risks to the data come first, because their hints warn against harmful actions.
+    """
     views = situation.views
     names = situation.config.names
     risks = [*preflight.restart_safety.risks(views.map(NEXT_START.of), len(names))]
@@ -154,7 +163,10 @@ def _warnings(views: Views) -> Iterator[str]:
 
 
 def _unfinished_restores(views: Views) -> Iterator[Reason]:
-    """On the hosts where etcd serves; elsewhere that is the reason why it does not."""
+    """Yield a reason for each serving member that has an interrupted restore.
+
+    For a member that is down, the restore is already reported as the cause.
+    """
     for name, view in views.items():
         id_ = view.restore.unfinished
         if not id_ or view.service:
@@ -172,9 +184,9 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
 
 
 def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reason]:
-    """etcd's own error is only a timeout.
+    """Yield a reason for each expired certificate; etcd only reports a timeout.
 
-    With an expired CA, no certificate helps, however long it is valid.
+    If the CA has expired, report only that, since renewing certificates cannot help.
     """
     if expired_ca:
         yield Reason(
@@ -243,7 +255,7 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
 
 
 def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> None:
-    """A member that clients cannot reach is not healthy, whatever it says itself."""
+    """Add closed ports to the rows; a member that clients cannot reach is unhealthy."""
     row_of = {row["member"]: row for row in rows}
     for port in closed:
         row = row_of[port.reason.host]
@@ -253,7 +265,7 @@ def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> Non
 
 
 def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Reason]:
-    """For empty hosts, instead of the advice to deploy."""
+    """Recommend a restore rather than a deploy for empty hosts."""
     for row in rows:
         if row["member"] in views:
             row["errors"] = [

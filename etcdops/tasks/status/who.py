@@ -1,8 +1,9 @@
-"""who: which client writes so much, and who had to wait.
+"""The who task: show which clients write the most and which had slow requests.
 
-The WAL of one member has every write, with the name of its client and the member that
-took it. It is summed up on the host of that member. Only the journal of the member that
-took a request says that it was slow, and that names only the client's address.
+Every member's WAL has all writes, each with the client's name and the member that
+received it, so one WAL is enough. It is summarized on that member's host. A slow
+request appears only in the journal of the member that received it, which identifies the
+client by address alone.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ from etcdops.tasks.keys.history.writers import (
 )
 from etcdops.tasks.status import slow_requests
 
-TIMEOUT = 1800  # seconds to sum up a WAL, where others need the processor
-MAX_PREFIXES = 3  # that are shown for each client
-# Standard input ends with the connection. `timeout` has given the script a process
-# group of its own, so `kill 0` stops its entire pipeline and nothing else.
+TIMEOUT = 1800  # seconds to summarize a WAL, even on a busy host
+MAX_PREFIXES = 3  # shown per client
+# Standard input closes with the connection. `timeout` runs the script in its own
+# process group, so `kill 0` stops its entire pipeline and nothing else.
 EXIT_ON_DISCONNECT = """
 exec 3<&0 </dev/null
 { cat <&3; kill 0; } >/dev/null 2>&1 &
@@ -56,29 +57,28 @@ exec 3<&-
 
 @dataclass
 class Client:
-    """What the WAL of a member, or the journals, say of one client.
+    """The activity of one client, from a member's WAL or from the journals.
 
-    ``name`` is that of its certificate or its user; or its address, if it is known only
-    because it had to wait.
+    ``name`` is the client's certificate name or user name, or its address if the entry
+    comes from slow requests.
     """
 
-    kind: str  # as of a Writer, or ``address``
+    kind: str  # a Writer kind, or "address"
     name: str
     writes: int = 0
     size: int = 0  # bytes in the WAL
     slow: int = 0  # requests that took more than 300 ms
-    members: Counter[str] = field(default_factory=Counter)  # that took its requests
+    members: Counter[str] = field(default_factory=Counter)  # requests per member
     prefixes: Counter[bytes] = field(default_factory=Counter)
 
     def count(self, number: int, member: str, key_prefix: bytes) -> None:
-        if member:  # else it is unknown
+        if member:  # empty if unknown
             self.members[member] += number
         self.prefixes[key_prefix] += number
 
 
 def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
-    """Show who has written the keys that begin with ``prefix`` since a time, and who
-    had to wait."""
+    """Show which clients wrote keys under ``prefix``, and which had slow requests."""
     start = parse_key(prefix, in_hex)
     views = query_members(run)
     wanted = time_args.parse_time(since, run.now(), "--since")
@@ -98,7 +98,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     def show() -> None:
         run.ui.line(_describe_coverage(reader, reached, wanted))
         if not clients:
-            # not what was asked for, if the WAL begins later
+            # The WAL may start later than the requested time.
             start_time = (
                 time_args.show(datetime.fromisoformat(reached)) if reached else ""
             )
@@ -124,8 +124,10 @@ def wal_script() -> host_scripts.HostScript:
 def _summarize_wal(
     run: Run, views: HostResults[View], since: datetime, prefix: bytes
 ) -> tuple[str, Report]:
-    """The first member whose WAL can be read, and what who-writes.sh reports
-    there."""
+    """Run who-writes.sh on the first member with a readable WAL.
+
+    Return the member's name and the script's report.
+    """
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
     script = wal_script().after(EXIT_ON_DISCONNECT)
 
@@ -171,8 +173,8 @@ def _summarize_wal(
 def _slow_requests(
     run: Run, since: datetime, prefix: bytes
 ) -> dict[str, slow_requests.SlowRequests]:
-    """By the member that took them."""
-    # A script cannot have a NUL, and no key in the journal has one.
+    """Return the slow requests that each member received."""
+    # A shell variable cannot hold NUL, and no key in the journal contains one.
     text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
     script = host_scripts.SLOW_REQUESTS.with_variables(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
@@ -193,9 +195,9 @@ def _slow_requests(
 def writing_clients(
     report: Report, config: Config, members: Mapping[int, str]
 ) -> Iterable[Client]:
-    """The clients that have written, in a report of who-writes.sh.
+    """Return the clients in a report from who-writes.sh.
 
-    ``members``: the names, as ``member_names`` gives them.
+    ``members`` is the result of ``member_names``.
     """
     clients: dict[str, Client] = {}
     for name_in_hex, member_id, prefix_hex, writes, size in report.of_kind("written"):
@@ -212,9 +214,9 @@ def writing_clients(
 def waiting_clients(
     requests: Mapping[str, slow_requests.SlowRequests],
 ) -> Iterable[Client]:
-    """The addresses whose requests were slow.
+    """Return a client for each address that had slow requests.
 
-    ``requests`` are by the member that took them.
+    ``requests`` is keyed by the member that received them.
     """
     clients: dict[str, Client] = {}
     for member, member_requests in requests.items():
