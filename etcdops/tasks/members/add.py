@@ -81,7 +81,9 @@ def without_pending_members(
         if member.name != name and not is_listed(member)
     ]
     if pending:
-        run.ui.line(f"not added now, and not in the cluster yet: {', '.join(pending)}")
+        run.ui.line(
+            f"skipping members that are not in the cluster yet: {', '.join(pending)}"
+        )
     survey = replace(survey, facts=survey.facts.without(pending))
     return run.only([other for other in run.names if other not in pending]), survey
 
@@ -92,7 +94,7 @@ def _add(join: Join) -> None:
     voters = len(run.names)
     if join.is_done:
         run.ui.result(
-            f"nothing to do: {name} is a voter, and {run.config.path.name} has it"
+            f"nothing to do: {name} is already a voter and is in {run.config.path.name}"
         )
         return
     if even_warning := even_size_warning(voters):
@@ -104,8 +106,8 @@ def _add(join: Join) -> None:
         is not None
     ):
         run.ui.result(
-            f"{name} is a voter: {voters} members are healthy, and"
-            f" {run.config.path.name} has it"
+            f"{name} is a voter and is in {run.config.path.name}; {voters} members are"
+            " healthy"
         )
 
 
@@ -120,7 +122,7 @@ def _steps(join: Join) -> list[Step]:
         *revoking,
         join.certificates(replaces_keys=replaces_keys),
         join.download(),
-        *join.steps(f"the cluster is as before, without {join.name}"),
+        *join.steps(f"the cluster is unchanged; {join.name} was not added"),
         firewall.without_unsafe_removals(
             join.run.config, join.survey.members, None
         ).remove,
@@ -138,20 +140,19 @@ def _confirm(join: Join, loss: str) -> None:
     question = ""
     if entry.misconfiguration and entry.remove_first:
         question = (
-            f"Member {entry.remove_first.id:x} {entry.misconfiguration}: remove it, and add"
-            f" {name} correctly"
+            f"Remove member {entry.remove_first.id:x} ({entry.misconfiguration}) and"
+            f" add {name} correctly"
         )
     elif entry.clean_first and join.survey.facts[name].view.has_quorum:
         question = (
-            f"{name} serves in the cluster from before a restore or recovery: stop it,"
-            " and set its data aside, with all that clients have written there since"
+            f"{name} is still serving in the cluster from before a restore or"
+            " recovery: stop it and set its data aside, including everything clients"
+            " have written to it since"
         )
     elif loss:
         question = f"{loss}: set that data aside"
     elif entry.listed or entry.remove_first:
-        join.run.ui.line(
-            f"an earlier run has begun to add {name}; this run finishes it"
-        )
+        join.run.ui.line(f"an earlier run started adding {name}; continuing from there")
     if question:
         join.run.confirm(question, join.survey.facts)
 
@@ -171,10 +172,10 @@ def _new_member(
             )
         if all(member.peer_address for member in run.config.members):
             raise UsageError(
-                f"the other members have a peer_address, and {name} needs one, too",
+                f"the other members have a peer_address, so {name} needs one too",
                 hint=(
-                    f"write {name} with both addresses into {run.config.path.name},"
-                    f" then: `inv add-member {name}`"
+                    f"add {name} to {run.config.path.name} with both addresses, then:"
+                    f" `inv add-member {name}`"
                 ),
             )
         member = member_from_options(run.config.cluster, name, address, ssh)
@@ -184,9 +185,9 @@ def _new_member(
     is_same_sshd = given.ssh in ("", known.ssh) and given.port in (0, known.port)
     if given.address != known.address or not is_same_sshd:
         raise UsageError(
-            f"{name} is in {run.config.path} already, at {known.address}",
+            f"{name} is already in {run.config.path}, at {known.address}",
             hint=(
-                "choose another name; or, if its host has a new address:"
+                "choose a different name; or, if its host has a new address:"
                 f" `inv move-member {name} ADDRESS`; if it is lost:"
                 f" `inv replace-member {name} ADDRESS`"
             ),

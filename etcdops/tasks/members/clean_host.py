@@ -46,9 +46,9 @@ MANUAL_CLEANUP = (
 def skip_reason(config: Config, fact: HostFacts) -> str:
     """Return the reason why the host must not be cleaned up, or ''."""
     if fact.view.waits_for_disk:
-        return "waits for its disk"
+        return "is waiting for its disk"
     if fact.is_running and not fact.is_ours:
-        return f"runs an etcd that etcdops did not set up ({fact.executable})"
+        return f"is running an etcd that etcdops did not set up ({fact.executable})"
     return next(
         (reason.message for reason in preflight.host.member_mismatch(config, fact)), ""
     )
@@ -61,17 +61,16 @@ def leftovers(fact: HostFacts) -> str:
     """
     if fact.data and fact.mounted:
         raise fact.refused(
-            f"{paths.DATA_DIR} is a mount point, so the data in it cannot be moved"
-            " away",
-            f"mount the disk at {paths.STATE_DIR}; or, if nobody needs the data: stop"
-            " etcd there, and delete it",
+            f"{paths.DATA_DIR} is a mount point, so its data cannot be set aside",
+            f"mount the disk at {paths.STATE_DIR}; or, if the data is not needed, stop"
+            " etcd on that host and delete the data",
             kind="data-is-mount-point",
         )
     if fact.identity:
-        return f"what is left of member {fact.identity.get('name')}"
+        return f"the leftovers of member {fact.identity.get('name')}"
     if fact.data:
-        return "the data of an attempt that was interrupted"
-    return "the etcd that runs" if fact.is_running else ""
+        return "the data from an interrupted attempt"
+    return "the running etcd" if fact.is_running else ""
 
 
 def is_installed(fact: HostFacts) -> bool:
@@ -82,7 +81,7 @@ def lines(where: str, fact: HostFacts) -> list[str]:
     """Return the plan lines for ``clean``, with ``where`` as the host label."""
     changes = []
     if is_installed(fact):
-        changes.append("systemctl disable --now etcd, and the timers beside it")
+        changes.append("systemctl disable --now etcd and its timers")
         if fact.data:
             changes.append(f"set {paths.DATA_DIR} aside")
     for path in (*paths.BACKUP_FILES, *MEMBER_FILES):
@@ -112,19 +111,19 @@ def clean(run: Run, name: str, fact: HostFacts) -> None:
         remove_all(run, name, fact)
     except HostsFailed as error:
         run.ui.warn(
-            f"{cause(error)}; so its etcd may still be installed; when that is mended,"
-            f" run there: {MANUAL_CLEANUP}"
+            f"{cause(error)}; etcd may still be installed on that host; once the"
+            f" problem is fixed, run there: {MANUAL_CLEANUP}"
         )
 
 
 def remove_member(run: Run, name: str) -> None:
-    run.ui.step(f"Stop etcd on {name} for good, and set its data aside")
+    run.ui.step(f"Stop and disable etcd on {name}, and set its data aside")
     id_ = f"{run.now():%Y%m%dT%H%M%SZ}-{name}"
     result = run.fleet.on(
         name,
         lambda host: host.run(host_scripts.CLEAN_HOST, id_, *MEMBER_FILES),
     )
-    where = f"its data, if it had any, is in {paths.STATE_DIR}/aside-{id_} there"
+    where = f"its data, if any, is in {paths.STATE_DIR}/aside-{id_} on that host"
     run.ui.line(result.stdout.strip() or where)
 
 
@@ -152,6 +151,6 @@ def facts_after(fact: HostFacts) -> HostFacts:
 def warn_unreachable(run: Run, name: str) -> None:
     """Explain how to clean up an unreachable host manually if it comes back."""
     run.ui.warn(
-        f"{name} did not answer, so its etcd is still installed; when the host is back,"
-        f" run there: {MANUAL_CLEANUP}"
+        f"{name} did not respond, so etcd is still installed on its host; when the"
+        f" host is back, run there: {MANUAL_CLEANUP}"
     )

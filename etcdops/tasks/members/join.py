@@ -234,7 +234,7 @@ class Join:
         try:
             schedule(self.run, {})
         except OpsError as error:
-            self.run.ui.warn(f"{self.name} makes no scheduled backups yet: {error}")
+            self.run.ui.warn(f"could not schedule backups on {self.name}: {error}")
 
     def _join_steps(self) -> list[Step]:
         """Return the steps up to the promotion, which can be rolled back."""
@@ -272,7 +272,7 @@ class Join:
         try:
             run_steps(joining)
         except BaseException as error:
-            with self.run.interrupts.defer(f"{self.name} was being removed again"):
+            with self.run.interrupts.defer(f"adding {self.name} was being rolled back"):
                 outcome = self._roll_back(rollback_message)
             if isinstance(error, OpsError):
                 failure = cause(error)
@@ -301,7 +301,7 @@ class Join:
             self.run.ui.step(f"Add {self.name} to the cluster as a learner")
         args = ("add", self.name, "--learner", f"--peer-urls={self.url}")
         member_list.change(
-            self.run, self.others, args, self._find, f"does not add {self.name}"
+            self.run, self.others, args, self._find, f"could not add {self.name}"
         )
 
     def _start_and_promote(self) -> None:
@@ -313,7 +313,7 @@ class Join:
         run = self.run
         name = self.name
         self._add()
-        run.ui.step(f"Start {name}, and wait until it is in sync")
+        run.ui.step(f"Start {name} and wait until it is in sync")
         run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
         started_at = last_progress_at = time.monotonic()
         copied = (0, 0)
@@ -323,7 +323,9 @@ class Join:
                 learner = self._poll_learner()
                 now = time.monotonic()
                 if learner.is_in_sync and self._promote(learner):
-                    run.ui.line(f"in sync after {now - started_at:.1f} s, and a voter")
+                    run.ui.line(
+                        f"in sync after {now - started_at:.1f} s; promoted to voter"
+                    )
                     return
                 if not learner.fact.is_running:
                     exit_count += 1
@@ -377,7 +379,7 @@ class Join:
                 self.others,
                 args,
                 self._is_voter,
-                f"does not promote {self.name}",
+                f"could not promote {self.name}",
             )
         except HostError as error:
             if re.search(
@@ -411,7 +413,7 @@ class Join:
         run = self.run
         name = self.name
         run.reconnect()  # Ctrl-C has closed every connection
-        run.ui.step(f"Remove {name} again")
+        run.ui.step(f"Roll back: remove {name}")
         try:
             outcome = self._remove() or rollback_message
         except OpsError as failure:
@@ -419,9 +421,9 @@ class Join:
             # If config.yaml does not have the name yet, identify the member by address.
             who = self.member.peer_endpoint.host if self.edit else name
             outcome = (
-                f"{name} is not removed yet; to remove it, which loses no data:"
-                f" `inv remove-member {who}`; or, to finish adding it: the same"
-                " command"
+                f"could not finish removing {name}; to remove it, which loses no data:"
+                f" `inv remove-member {who}`; or, to finish adding it, run the same"
+                " command again"
             )
         run.ui.line(outcome)
         return outcome
@@ -442,14 +444,14 @@ class Join:
             time.sleep(1.0)
         if not members:  # it may have been promoted
             message = (
-                "no other member says whether it is a voter already, so its host was"
-                " left as it is"
+                "no other member reported whether it is already a voter, so its host"
+                " was left unchanged"
             )
             raise HostError(message, host=name)
         if listed and listed.is_voter:
             return (
-                f"{name} is a voter already: run the same command again to finish the"
-                " rest"
+                f"{name} is already a voter; run the same command again to finish the"
+                " remaining steps"
             )
         if listed:
             with_quorum = [other for other, view in views.items() if view.has_quorum]

@@ -65,7 +65,7 @@ def find_join_state(
         _refuse_other_member(listed, member, url, fact)
     elif listed.peer_urls != (url,):
         misconfiguration = (
-            f"was added at {', '.join(listed.peer_urls)} instead of {url}, and has"
+            f"it was added at {', '.join(listed.peer_urls)} instead of {url} and has"
             " never started"
         )
     is_untouched = not (listed.started or fact.data or fact.identity)
@@ -83,8 +83,8 @@ def _unfinished_join_error(other: ClusterMember) -> Refused:
     kind = "a learner" if other.learner else "a member that has never started"
     who = other.name_or_id
     return Refused(
-        f"{who} at {', '.join(other.peer_urls)} is {kind}, and etcd adds one member at"
-        " a time",
+        f"{who} at {', '.join(other.peer_urls)} is {kind}, and etcd can add only one"
+        " member at a time",
         hint=(
             f"to finish adding it: `inv add-member {other.name or 'NAME'}"
             f" --address={next(iter(addresses(other)), 'A')}`; to remove it, which"
@@ -104,20 +104,21 @@ def _refuse_other_member(
     if listed.name != member.name:
         raise fact.refused(
             f"{member.peer_endpoint.host} is the address of member {listed.name}",
-            f"choose another address; or, to replace {listed.name} by it:"
-            f" `inv replace-member {listed.name} --with={member.name}`",
+            f"choose a different address; or, to replace {listed.name} with this"
+            f" member: `inv replace-member {listed.name} --with={member.name}`",
             kind="address-taken",
         )
     if url not in listed.peer_urls:
         raise fact.refused(
-            f"the cluster has a member of this name at {', '.join(listed.peer_urls)}",
-            "choose another name; or, if its host has a new address:"
+            "the cluster already has a member with this name at"
+            f" {', '.join(listed.peer_urls)}",
+            "choose a different name; or, if its host has a new address:"
             f" `inv move-member {member.name} --address={member.address}`",
             kind="name-taken",
         )
     if not listed.learner and not runs_as(fact, listed):
         raise fact.refused(
-            "is a voter, but its etcd does not run on this host",
+            "is a voter, but its etcd is not running on this host",
             "on the host: `systemctl start etcd`; if its data is lost:"
             f" `inv replace-member {member.name}`",
             kind="member-down",

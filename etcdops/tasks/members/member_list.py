@@ -162,10 +162,11 @@ def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
     if not survey.members:
         health = check_health(run.config.names, survey.views)
         raise Refused(
-            f"no other member can commit, so the membership cannot change: {health}",
+            "cannot change the membership, because no other member has a quorum:"
+            f" {health}",
             hint=(
-                "`inv status`; if most members are lost for good, with any writes that"
-                " only they had: `inv recover`"
+                "`inv status`; if a majority of the members is permanently lost, along"
+                " with any writes that only they had: `inv recover`"
             ),
             kind="no-quorum",
         )
@@ -204,22 +205,22 @@ def _check_same_data(run: Run, changed: str) -> None:
     revision, by_member = compare_data.collect(run)
     rest = compare_data.compare(by_member.without([changed]), revision)
     if rest.bad or len(rest.good) < quorum(len(run.names)):
-        why = rest.reason or "too few gave a hash of their data"
+        why = rest.reason or "too few returned a hash of their data"
         message = (
-            f"the alarm CORRUPT is raised; of the members other than {changed}, {why}"
+            f"a CORRUPT alarm is active; among the members other than {changed}, {why}"
         )
         raise Refused(message, hint=compare_data.DIFFERS_HINT, kind="data-differs")
     if changed in compare_data.compare(by_member, revision).bad:
         raise Refused(
-            "the alarm CORRUPT is raised, and this member serves other data than"
-            f" {', '.join(rest.good)}",
+            "a CORRUPT alarm is active, and this member's data differs from the data"
+            f" on {', '.join(rest.good)}",
             host=changed,
             hint="on its host: `systemctl stop etcd`; then run the same command again",
             kind="corrupt-alarm",
         )
     run.ui.warn(
-        "the alarm CORRUPT stays; compare the members: `inv check-data`; if there is"
-        " no difference: `inv etcdctl alarm disarm`"
+        "the CORRUPT alarm will remain active; compare the members: `inv check-data`;"
+        " if there is no difference: `inv etcdctl alarm disarm`"
     )
 
 
@@ -255,7 +256,7 @@ def change(
                     return members
             is_final = message and not re.search(TRANSIENT_ERRORS, message)
             if is_final or time.monotonic() >= deadline:
-                why = message or "its list of members does not show it yet"
+                why = message or "the member list does not show the change yet"
                 raise HostError(f"{error}: {why}", host=via, hint=RETRY_HINT)
             # Prefer the leader, because a follower forwards a promotion without the
             # credentials.
@@ -283,7 +284,7 @@ def set_peer_url(run: Run, names: Sequence[str], id_: int, url: str, name: str) 
     """Set the peer URL of the member ``id_``, which messages call ``name``."""
     args = ("update", f"{id_:x}", f"--peer-urls={url}")
     is_set = partial(has_url, id_, url)
-    change(run, names, args, is_set, f"does not take {url} for {name}")
+    change(run, names, args, is_set, f"could not set the peer URL of {name} to {url}")
 
 
 def removal(run: Run, names: Sequence[str], member: ClusterMember, name: str) -> Step:
@@ -298,7 +299,7 @@ def removal(run: Run, names: Sequence[str], member: ClusterMember, name: str) ->
 
     def remove() -> None:
         run.ui.step(f"Remove {name} ({id_}) from the cluster")
-        change(run, names, ("remove", id_), is_removed, f"does not remove {name}")
+        change(run, names, ("remove", id_), is_removed, f"could not remove {name}")
         wait_until_known(run, names, is_removed, f"{name} has left")
 
     return Step([f"{names[0]}  etcdctl member remove {id_}"], remove)
@@ -320,7 +321,7 @@ def wait_until_known(
         ]
         known = [is_done(view.members or ()) for view in views.values()]
         if not all(known):
-            reasons.append(Reason(f"not every member knows that {what}"))
+            reasons.append(Reason(f"not all members know yet that {what}"))
         return reasons
 
     health_gate.wait_until(
@@ -337,7 +338,7 @@ def warn_unreachable_hosts(run: Run, facts: HostResults[HostFacts]) -> None:
     """
     for name, error in facts.errors.items():
         run.ui.warn(
-            f"{name} does not answer ({error.message}); when it does: `inv deploy`"
+            f"{name} is not responding ({error.message}); when it is back: `inv deploy`"
         )
 
 
@@ -352,10 +353,10 @@ def leadership_transfer(run: Run, name: str, *, leads: bool) -> Step:
         views = query_members(run)
         if quorum_and_leader.find_leader(views) == name:
             successor = leader.successor(views, name)
-            run.ui.step(f"Hand the lead to {successor}")
+            run.ui.step(f"Transfer leadership to {successor}")
             leader.hand_over(run, views, successor)
 
-    line = f"{name}  etcdctl move-leader: another voter leads"
+    line = f"{name}  etcdctl move-leader: transfer leadership to another voter"
     return Step([line] if leads else [], hand_over)
 
 
@@ -386,7 +387,7 @@ def propagation_steps(
 
     ``edited`` describes the change to config.yaml in the plan.
     """
-    title = "Write the new list of members to"
+    title = "Write the new member list to"
     steps = [change_hosts(run, title, lambda: initial_cluster_changes(run, others))]
     if edit:
         steps.append(Step([f"here  {edit.path.name}: {edited}"], edit.write))
@@ -396,8 +397,8 @@ def propagation_steps(
 def _warn_stale_addresses(run: Run) -> None:
     if names := application.with_stale_endpoints(run.config, run.keystore):
         run.ui.warn(
-            f"{', '.join(names)}: the members' addresses have changed; to write the"
-            " new ones, which you then copy to the application's host:"
+            f"{', '.join(names)}: the members' addresses have changed; to update the"
+            " files, which you then copy to the application's host:"
             f" `inv client.add {names[0]}`"
         )
 
@@ -420,6 +421,6 @@ def initial_cluster_changes(run: Run, others: Facts) -> Changes:
         if different and expected.issuperset(different):
             listed = desired.revocation_list(want)
             revoked = diff([File(paths.REVOKED, listed)], want.facts) if listed else []
-            new = Change(File(paths.CONF, conf), "the new list of members")
+            new = Change(File(paths.CONF, conf), "the new member list")
             changes[name] = [*revoked, new]
     return changes

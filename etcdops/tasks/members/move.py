@@ -195,21 +195,21 @@ def _move(move: Move) -> None:
     firewall = firewall.without_unsafe_removals(run.config, members, move.listed)
     steps = [firewall.add, *move.steps(), firewall.remove]
     if not plan_lines(steps):
-        run.ui.result(f"nothing to do: {where}, and all members know it")
+        run.ui.result(f"nothing to do: {where}, and all members have that address")
         return
     member_list.warn_unreachable_hosts(run, move.facts)
     restarts = move.systemctl_verb == "restart"
     effect = ClientImpact.RESTARTS if restarts else ClientImpact.INTERRUPTION
     if execute_plan(run, steps, lambda: _confirm(move), effects=[effect]) is not None:
-        run.ui.result(f"{where}, is healthy, and all members know it")
+        run.ui.result(f"{where} and is healthy; all members have the new address")
 
 
 def _confirm(move: Move) -> None:
     """Ask for confirmation if restarting the member will interrupt the cluster."""
     if move.is_needed_for_quorum and move.fact.view.has_quorum and move.systemctl_verb:
         question = (
-            f"Without {move.name} the others have no quorum: the cluster stops while it"
-            " is restarted"
+            f"The other members have no quorum without {move.name}, so the cluster"
+            " will be unavailable while it restarts"
         )
         move.run.confirm(question, move.facts)
 
@@ -220,7 +220,7 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
     run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
     if error := facts.errors.get(name):
-        hint = f"if its address is another: `inv move-member {name} --address=IP`"
+        hint = f"if it has a different address: `inv move-member {name} --address=IP`"
         raise HostsFailed(
             [error],
             hint=f"SSH must reach {name} at {member.ssh or member.address}; {hint}",
@@ -267,7 +267,7 @@ def _rejected_connections(
     }
     names = {*run.keystore.peer_names(member, run.now()), *by_name, old.address}
     yield from preflight.tls.source_address_not_in_certificate(
-        member.name, sources, names, "the same command again"
+        member.name, sources, names, "run the same command again"
     )
 
 

@@ -29,18 +29,22 @@ def move_leader(run: Run, to: str) -> None:
             hint="to see every member: `inv status`",
         )
     if leader == to:
-        run.ui.result(f"{leader} leads already")
+        run.ui.result(f"{leader} is already the leader")
         return
     target = to or successor(views, leader)
     if target not in quorum_and_leader.voters(views):
         reason = why_unhealthy.why_unhealthy(target, views)
         why = reason.message if reason else "it is still a learner"
         raise Refused(
-            f"{target} cannot lead: {why}", hint="`inv status`", kind="cannot-lead"
+            f"{target} cannot become the leader: {why}",
+            hint="`inv status`",
+            kind="cannot-lead",
         )
-    change = f"etcdctl move-leader: {target} leads"
+    change = f"etcdctl move-leader: transfer leadership to {target}"
     step = Step.on([leader], change, lambda: hand_over(run, views, target))
     if (
         seconds := execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION])
     ) is not None:
-        run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")
+        run.ui.result(
+            f"transferred leadership from {leader} to {target} in {seconds:.2f} s"
+        )

@@ -27,10 +27,10 @@ from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.members import clean_host, member_list
 
 LOW_REDUNDANCY_WARNINGS = {
-    2: "two members are left: the cluster stops when either of them is down",
+    2: "only two members will remain, so the cluster will stop if either is down",
     1: (
-        "one member is left: the cluster stops when it is down, and its disk has the"
-        " only copy of the data"
+        "only one member will remain, so the cluster will stop if it is down, and its"
+        " disk will have the only copy of the data"
     ),
 }
 
@@ -91,7 +91,7 @@ class Removal:
             ).remove
         )
         steps += member_list.propagation_steps(
-            remaining, self.others, self.edit, f"without {name}"
+            remaining, self.others, self.edit, f"remove {name}"
         )
         return steps
 
@@ -124,7 +124,7 @@ def remove_member(run: Run, name: str) -> None:
     """
     if not name:
         raise UsageError(
-            "the name of the member is empty", hint=f"members: {', '.join(run.names)}"
+            "the member name is empty", hint=f"members: {', '.join(run.names)}"
         )
     members: member_list.Members = ()
     if name not in run.names:
@@ -144,7 +144,7 @@ def remove_member(run: Run, name: str) -> None:
     elif unnamed := _find_unnamed(run.config, members):
         place = f"{unnamed.id:x} at {', '.join(unnamed.peer_urls)}"
         raise Refused(
-            f"no member is called {name}, and one has never started and has no name"
+            f"no member is named {name}, but one has never started and has no name"
             f" yet: {place}",
             hint=(
                 f"if that is {name}, which has no data yet:"
@@ -172,7 +172,7 @@ def _remove(run: Run, removal: Removal) -> None:
     revoke_member.warn_of_other_copy(run, name, removal.host_facts, removal.others)
     _warn(run, removal)
     cluster = run.config.cluster.name
-    question = f"Remove member {name} from cluster {cluster} for good"
+    question = f"Permanently remove member {name} from cluster {cluster}"
     elapsed = execute_plan(
         run,
         removal.steps(),
@@ -184,7 +184,8 @@ def _remove(run: Run, removal: Removal) -> None:
     are = "is" if removal.voters_left == 1 else "are"
     config_note = f", and {run.config.path.name} is updated" if removal.edit else ""
     run.ui.result(
-        f"{name} is removed: {count(removal.voters_left, 'member')} {are} left{config_note}"
+        f"{name} is removed: {count(removal.voters_left, 'member')} {are}"
+        f" left{config_note}"
     )
     revoke_member.warn_of_old_members(run, name, removal.others)
 
@@ -241,7 +242,7 @@ def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
         cleanup_skip_reason = _cleanup_skip_reason(config, survey, name)
         token = host_changes.find_token(config, survey.facts.without([name]))
         if not cleanup_skip_reason and survey.facts[name].token != token:
-            cleanup_skip_reason = "has no files of this cluster"
+            cleanup_skip_reason = "has no files from this cluster"
     return Removal(run, name, survey, member, cleanup_skip_reason, None)
 
 
@@ -249,7 +250,7 @@ def _cleanup_skip_reason(
     config: Config, survey: member_list.ClusterSurvey, name: str
 ) -> str:
     if error := survey.facts.errors.get(name):
-        return f"does not answer ({error.message})"
+        return f"is not responding ({error.message})"
     return clean_host.skip_reason(config, survey.facts[name])
 
 
@@ -284,13 +285,15 @@ def require_removable(
     if member.learner or healthy >= needed:
         return
     why = (
-        f"only {healthy} of the {count(len(remaining), 'voter')} that would be left can"
-        f" commit, and {needed} must: the cluster would stop"
+        (
+            f"only {healthy} of the {count(len(remaining), 'voter')} that would remain"
+            f" can commit, but a quorum needs {needed}, so the cluster would stop"
+        )
         if remaining
         else "it is the only voter, and a cluster needs at least one"
     )
     raise Refused(
-        f"must not be removed: {why}",
+        f"cannot be removed: {why}",
         host=name,
         hint="`inv status`; start the others first",
         kind="would-lose-quorum",
@@ -305,5 +308,6 @@ def _warn(run: Run, removal: Removal) -> None:
     )
     if removal.cleanup_skip_reason:
         run.ui.warn(
-            f"{removal.name} {removal.cleanup_skip_reason}, so its host is not changed"
+            f"{removal.name}: {removal.cleanup_skip_reason}; skipping the cleanup of"
+            " its host"
         )

@@ -69,16 +69,13 @@ class Replacement:
         """
         new = self.join.survey.facts[self.join.name]
         if (fact.boot_id, fact.addresses) == (new.boot_id, new.addresses):
-            return "has an address that leads to the new member's own host"
+            return "its address now points to the new member's host"
         other_ids = {
             other.id for other in self.join.survey.members if other != self.listed
         }
         id_ = str(fact.identity.get("member_id") or "0")
         if int(id_, 16) in other_ids:
-            return (
-                f"has an address that leads to the host of {id_}, a member of the"
-                " cluster"
-            )
+            return f"its address now points to the host of member {id_}"
         return clean_host.skip_reason(self.join.run.config, fact)
 
     def steps(self, firewall: ports.RuleChanges = ports.NO_CHANGES) -> list[Step]:
@@ -114,7 +111,7 @@ class Replacement:
         if replaces_keys:
             steps.append(join.certificates(replaces_keys=True))
         joining = join.steps(
-            f"{old.name} is removed, and {join.name} is not added yet: run the same"
+            f"{old.name} was removed, but {join.name} has not been added; run the same"
             " command again to continue"
         )
         if join.member.address == old.address:
@@ -133,8 +130,10 @@ class Replacement:
         where = f"{self.old.name} ({self.old.address})"
         if self.old_host_facts is None:
             return [
-                f"{where}  if it answers by then: systemctl disable --now etcd, and"
-                " remove its files"
+                (
+                    f"{where}  if it responds by then: systemctl disable --now etcd,"
+                    " and remove its files"
+                )
             ]
         return (
             []
@@ -150,7 +149,7 @@ class Replacement:
         if fact is None:
             clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
         elif why := self.cleanup_skip_reason(fact):
-            run.ui.warn(f"{name} {why}, so its host is not changed")
+            run.ui.warn(f"{name}: {why}; skipping the cleanup of its host")
         else:
             clean_host.clean(run, name, fact)
 
@@ -171,11 +170,11 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
     is_other_host = given.address != known.address
     if is_other_host and (known.peer_address or len(known.own_addresses) > 1):
         raise Refused(
-            f"{old} has more addresses than one in {run.config.path.name}, and another"
-            " host has others",
+            f"{old} has several addresses in {run.config.path.name}, and a different"
+            " host needs its own",
             host=old,
             hint=(
-                "write the addresses of the new host there, then:"
+                "enter the new host's addresses there, then:"
                 f" `inv replace-member {old}`"
             ),
             kind="several-addresses",
@@ -193,12 +192,13 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
         edit = edit_config.replace_member(run.config, old, member)
     if run.config.names == [old]:
         raise Refused(
-            "it is the only member: no other has its data",
+            "it is the only member, so no other member has its data",
             host=old,
             hint=(
-                "if it still runs, add the new host first:"
-                " `inv add-member NAME ADDRESS`; if its data is lost, with any writes"
-                " that the store lacks: `inv restore latest`"
+                "if it is still running, add the new host first:"
+                " `inv add-member NAME ADDRESS`;"
+                " if its data is lost, along with any writes that are not in"
+                " the store: `inv restore latest`"
             ),
             kind="only-member",
         )
@@ -213,7 +213,7 @@ def _plan(
     survey = member_list.survey_cluster(run, member.name)
     run, survey = add.without_pending_members(run, survey, member.name)
     if error := survey.facts.errors.get(member.name):
-        hint = f"to use another host: `inv replace-member {old.name} ADDRESS`"
+        hint = f"to use a different host: `inv replace-member {old.name} ADDRESS`"
         raise HostsFailed([error], hint=hint)
     fact = survey.facts[member.name]
     old_host_facts = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
@@ -259,12 +259,12 @@ def _warn_if_unnecessary(
         return
     if runs_with_quorum(fact, listed):
         run.ui.warn(
-            f"{old.name} is healthy: it is safer to run add-member first, and"
-            " remove-member afterwards"
+            f"{old.name} is healthy, so it is safer to run add-member first and then"
+            " remove-member"
         )
     elif fact.has_data and not (fact.is_running or view.needs_new_data):
         run.ui.warn(
-            f"{old.name} still has its data, and only its etcd does not run; this may"
+            f"{old.name} still has its data, but etcd is not running; starting it may"
             " be enough: `inv start`"
         )
 
@@ -315,12 +315,12 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
             name = listed.name_or_id
             address = next(iter(member_list.addresses(listed)))
             raise Refused(
-                f"etcd {version} accepts no new member while another one is down:"
-                f" {name}",
+                f"etcd {version} cannot add a member while another is down: {name}",
                 hint=(
-                    "if the data is there: `inv start`; if it is lost:"
-                    f" `inv remove-member {name}`; then run the same command again,"
-                    f" then `inv add-member {name} --address={address}`"
+                    "if it still has its data: `inv start`; if it is lost:"
+                    f" `inv remove-member {name}`;"
+                    " then run the same command again, then"
+                    f" `inv add-member {name} --address={address}`"
                 ),
                 kind="other-member-down",
             )
@@ -332,8 +332,7 @@ def _replace(plan: Replacement) -> None:
     run = join.run
     if plan.is_done:
         run.ui.result(
-            f"nothing to do: {join.name} at {join.member.address} is a voter, and"
-            " healthy"
+            f"nothing to do: {join.name} at {join.member.address} is a healthy voter"
         )
         return
     others = join.survey.views.without([join.name])
@@ -346,14 +345,14 @@ def _replace(plan: Replacement) -> None:
         )
     elif run.config.cluster.tls and not join.entry.listed:
         run.ui.warn(
-            f"{old.name} keeps its keys, because the key of the CA is not here;"
+            f"{old.name} keeps its keys because the CA key is not on this machine;"
             f" {revoke_member.ROTATE_CA_HINT}"
         )
     new = f"{join.name} at {join.member.address}"
     cluster = run.config.cluster.name
     question = (
-        f"Replace member {old.name} of cluster {cluster} by {new}, which gets its data"
-        " from the others"
+        f"Replace member {old.name} of cluster {cluster} with {new}, which will copy"
+        " its data from the other members"
     )
     firewall = ports.check_and_plan(run, join.survey.facts, join.name)
     firewall = firewall.without_unsafe_removals(
@@ -368,9 +367,9 @@ def _replace(plan: Replacement) -> None:
     if elapsed is None:
         return
     healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
-    run.ui.result(f"{new} is a voter in the place of {old.name}: {healthy}")
+    run.ui.result(f"{new} has replaced {old.name} as a voter: {healthy}")
     revoke_member.warn_of_old_members(run, old.name, join.other_hosts)
     if join.member.address != old.address:
         run.ui.warn(
-            f"clients that use {old.address} need {join.member.address} instead"
+            f"clients that use {old.address} must switch to {join.member.address}"
         )

@@ -165,9 +165,9 @@ class ApplicationCutover:
         for cluster in clusters_in(self.present or {}).values():
             if self.as_it_is and cluster.nodes:
                 yield Refused(
-                    f"{cluster} runs, and with its old keys it may promote the"
-                    " wrong node",
-                    hint="leave out --as-it-is, or stop Patroni on all nodes",
+                    f"{cluster} is running, and restoring its old keys could promote"
+                    " the wrong node",
+                    hint="omit --as-it-is, or stop Patroni on all nodes",
                     kind="patroni-runs",
                 )
         # Patroni cannot be paused if its keys are available from neither a member nor
@@ -175,11 +175,11 @@ class ApplicationCutover:
         is_newer = any(client.program == "patroni" for client in self._without_user)
         if is_newer and self.present is None and not (self.postgres or self.as_it_is):
             yield Refused(
-                "the snapshot is from before Patroni, and no member tells which node is"
-                " the primary: a replica that lags could be promoted",
+                "the snapshot predates Patroni and no member can report which node is"
+                " the primary, so a lagging replica could be promoted",
                 hint=(
                     "use a later backup; or stop Patroni on all nodes, restore with"
-                    " --as-it-is, and start Patroni first where the primary was"
+                    " --as-it-is, and start Patroni on the former primary first"
                 ),
                 kind="patroni-unknown",
             )
@@ -189,13 +189,15 @@ class ApplicationCutover:
         """The plan lines that describe the cutover."""
         lines = [line for kept in self.postgres for line in kept.lines]
         if self.as_it_is:
-            lines.append("restore Patroni's old keys: it must be stopped on all nodes")
+            lines.append(
+                "restore Patroni's old keys (Patroni must be stopped on all nodes)"
+            )
         if self._kubernetes:
-            lines.append(f"wait for {self._kubernetes}, which goes back, too")
+            lines.append(f"wait for {self._kubernetes}, which is also rolled back")
         for client in self._to_recreate:
             lines.append(f"recreate the user and role of {client.name}")
         return lines + [
-            f"give {client.name} its present password again"
+            f"reapply the current password of {client.name}"
             for client in self._with_newer_password
         ]
 
@@ -223,7 +225,7 @@ class ApplicationCutover:
         except BaseException:
             if self.postgres:
                 self.run.ui.warn(
-                    "the data is restored, and Patroni may still be paused; to see"
+                    "the data is restored, but Patroni may still be paused; to see"
                     " what to do: `inv doctor`"
                 )
             raise
@@ -235,16 +237,16 @@ class ApplicationCutover:
             try:
                 users_and_roles.change(run, run.names[0], [command], password)
             except OpsError as error:  # Patroni must still be resumed
-                what = f"{client.name} has the password of the snapshot"
+                what = f"{client.name} still has the password from the snapshot"
                 hint = f"`inv client.renew {client.name} --password`"
                 run.warn_and_continue(str(error), Reason(what, hint))
         for client in self._to_recreate:
             self._recreate(run, client)
         to_do = [
             Reason(
-                f"{name} keeps the password of the snapshot, which"
-                f" {run.config.pki.dir} does not have",
-                f"only if it cannot log in, `inv client.renew {name} --password`",
+                f"{name} keeps the password from the snapshot, which is not in"
+                f" {run.config.pki.dir}",
+                f"only if it cannot log in: `inv client.renew {name} --password`",
             )
             for name in self._passwords
             if name not in self.known_passwords

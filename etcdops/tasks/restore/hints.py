@@ -17,7 +17,7 @@ from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 class RestoreHints:
     """A builder of restore-keys commands that read from the same source as this run.
 
-    Every command includes the recovery target as an absolute time or revision.
+    Each command repeats the recovery target as an absolute time or revision.
     Otherwise a later run might find a newer deletion, and --at=10m would refer to a
     different time.
 
@@ -80,9 +80,14 @@ class RestoreHints:
             top = owner
         resource, namespace, name = top.ref
         if (resource, name) in NAMESPACE_DEFAULTS:
-            return "Kubernetes makes this one itself; name the others with --object"
+            return (
+                "Kubernetes creates this object itself; select the others with --object"
+            )
         if old.may_have_unread_owners(top):
-            return f"this also looks at its owners: {self.with_family(top)}"
+            return (
+                "restore it with a command that also checks its owners:"
+                f" {self.with_family(top)}"
+            )
         if top.key not in current:
             return f"restore its owner first: {self.with_family(top)}"
         caution = _old_volume_caveat(top, old, current)
@@ -91,7 +96,7 @@ class RestoreHints:
             ["kubectl", "delete", *namespace_flags, f"{resource}/{name}"]
         )
         return (
-            f"to give up the present {top.kind} with all that it owns and"
+            f"to delete the current {top.kind} and everything it owns and"
             f" stores{caution}: `{delete}`; then {self.with_family(top)}"
         )
 
@@ -120,7 +125,7 @@ def _old_volume_caveat(
     """
     volumes = [volume for _, volume in old.volumes(old.family(top))]
     if not all(is_live(volume, current) for volume in volumes):
-        return ", although the old volume is gone"
+        return ", although the old volume no longer exists"
     if top.ref.resource == CLAIMS and not volumes:  # the volume is outside the prefix
         return ", if kubectl get pv still shows the old volume"
     return ""

@@ -114,7 +114,7 @@ def step(
             both ``undo`` and ``resume``.
         seal: Record that the restore succeeded on every host. From then on it can be
             completed but not undone.
-        commit: Set the old data aside. Only allowed after ``seal``.
+        commit: Set the old data aside. Run it only after ``seal``.
         drop: Delete data that was set aside.
     """
     if name in {"halt", "undo", "resume"}:

@@ -102,14 +102,14 @@ class OldCluster:
         if self.damaged and backup and backup.cluster_id == self.recorded_id:
             command = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
             return (
-                f"the WALs on {', '.join(self.damaged)} may have later writes than this"
-                f" snapshot; to keep them, use this instead: {command}"
+                f"the WALs on {', '.join(self.damaged)} may have later writes than"
+                f" this snapshot; to keep them, run this instead: {command}"
             )
         return (
-            f"the data on disk on {', '.join(names)} may be newer than this backup, and"
-            " the restored cluster will not have those writes; to keep them, first see"
-            " why etcd does not respond: `inv status`; to restore a member's own data"
-            " instead, without any writes that only other members have:"
+            f"the data on disk on {', '.join(names)} may be newer than this backup,"
+            " and the restored cluster will not have those writes; to keep them, first"
+            " find out why etcd is not responding: `inv status`; to restore a member's"
+            " own data instead, without any writes that only other members have:"
             f" `inv restore {names[0] if len(names) == 1 else 'MEMBER'}`"
         )
 
@@ -202,10 +202,11 @@ def read(run: Run) -> OldCluster:
             raise runtime_support.container_refusal("restore", runtime)
     if len({runtime.manager for runtime in runtimes}) > 1:
         raise Refused(
-            "some members have left kubeadm, and others are still static pods",
+            "some members have been migrated from kubeadm, but others are still static"
+            " pods",
             hint=(
-                "to move them: `inv deploy --from-kubeadm`; then run the same command"
-                " again"
+                "to migrate them: `inv deploy --from-kubeadm`; then run the same"
+                " command again"
             ),
             kind="partly-left-kubeadm",
         )
@@ -228,26 +229,26 @@ def lost_hosts_hint(config: Config, old: OldCluster) -> str:
     if old.with_quorum:
         removals = (f"`inv remove-member {name}`" for name in old.facts.errors)
         return (
-            "if they are lost for good, remove them, which loses no data:"
-            f" {'; then '.join(removals)}; then the same command again"
+            "if they are permanently lost, remove them, which loses no data:"
+            f" {'; then '.join(removals)}; then run the same command again"
         )
     needed = quorum(preflight.member_list.expected_member_count(config, old.facts))
     if len(old.facts.errors) >= needed and old.survivors:
         return (
-            "switch them on: when they are back, they serve the old data by"
-            " themselves; if they are lost for good, use the data of the others, which"
-            " is newer than any backup: `inv recover`"
+            "bring them back online, and they will serve the old data again; if they"
+            " are permanently lost, recover from the remaining members, whose data is"
+            " newer than any backup: `inv recover`"
         )
     return (
-        f"if they are lost for good, take them out of {config.path.name}, then the same"
-        " command again"
+        f"if they are permanently lost, remove them from {config.path.name}, then run"
+        " the same command again"
     )
 
 
 def unsaved_data_reason(names: str) -> Reason:
     """Return the follow-up for members whose old data has no rescue backup."""
     return Reason(
-        f"no rescue backup has the old data of {names}, which is only set aside there",
+        f"the old data of {names} has no rescue backup and is only set aside on disk",
         "`inv snapshot.list --set-aside`",
     )
 
@@ -256,9 +257,9 @@ def warn_abandoned_members(run: Run, old: OldCluster) -> None:
     """Warn about members that are not in the new cluster and must not start again."""
     if abandoned_members := old.abandoned_members(run.config):
         run.ui.warn(
-            f"not in the new cluster: {', '.join(abandoned_members)}; their old etcd must never"
-            " start again, because clients could write there; to revoke the keys of"
-            " each: `inv remove-member NAME`; then, for each new host:"
+            f"not in the new cluster: {', '.join(abandoned_members)}; never start"
+            " their old etcd again, because clients could write to it; to revoke the"
+            " keys of each: `inv remove-member NAME`; then, for each new host:"
             " `inv add-member NAME --address=IP`"
         )
 
@@ -278,8 +279,8 @@ def read_reachable(run: Run) -> OldCluster:
         raise HostsFailed(
             failed,
             hint=(
-                "a host that answers may still have its data: correct the error; or, if"
-                " the host is lost, take it out of config.yaml"
+                "a host that responds may still have its data, so fix the error; or,"
+                " if the host is lost, remove it from config.yaml"
             ),
         )
     if not old.facts:

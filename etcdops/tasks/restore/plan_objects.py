@@ -121,7 +121,8 @@ def find_harmful(
 ) -> dict[KubernetesObject, str]:
     """Return the ``objects`` that must not replace the ``present`` ones, with reasons.
 
-    This reads all objects in the cluster, but only if a UID would change.
+    This reads all objects in the cluster, but only if an overwrite could change an
+    object's UID, owners, claim or versions.
     """
     keys = [candidate.key for candidate in objects if candidate.key in present]
     if not keys:

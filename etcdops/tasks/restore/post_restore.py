@@ -25,13 +25,16 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import export_metrics
 
-APPLICATIONS_UNCHECKED = Reason("nobody has looked at the applications", "`inv doctor`")
+APPLICATIONS_UNCHECKED = Reason("the applications were not checked", "`inv doctor`")
 NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
 NO_ARCHIVE = Reason(
-    "the WAL is not archived any more", "`inv config backup.continuous.keep DURATION`"
+    "the WAL is no longer being archived",
+    "`inv config backup.continuous.keep DURATION`",
 )
-NO_METRICS = Reason("the hosts export no metrics", "`inv export-metrics`")
-NO_SCHEDULE = Reason("not all hosts make backups again", "`inv snapshot.schedule`")
+NO_METRICS = Reason("the hosts are not exporting metrics", "`inv export-metrics`")
+NO_SCHEDULE = Reason(
+    "scheduled backups were not reinstalled on all hosts", "`inv snapshot.schedule`"
+)
 
 
 def steps(
@@ -98,7 +101,7 @@ def steps(
         ),
         Step.on(
             without_timer if had_schedule else [],
-            "schedule backups again",
+            "reinstall the backup schedule",
             lambda: attempt(
                 lambda: schedule.schedule(run.without_password(), {}),
                 NO_SCHEDULE,
@@ -106,7 +109,7 @@ def steps(
         ),
         Step.on(
             facts if had_metrics else [],
-            "export metrics again",
+            "reinstall the metrics export",
             lambda: attempt(
                 lambda: export_metrics.install(run.without_password()), NO_METRICS
             ),
@@ -138,15 +141,13 @@ def was_scheduled(backups: Sequence[Manifest]) -> bool:
 def _follow_ups(run: Run, had_schedule: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
         yield Reason(
-            "the CAs are new, so no client gets in with its old certificate",
+            "the CAs are new, so clients cannot connect with their old certificates",
             "for each application: `inv client.add NAME`",
         )
     if not had_schedule:
-        yield Reason(
-            "the hosts make no backups by themselves", "`inv snapshot.schedule`"
-        )
+        yield Reason("no backups are scheduled on the hosts", "`inv snapshot.schedule`")
     upkeep = UpkeepRecord.read(run.config)
     if not upkeep or not upkeep.next_by:
         yield Reason(
-            "upkeep has not run by itself on this machine", "`inv upkeep.schedule`"
+            "upkeep has not run on a schedule on this machine", "`inv upkeep.schedule`"
         )

@@ -75,7 +75,7 @@ from etcdops.tasks.restore.restore_preflight import (
 from etcdops.tasks.restore.swap_data import DataSwap
 
 PATRONI_PLAN_LINE = (
-    "restore Patroni paused, without its leader and nodes, if the data has it"
+    "if the data includes Patroni, restore it paused, without its leader and nodes"
 )
 
 
@@ -132,12 +132,12 @@ def _show_survivors(run: Run, hosts: OldCluster) -> None:
         run.ui.line(f"lost: {error}")
     if unknown := hosts.abandoned_members(run.config)[len(hosts.facts.errors) :]:
         run.ui.line(
-            f"not in {run.config.path.name}, and taken for lost: {', '.join(unknown)}"
+            f"not in {run.config.path.name} and assumed lost: {', '.join(unknown)}"
         )
     for name, failure in hosts.damaged.items():
-        run.ui.line(f"{name}: its data is damaged ({failure}), and will be set aside")
+        run.ui.line(f"{name}: its data is damaged ({failure}) and will be set aside")
     if hosts.split:
-        run.ui.line(f"{hosts.split}; the data of each is saved")
+        run.ui.line(f"{hosts.split}; the data of each will be saved")
         return
     run.ui.line(
         f"survivors with data: {', '.join(hosts.survivors) or 'none'}; needed for a"
@@ -176,10 +176,10 @@ class Recovery:
         snapshot = recover_from_wal.recover_without_survivor(self.backups)
         if not snapshot:
             raise Refused(
-                "no host that can be reached has data, or a WAL that leads on from a"
+                "no reachable host has usable data or a WAL that continues from a"
                 " backup",
                 hint=(
-                    "to restore the store's data, without any later writes:"
+                    "to restore from the store, without any later writes:"
                     " `inv restore latest`"
                 ),
                 kind="no-data",
@@ -193,7 +193,7 @@ class Recovery:
         hosts = self.hosts
         damaged = [f"the data of {name}" for name in hosts.damaged]
         lost = [*hosts.abandoned_members(run.config), *damaged]
-        action = f"Give up {', '.join(lost)} and make" if lost else "Make"
+        action = f"Abandon {', '.join(lost)} and create" if lost else "Create"
         source = f"the data of {', '.join(self.sources)}"
         warn_about_v2_keys(run)
         run.confirm(
@@ -218,7 +218,7 @@ class Recovery:
         if self.hosts.split:
             data = f"the data of {', '.join(self.sources)}"
         started = [
-            f"{name}  put {data} in place, set up etcd, and start it"
+            f"{name}  install {data}, set up etcd, and start it"
             for name in self.reachable_run.names
         ]
         return [
@@ -238,9 +238,7 @@ class Recovery:
         try:
             swap = self._start_new_cluster(new_keys)
         except BaseException:
-            with self.run.interrupts.defer(
-                "etcd was being started again on the survivors"
-            ):
+            with self.run.interrupts.defer("etcd was being restarted on the survivors"):
                 restart_survivors(self.reachable_run, self.hosts)
             raise
         swap.commit(self.backups.repository, "recover")
@@ -315,7 +313,7 @@ def _refuse_if_any_reachable(run: Run, lost: Sequence[str]) -> None:
     ]
     if reachable:
         raise Refused(
-            f"{', '.join(reachable)} can be reached again, and may have the old data",
+            f"{', '.join(reachable)} can be reached again and may have the old data",
             hint="`inv status`",
             kind="lost-host-is-back",
         )
@@ -334,13 +332,13 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
         "put back the data that it replaced" if is_blocked else "keep the restored data"
     )
     if is_blocked and hosts.may_have_served:
-        what += ", and set aside what was written since"
+        what += " and set aside any later writes"
     if is_blocked and hosts.with_quorum:
         raise Refused(
-            f"restore {id_} was interrupted, and {', '.join(hosts.with_quorum)} can"
-            " commit",
+            f"restore {id_} was interrupted, but the cluster has a quorum on"
+            f" {', '.join(hosts.with_quorum)}",
             hint=(
-                "take hosts that are lost for good out of config.yaml, then"
+                "remove any permanently lost hosts from config.yaml, then"
                 " `inv restore-undo`"
             ),
             kind="restore-cut-short",
@@ -352,7 +350,7 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
         else:
             _keep_restored_data(run, reachable_run, hosts)
 
-    change = f"restore {id_} was interrupted: {what}; then look again"
+    change = f"restore {id_} was interrupted: {what}; then inspect the hosts again"
     seconds = execute_plan(
         run,
         [Step.on(hosts.facts, change, resolve)],
@@ -379,7 +377,7 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
             start_timeline(repository, "recover")
             post_restore.finish_interrupted(repository, hosts.facts)
         run.ui.result(
-            f"recovery {id_} was interrupted in its last step, and is complete now"
+            f"recovery {id_} was interrupted in its last step and is now complete"
         )
         run.announce(ClientImpact.START)
 
@@ -397,14 +395,14 @@ def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) ->
         if failed := restart_survivors(reachable_run, hosts):
             raise HostsFailed(failed, hint="continue with: `inv recover`")
         run.ui.result(
-            "the recovery that was interrupted is cancelled, and etcd starts on"
-            f" {names}: `inv status`"
+            f"the interrupted recovery is canceled, and etcd is starting on {names}:"
+            " `inv status`"
         )
 
-    change = "cancel the recovery that was interrupted; systemctl start etcd"
+    change = "cancel the interrupted recovery; systemctl start etcd"
     question = (
-        f"Cancel the recovery that was interrupted, and start etcd on {names} with its"
-        " present data"
+        f"Cancel the interrupted recovery and start etcd on {names} with its current"
+        " data"
     )
     execute_plan(
         run,
@@ -435,13 +433,13 @@ def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
     failed = [*results.errors.values()]
     for error in failed:
         reachable_run.ui.warn(
-            f"{error}; etcd does not start there as long as /var/lib/etcd/restoring"
+            f"{error}; etcd will not start on that host while /var/lib/etcd/restoring"
             " exists"
         )
     if not failed and all(results.values()) and hosts.survivors:
         reachable_run.ui.line(
-            f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd runs again"
-            " where it ran before"
+            f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd was"
+            " restarted where it had been running"
         )
     return failed
 
@@ -467,7 +465,8 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         return
     if hosts.with_quorum:
         has_quorum_refusal = Refused(
-            f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
+            f"the cluster still has a quorum: {', '.join(hosts.with_quorum)} can"
+            " commit",
             hint="`inv status`",
             kind="has-quorum",
         )
@@ -488,24 +487,24 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     ]
     if len(intact) - len(failures) < quorum(total):
         yield Refused(
-            f"etcd does not start on {', '.join(failures)}, and the data there may be"
-            " good",
+            f"etcd fails to start on {', '.join(failures)}, but the data there may be"
+            " intact",
             hint=(
-                "correct the cause, then `inv start`; or, to give up that data, take"
-                " these members out of config.yaml, then repeat: `inv recover`"
+                "fix the cause, then `inv start`; or, to abandon that data, remove"
+                " these members from config.yaml, then repeat: `inv recover`"
             ),
             kind="data-may-be-good",
         )
         return
     yield Refused(
-        f"{names} have their data, and {quorum(total)} of {total} are a quorum: nothing"
-        " is lost",
+        f"nothing is lost: the data is still on {names}, and a quorum needs"
+        f" {quorum(total)} of {total} members",
         hint=preflight.member_list.new_addresses_hint(run.config, hosts.facts)
         or (
-            "`inv start`; or on those hosts: `systemctl start etcd`; if they run and"
-            " still do not serve, the cluster has members that config.yaml lacks, such"
-            " as one that add-member was adding: write them into config.yaml, then"
-            " repeat: `inv recover`"
+            "`inv start`; or on those hosts: `systemctl start etcd`; if they are"
+            " running but still not serving, the cluster has members that are missing"
+            " from config.yaml, perhaps from an interrupted add-member, so add them to"
+            " config.yaml, then repeat: `inv recover`"
         ),
         kind="nothing-lost",
     )
@@ -516,9 +515,9 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     tokens = {name: hosts.facts[name].token for name in hosts.survivors}
     if not tokens and not hosts.damaged:
         yield Refused(
-            "no host that can be reached has data",
+            "no reachable host has data",
             hint=(
-                "to restore the store's data, without any later writes:"
+                "to restore from the store, without any later writes:"
                 " `inv restore latest`"
             ),
             kind="no-data",
@@ -548,7 +547,7 @@ def save_survivors(
     """
     name, snapshot, position = save_stopped(run, names, backups, runtime)
     run.ui.line(
-        f"{name} has the newest data; only writes that no survivor has are lost"
+        f"{name} has the newest data; only writes that reached no survivor are lost"
     )
     return snapshot, position
 
@@ -567,7 +566,7 @@ def save_stopped(
     The snapshots are stored as rescue backups if ``stores_rescues`` is set.
     """
     work = backups.work
-    run.ui.step(f"Stop {', '.join(names)}, and save the data")
+    run.ui.step(f"Stop {', '.join(names)} and save the data")
     run.fleet.all(lambda host: host_steps.step(host, "halt", paths.RECOVERY), names)
     with run.ui.transfer("fetch the WAL from") as progress:
         wals = run.fleet.try_all(
@@ -602,10 +601,10 @@ def save_stopped(
                 raise HostsFailed(
                     [error],
                     hint=(
-                        f"{name} has the newest data of all survivors: correct the"
-                        f" error; or, to go on without its data, take {name} out of"
-                        " config.yaml, then repeat: `inv recover`; without any"
-                        " survivor, and without any writes that the store lacks:"
+                        f"{name} has the newest data of all survivors, so fix the"
+                        f" error; or, to continue without its data, remove {name} from"
+                        " config.yaml, then repeat: `inv recover`; or, to use no"
+                        " survivor and lose any writes that are not in the store:"
                         " `inv restore latest`"
                     ),
                 )
@@ -615,7 +614,8 @@ def save_stopped(
         if is_wal_truncated:
             with_truncated_wal.add(name)
             run.ui.line(
-                f"{name}: its WAL lacks its last entries, but its database has them"
+                f"{name}: the last entries are missing from its WAL, but its database"
+                " has them"
             )
         path = work / f"{name}.db"
         if stores_rescues:
@@ -624,7 +624,7 @@ def save_stopped(
         position = wals[name][0].position
         run.ui.line(
             f"{name}: its WAL ends at term {position.term}, index {position.index}"
-            f" (known as committed: up to index {position.committed}); revision"
+            f" (known to be committed up to index {position.committed}); revision"
             f" {manifest.revision}"
         )
     furthest = newest_survivor(
@@ -638,7 +638,7 @@ def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
     """Skip a survivor that is not the source because the control machine is full."""
     for suffix in ("wal", "db"):
         (work / f"{name}.{suffix}").unlink(missing_ok=True)
-    warning = f"the data of {name} is not saved: {error.message}"
+    warning = f"could not save the data of {name}: {error.message}"
     run.warn_and_continue(warning, unsaved_data_reason(name))
 
 
@@ -672,7 +672,7 @@ def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]
     path.unlink()
     if end < 0:
         raise HostError(
-            f"its write-ahead log is damaged {-end} bytes before its last file begins",
+            f"its WAL is damaged {-end} bytes before the start of its last file",
             host=host.name,
         )
     return log, end

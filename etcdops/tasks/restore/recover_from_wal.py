@@ -38,11 +38,11 @@ def show_stored(executor: Executor, hosts: OldCluster) -> None:
             _require_key(executor, catalog.timeline(id_).bases[-1])
         except UsageError as error:
             ui.warn(
-                f"writes that only the store has are left out, of timeline {stored}:"
-                f" {error}; {error.hint}"
+                "writes that exist only in the store will be omitted, because timeline"
+                f" {stored} cannot be decrypted: {error}; {error.hint}"
             )
         else:
-            ui.line(f"the store counts as one more survivor: timeline {stored}")
+            ui.line(f"the store is used as an additional survivor: timeline {stored}")
     for reason in omitted_write_reasons(catalog, id_, END, executor.damage):
         ui.warn(reason.text)
 
@@ -101,8 +101,9 @@ def recover_later_writes(
         snapshot = end_of_wal(executor, id_, survivor)
     except OpsError as error:
         ui.warn(
-            f"{' or '.join(sources) or 'the store'} may have later writes, but"
-            f" {error.message}; to try the store again: {restore_command_for(Latest(id_))}"
+            f"could not use {' or '.join(sources) or 'the store'}, which may have"
+            f" later writes: {error.message}; to retry with the store:"
+            f" {restore_command_for(Latest(id_))}"
         )
         return None
     has_all_stored = is_overtaken and snapshot.info.revision >= stored.stored_revision

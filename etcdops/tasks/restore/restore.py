@@ -78,11 +78,11 @@ from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
 
 ROLLBACK_ACTIVITY = (
-    "the old data was being put back and etcd started (if the data is back already,"
+    "the old data was being put back and etcd started (if the data is already back,"
     " start the members)"
 )
 
-SAVE_LAST_SNAPSHOT = "save a last snapshot of the cluster as it is"
+SAVE_LAST_SNAPSHOT = "save a final snapshot of the current cluster"
 # If the last snapshot of a healthy cluster fails with one of these errors, the restore
 # stops instead of continuing without it.
 RETRYABLE_ERRORS = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
@@ -178,8 +178,8 @@ def _complete_interrupted(
         restored = cutover.snapshot
         _wait_for_quorum(
             backups.run,
-            "`inv status`; do not run this again: it would restore the snapshot once"
-            " more and lose newer writes",
+            "`inv status`; do not repeat this command, because it would restore the"
+            " snapshot again and lose newer writes",
         )
     # Record the timeline last, so that `latest` resolves as it did in the first run.
     finally:
@@ -201,14 +201,16 @@ def _restore_from_member(
     # Saving the member's data would lift the block that keeps it from starting.
     if other not in ("", paths.RECOVERY):
         raise Refused(
-            f"restore {other} was interrupted here",
+            f"restore {other} was interrupted on this host",
             host=name,
             hint="`inv restore-undo`; then run the same command again",
             kind="restore-cut-short",
         )
-    replace_data = "then look again; stop etcd, replace its data, and start it"
+    replace_data = (
+        "then inspect the host again; stop etcd, replace its data, and start it"
+    )
     lines = [f"{name}  {change}" for change in _pod_preparation_lines(run, old, name)]
-    lines += [f"{name}  save its data, and restore that everywhere"]
+    lines += [f"{name}  save its data and restore it on all hosts"]
     lines += [f"{host}  {replace_data}" for host in run.names]
     execute_plan(run, [Step(lines, work)], effects=())
 
@@ -299,9 +301,9 @@ def _refuse_relative_time(old: OldCluster, source: Source) -> None:
     at = source.typed if isinstance(source, AtTime) else ""
     if old.unfinished_swap and time_args.AGO.fullmatch(at.strip()):
         raise UsageError(
-            f"restore {old.unfinished_swap} was interrupted, and --at={at} means a"
-            " later time now than it did then",
-            hint="use the time that was shown then: --at=TIME",
+            f"restore {old.unfinished_swap} was interrupted, and --at={at} now refers"
+            " to a later time than it did then",
+            hint="pass the absolute time that the first run showed: --at=TIME",
         )
 
 
@@ -320,12 +322,12 @@ class Restoration:
         old = self.old
         abandoned_members = old.abandoned_members(run.config)
         leave_out = (
-            f"Give up {', '.join(abandoned_members)}, and replace"
+            f"Abandon {', '.join(abandoned_members)} and replace"
             if abandoned_members
             else ""
         )
         run.confirm(
-            f"{leave_out or 'Replace'} all data of {run.config.cluster.name} by this"
+            f"{leave_out or 'Replace'} all data of {run.config.cluster.name} with this"
             " snapshot",
             old.facts,
             answer=run.config.cluster.name,
@@ -432,19 +434,19 @@ def undo(run: Run) -> None:
                 _undo_hint(run, old)
                 or "to list the -rescue backups: `inv snapshot.list`"
             )
-            run.ui.result(f"it cannot be undone any more; {hint}")
+            run.ui.result(f"the restore can no longer be undone; {hint}")
         return
     if not old.unfinished:
         hint = _undo_hint(run, old) or "`inv status`"
         if old.stopped:
-            hint = f"etcd does not run on {', '.join(old.stopped)}: `inv start`"
+            hint = f"etcd is not running on {', '.join(old.stopped)}: `inv start`"
         raise Refused(
             "no restore was interrupted on any of these hosts",
             hint=hint,
             kind="nothing-to-undo",
         )
     newer = (
-        "; what was written since then is set aside on each host"
+        "; any later writes will be set aside on each host"
         if old.may_have_served
         else ""
     )
@@ -463,7 +465,7 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
     with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
         here = repository.local_rescues()
         if command := undo_command(repository.catalog(), old.recorded_id, here):
-            return f"to go back to the data from before the last restore: {command}"
+            return f"to return to the data from before the last restore: {command}"
     return ""
 
 
@@ -471,7 +473,7 @@ def _undo_and_report(run: Run, old: OldCluster) -> None:
     names, start_error = _undo(run, old.unfinished)
     if start_error:
         raise start_error
-    done = "the old data is back" if old.unfinished_swap else "etcd runs again"
+    done = "the old data is back" if old.unfinished_swap else "etcd is running again"
     healthy = f"{count(len(names), 'member')} healthy"
     run.ui.result(
         f"{done}: {healthy}" if names else "the hosts have no data, as before"
@@ -487,7 +489,8 @@ def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
     _, start_error = _undo(backups.run, old.unfinished)
     if start_error:
         backups.run.ui.warn(
-            f"{start_error}; the restore goes on, and the old data stays on each host"
+            f"{start_error}; continuing with the restore, which keeps the old data on"
+            " each host"
         )
 
 
@@ -501,8 +504,8 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
     for part in parts:
         views = HostResults({name: old.facts[name].view for name in part.names})
         path = backups.work / "last-snapshot.db"
-        what = part if len(parts) > 1 else "the cluster as it is"
-        run.ui.step(f"Take a last snapshot of {what}")
+        what = part if len(parts) > 1 else "the current cluster"
+        run.ui.step(f"Take a final snapshot of {what}")
         try:
             manifest = create.snapshot_best_effort(run, views, path)
             backups.repository.add_rescue(path, manifest)
@@ -514,8 +517,8 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
             if is_transient and create.can_take_complete_snapshot(views):
                 raise
             run.warn_and_continue(
-                f"no last snapshot: {error.summary}; the restore goes on, and the old"
-                " data stays on each host",
+                f"could not save a final snapshot: {error.summary}; continuing with"
+                " the restore, which keeps the old data on each host",
                 unsaved_data_reason(", ".join(sorted(part.names))),
             )
         finally:
@@ -545,12 +548,10 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     if undone.errors and start_error:
         for failure in start_error.failures:
             run.ui.warn(str(failure))
-    done = "no host has its old data"
+    done = "the old data was not put back on any host"
     if undone:
         done = f"{', '.join(undone)}: the old data is back, and etcd was started"
-    undone.raise_errors(
-        f"{done}; correct the error, then finish with `inv restore-undo`"
-    )
+    undone.raise_errors(f"{done}; fix the error, then finish with `inv restore-undo`")
     return names, start_error
 
 
@@ -570,13 +571,13 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
     )
     if execute_plan(run, [step], effects=[ClientImpact.START]) is not None:
         run.ui.result(
-            f"restore {id_} was interrupted in its last step, and is complete now"
+            f"restore {id_} was interrupted in its last step and is now complete"
         )
     return id_
 
 
 def _is_sealed(old: OldCluster) -> bool:
-    """Return whether an interrupted restore had been marked successful on all hosts.
+    """Return whether an interrupted restore had already succeeded on every host.
 
     Such a restore cannot be undone, because some hosts may already have set their old
     data aside.
@@ -603,8 +604,8 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
         return False
     _wait_for_quorum(
         run,
-        "`inv status`; when every member serves, run this again to complete restore"
-        f" {id_}; or `inv restore-undo`",
+        "`inv status`; once every member is serving, run the same command again to"
+        f" complete restore {id_}; or `inv restore-undo`",
     )
     return True
 
@@ -622,10 +623,11 @@ def _require_restored(cutover: ApplicationCutover, source: Source) -> None:
     is_same = old.unfinished_swap.endswith(snapshot.fingerprint)
     if not (is_same or (is_followed and is_itself)):
         raise Refused(
-            f"{snapshot.name} is another snapshot, and was not restored",
+            f"{snapshot.name} was not restored, because the interrupted restore used a"
+            " different snapshot",
             hint=(
-                "to restore it, run the same command again; that also replaces what"
-                " clients have written since"
+                "to restore it, run the same command again; this also discards what"
+                " clients have written since the interrupted restore"
             ),
             kind="other-snapshot",
         )
@@ -656,11 +658,12 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
         summary_line += "; it has no manifest, so its cluster is unknown"
     else:
         summary_line += (
-            "; it has no manifest: its SHA-256 is right, but its cluster is unknown"
+            "; its SHA-256 is valid, but it has no manifest, so its cluster is unknown"
         )
     if info.raw:
         summary_line += (
-            "; a raw database without a SHA-256, so some damage cannot be found"
+            "; it is a raw database without a SHA-256, so some damage cannot be"
+            " detected"
         )
     run.ui.line(summary_line)
     create.warn_about_v2_keys(run)
@@ -668,19 +671,20 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(
-            "authentication is on in this snapshot: its users come back, with the"
-            f" passwords that it has: {users}"
+            "authentication is enabled in this snapshot, so these users will be"
+            f" restored with the passwords they had then: {users}"
         )
     elif old.statuses and auth_state.is_known_to_be_on(run):
         run.ui.warn(
-            "authentication is on now, but off in this snapshot: after the restore"
-            " every client may do everything, until you run `inv auth-enable`"
+            "authentication is enabled now but disabled in this snapshot; after the"
+            " restore, every client will have full access until you run"
+            " `inv auth-enable`"
         )
     if not old.statuses:
-        run.ui.line("no member answers now")
+        run.ui.line("no member is responding")
         return
     if old.split:
-        run.ui.line(f"{old.split}; the data of each is saved, and then replaced")
+        run.ui.line(f"{old.split}; the data of each will be saved and then replaced")
         return
     members = {
         address for member in run.config.members for address in member.own_addresses
@@ -688,7 +692,7 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
     clients = connected_clients.read(run.fleet) - members
     # Clients on the members' own hosts, such as API servers, cannot be distinguished
     # from etcd itself.
-    connected = "no client on another host"
+    connected = "no clients on other hosts"
     if clients:
         connected = f"{count(len(clients), 'client host')} connected"
     newer = old.revision - info.revision
@@ -722,15 +726,12 @@ def _undo_plan_lines(old: OldCluster) -> Iterator[str]:
             yield f"{name}  {_describe_undo(restore.unfinished)}"
     if old.unfinished_swap:
         for name in old.facts:
-            yield f"{name}  systemctl start etcd, if it has data then"
+            yield f"{name}  systemctl start etcd, if the host then has data"
 
 
 def _describe_undo(id_: str) -> str:
     if id_ == paths.RECOVERY:  # interrupted before it replaced any data
-        return (
-            "cancel the recovery that was interrupted, and start etcd with its present"
-            " data"
-        )
+        return "cancel the interrupted recovery and start etcd with its current data"
     return f"put back the data that restore {id_} replaced"
 
 
@@ -744,7 +745,7 @@ def _swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]
     if old.split:
         for part in old.split.parts:
             names = " and ".join(sorted(part.names))
-            lines.append(f"here  save a last snapshot of {names}")
+            lines.append(f"here  save a final snapshot of {names}")
     elif old.statuses:
         lines.append(f"here  {SAVE_LAST_SNAPSHOT}")
     for name, changes in swap.changes.items():
@@ -752,7 +753,7 @@ def _swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]
         aside = "set the old data aside and " if fact.data else ""
         steps = [
             *filter(swap_data.precedes_stop, changes),
-            "send the snapshot and restore it beside the old data",
+            "send the snapshot and restore it next to the old data",
             *([fact.runtime.stop] if fact.is_running else []),
             f"{aside}put the restored data in its place",
             *filterfalse(swap_data.precedes_stop, changes),

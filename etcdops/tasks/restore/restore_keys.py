@@ -97,7 +97,7 @@ def restore_keys(
     if to == "":
         raise UsageError(
             "--to is empty",
-            hint="to write the keys under their own names, leave it out",
+            hint="to write the keys under their original names, omit it",
         )
     target = parse_key(to, in_hex) if to else start
     wanted = parse_point_target(run, stored, at, revision)
@@ -111,8 +111,8 @@ def restore_keys(
     elif which and which.endswith(".json"):
         if wanted:
             raise UsageError(
-                f"{which} has the keys of one point in time only",
-                hint="leave out --at and --revision, or name a backup",
+                f"{which} contains the keys from a single point in time",
+                hint="omit --at and --revision, or specify a backup",
             )
         source = which
         old = read_document(Path(which), in_hex)
@@ -129,7 +129,7 @@ def restore_keys(
     if differences.missing and {which, wanted, to} == {None}:
         last, newer = _read_before_deletion(client, start, differences.missing)
         if newer:
-            source = f"revision {last} (right before they were deleted)"
+            source = f"revision {last} (just before they were deleted)"
             old = newer
             wanted = AtRevision(last)
             differences = _compare_with_cluster(
@@ -137,13 +137,13 @@ def restore_keys(
             )
         else:
             run.ui.warn(
-                f"{source} has nothing that was written later, and the cluster no"
-                " longer has these keys in its history; --at=TIME takes them from an"
-                " earlier time"
+                f"{source} does not include later writes, and the cluster no longer"
+                " has these keys in its history; use --at=TIME to restore them from a"
+                " specific time"
             )
     if not differences.missing and not differences.changed:
         run.ui.line(
-            f"if keys are missing, they were deleted before that; {source_hint}"
+            f"any keys that are still missing were deleted earlier; {source_hint}"
         )
     # Under a different prefix, Kubernetes does not see the keys as objects.
     objects = objects_among(client, old.values()) if target == start else {}
@@ -157,9 +157,9 @@ def restore_keys(
         restorer.warn_kept(
             differences,
             plan,
-            f"{count(len(differences.changed), 'key')} with another value: kept",
-            f"--overwrite writes that of {source}; to list later ones:"
-            " `inv snapshot.changes KEY`",
+            f"kept {count(len(differences.changed), 'key')} with a different value",
+            f"use --overwrite to restore the values from {source}; to list later"
+            " values: `inv snapshot.changes KEY`",
         )
     _restore(restorer, plan, in_hex)
 
@@ -209,7 +209,7 @@ def _restore(restorer: KeyRestorer, plan: WritePlan, in_hex: bool) -> None:
     entries = plan.entries
     lines = [
         f"{to_single_line(key.key, in_hex)} "
-        f" {'another value' if key.changed else 'missing'}"
+        f" {'different value' if key.changed else 'missing'}"
         for key in entries[:MAX_SHOWN_KEYS]
     ]
     if len(entries) > MAX_SHOWN_KEYS:

@@ -39,12 +39,13 @@ LOOKBACK_SPANS = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
 DELETION_TIMEOUT = 120  # seconds; a pod's grace period is usually 30
 POLL_INTERVAL = 2  # seconds
 SPECIFY_TIME_HINT = (
-    "to see what was deleted, and in which namespace: `inv snapshot.changes`; or name"
-    " a time at which it was there: --at=TIME, or --snapshot=NAME"
+    "to see what was deleted, and in which namespace: `inv snapshot.changes`; or"
+    " specify a time when it still existed: --at=TIME or --snapshot=NAME"
 )
 ONLY_OBJECTS_NOTE = (
-    "etcd has only the objects: pods start anew, and what was deleted elsewhere stays"
-    " so, such as the data of a volume or a load balancer's address"
+    "only the objects in etcd are restored: pods start from scratch, and anything"
+    " deleted outside etcd, such as a volume's data or a load balancer's address,"
+    " stays deleted"
 )
 
 
@@ -89,8 +90,8 @@ def restore_objects(
     run.ui.line(f"{source} has {count(len(family), 'object')}: {differences}")
     plan = restorer.plan(differences.wanted(overwrite=overwrite))
     if differences.changed and not overwrite:
-        kept = f"kept as they are now: {summary(old.in_keys(differences.changed))}"
-        restorer.warn_kept(differences, plan, kept, "--overwrite replaces them")
+        kept = f"kept unchanged: {summary(old.in_keys(differences.changed))}"
+        restorer.warn_kept(differences, plan, kept, "use --overwrite to replace them")
     write_objects.refuse_if_root_omitted(root, plan)
     lines = write_objects.by_kind(old.in_keys(plan.entries))
     for line in () if run.dry_run else lines:
@@ -121,10 +122,10 @@ def _revision_before_deletion(
             run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
             return AtRevision(deletion.first - 1)
     if matching:
-        why = "that is older than the WALs, or in a value that cannot be read"
-        message = f"it is unknown when the deletion of {target} began: {why}"
+        why = "the start predates the WALs or is recorded in an unreadable value"
+        message = f"could not determine when the deletion of {target} started: {why}"
     else:
-        message = f"no deletion of {target} is known after revision {change_log.after}"
+        message = f"found no deletion of {target} after revision {change_log.after}"
     raise OpsError(message, hint=SPECIFY_TIME_HINT)
 
 
@@ -162,8 +163,9 @@ def _family(
     ]
     if others := [k8s_object for k8s_object in missing if k8s_object not in owned]:
         run.ui.warn(
-            f"also deleted, and {others[0].opaque}, so their owners are unknown:"
-            f" {write_objects.names(others)}; --object restores each of them"
+            "these objects were also deleted, but their owners are unknown because"
+            f" they are {others[0].opaque}: {write_objects.names(others)}; use"
+            " --object to restore each one"
         )
     # An existing object may be overwritten, so it needs stronger evidence: its name
     # must match a custom resource, and not just a Deployment, for example.
@@ -198,16 +200,16 @@ def _wait_for_deletion(
         ]
         if terminating and not attempt:
             run.ui.line(
-                f"Kubernetes is still deleting {summary(terminating)}; the restore waits up"
-                f" to {DELETION_TIMEOUT} s for that"
+                f"Kubernetes is still deleting {summary(terminating)}; the restore"
+                f" waits up to {DELETION_TIMEOUT} s for it to finish"
             )
         if not terminating or run.dry_run:
             return terminating
         time.sleep(POLL_INTERVAL)
-    hint = "kubectl describe shows the finalizers that it waits for"
+    hint = "use kubectl describe to see which finalizers it is waiting for"
     current = read_objects(client.read_each([k8s_object.key for k8s_object in family]))
     if not find_harmful(client, old, family, current, family):
-        hint += "; --overwrite takes the deletion back where it stands"
+        hint += "; or use --overwrite to undo the deletion without waiting"
     raise Refused(
         f"Kubernetes is still deleting {terminating[0]}",
         hint=hint,

@@ -61,12 +61,12 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
         with suppress(PemError):  # an unreadable certificate is not evidence
             if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
                 yield Refused(
-                    f"{config.pki.dir} is that of the cluster {manifest.cluster}, with"
-                    f" a key for {shared[0]}: the hosts of {config.cluster.name} could"
-                    " read and write there",
+                    f"{config.pki.dir} belongs to cluster {manifest.cluster} (it has a"
+                    f" key for {shared[0]}), so the hosts of {config.cluster.name}"
+                    " could read and write that cluster's data",
                     hint=(
-                        f"move {config.pki.dir} away, then the restore makes new CAs;"
-                        " docs/restore.md#a-copy-for-staging has the steps"
+                        f"move {config.pki.dir} away so that the restore creates new"
+                        " CAs; see docs/restore.md#a-copy-for-staging"
                     ),
                     kind="pki-of-other-cluster",
                 )
@@ -83,17 +83,17 @@ def incompatible_snapshot(
     expected = of_cluster or config.cluster.name
     if manifest and manifest.cluster != expected:
         yield Refused(
-            f"the snapshot is of the cluster {manifest.cluster}, not of {expected}",
+            f"the snapshot is from cluster {manifest.cluster}, not {expected}",
             hint=f"to restore it anyway: --of-cluster={manifest.cluster}",
             kind="snapshot-of-other-cluster",
         )
     if info.auth_enabled and not (config.cluster.tls or config.auth.user):
         yield Refused(
-            "authentication is on in the snapshot, and without TLS the restored cluster"
-            " asks for a user and password",
+            "authentication is enabled in the snapshot, and without TLS the restored"
+            " cluster requires a user and password",
             hint=(
                 "set auth.user in config.yaml to a user in the snapshot that has the"
-                " role root, such as root"
+                " root role, such as root"
             ),
             kind="password-needed",
         )
@@ -108,15 +108,15 @@ def incompatible_snapshot(
         yield Refused(reason.message, hint=reason.hint, kind="snapshot-too-new")
     elif theirs > ours:
         yield Refused(
-            f"the snapshot is of etcd {snapshot_version}, newer than {wanted}, which"
-            " may not be able to read it",
+            f"the snapshot is from etcd {snapshot_version}, and the older etcd"
+            f" {wanted} may not be able to read it",
             hint=f"set cluster.version to a 3.{theirs} release",
             kind="snapshot-too-new",
         )
     elif theirs < ours - 1:
         yield Refused(
-            f"the snapshot is of etcd {snapshot_version}, too old for {wanted}, which"
-            f" can read data of 3.{ours - 1} or newer",
+            f"the snapshot is from etcd {snapshot_version}, which is too old: etcd"
+            f" {wanted} requires data from 3.{ours - 1} or newer",
             hint=(
                 f"set cluster.version to 3.{theirs + 1}.x, restore, and upgrade from"
                 " there"
@@ -138,7 +138,7 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
         )
     for fact in old.facts.values():
         if fact.mounted:
-            message = f"{paths.DATA_DIR} is a mount point, and cannot be renamed"
+            message = f"{paths.DATA_DIR} is a mount point and cannot be renamed"
             reasons.append(
                 fact.refused(
                     message,
@@ -167,7 +167,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     )
     return [
         Refused(
-            f"{name} ({urls[name]}) runs, is not in config.yaml, and would go on with"
+            f"{name} ({urls[name]}) is not in config.yaml and would keep running with"
             " the old data",
             hint=(
                 f"on its host: `systemctl disable --now etcd`; or add {name} to"

@@ -58,20 +58,20 @@ def drop(run: Run, name: str) -> None:
     if not hosts:
         results.raise_errors()
         raise UsageError(
-            f"no host has old data with the name {name}",
+            f"no host has old data named {name}",
             hint="`inv snapshot.list --set-aside`",
         )
     where = ", ".join(hosts)
 
     def delete() -> None:
         run.fleet.all(lambda host: host_steps.step(host, "drop", name), hosts)
-        run.ui.result(f"{name} is deleted on {where}")
+        run.ui.result(f"deleted {name} on {where}")
         results.raise_errors()
 
     execute_plan(
         run,
         [Step.on(hosts, f"delete /var/lib/etcd/aside-{name}", delete)],
-        lambda: run.confirm(f"Delete the old data {name} on {where} for good"),
+        lambda: run.confirm(f"Permanently delete the old data {name} on {where}"),
         effects=(),
     )
 

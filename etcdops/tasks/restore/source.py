@@ -49,8 +49,11 @@ def parse_source(
     if timeline is not None:
         if not timeline or stored not in (None, Latest()):
             raise UsageError(
-                "--timeline takes an id, and goes with latest, --at or --revision",
-                hint="a backup belongs to one timeline already: `inv snapshot.list`",
+                "--timeline requires an ID and can only be used with latest, --at or"
+                " --revision",
+                hint=(
+                    "a backup already belongs to a single timeline: `inv snapshot.list`"
+                ),
             )
         return replace(wanted or Latest(), timeline=timeline)
     if wanted:

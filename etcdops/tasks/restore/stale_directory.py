@@ -32,8 +32,8 @@ from etcdops.tasks.restore.application_cutover import ApplicationCutover
 
 STALE_DIR_DOC = "docs/restore.md#an-old-copy-of-the-folder"
 CA_MISMATCH = Reason(
-    "applications are locked out, because the cluster does not have the CAs of their"
-    " certificates",
+    "applications are locked out because the cluster does not trust the CAs that"
+    " issued their certificates",
     STALE_DIR_DOC,
 )
 
@@ -56,7 +56,9 @@ class StaleDirectory:
             if repository.manifests():
                 stale = cls(run, StoreComparison.read(run.config, repository.store))
         except (OpsError, OSError) as error:
-            run.ui.warn(f"it is not known whether this directory is current: {error}")
+            run.ui.warn(
+                f"could not check whether this directory is up to date: {error}"
+            )
         if not repository.manifests() or not stale._local_pki.cas:
             return stale
         checked = enforced.check(stale.comparison, repository.catalog())
@@ -86,13 +88,13 @@ class StaleDirectory:
         pki = self.run.config.pki.dir
         if self._is_missing_cas:
             ui.warn(
-                f"with this {pki}, no application can connect with the certificate that"
-                f" it has now; {self.comparison.update_hint}"
+                f"with this {pki}, no application will be able to connect with its"
+                f" current certificate; {self.comparison.update_hint}"
             )
         elif self._is_unrelated:
             ui.warn(
-                "the store has last seen this cluster with other CAs than those in"
-                f" {pki}: their certificates will be refused"
+                "the store last saw this cluster with different CAs from those in"
+                f" {pki}; certificates issued by those CAs will be rejected"
             )
         for reason in self._trust_mismatches():
             ui.warn(reason.text)
@@ -128,8 +130,8 @@ class StaleDirectory:
         for name in filter(cutover.allows_user, self._added_elsewhere):
             if self._stored_pki.passwords.get(name, 0) > 1:
                 self.run.ui.warn(
-                    f"{name} may be locked out: it has had several passwords, and this"
-                    " directory cannot tell whether the snapshot has the last one; if"
+                    f"{name} may be locked out: its password has changed, and this"
+                    " directory cannot verify that the snapshot has the latest one; if"
                     f" it cannot log in: `inv etcdctl user passwd {name}`"
                 )
         if reasons := [*self._lockouts(cutover), *self._trust_mismatches()]:
@@ -159,7 +161,7 @@ class StaleDirectory:
         yield from cutover.failed_users
         for name in sorted({*self.old_passwords} & {*cutover.known_passwords}):
             yield Reason(
-                f"{name} is locked out, because neither the snapshot nor this directory"
+                f"{name} is locked out because neither the snapshot nor this directory"
                 " has its current password",
                 f"to create a new one: `inv client.renew {name} --password`",
             )
@@ -167,8 +169,8 @@ class StaleDirectory:
             if not cutover.allows_user(name):
                 prefix = "" if name in PROGRAMS else " --prefix=PREFIX"
                 yield Reason(
-                    f"{name} is locked out, because it was added after both the"
-                    " snapshot and this directory",
+                    f"{name} is locked out because it is newer than both the snapshot"
+                    " and this directory",
                     f"`inv client.add {name}{prefix}`",
                 )
 

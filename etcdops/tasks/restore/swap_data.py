@@ -170,8 +170,8 @@ class DataSwap:
         # Find configuration errors before the cluster is stopped.
         host_changes.test_config(run, self.changes)
         run.ui.step(
-            f"Send the snapshot to {', '.join(run.names)} and restore it there, beside"
-            " the old data"
+            f"Send the snapshot to {', '.join(run.names)} and restore it next to the"
+            " old data"
         )
         with self.discard_on_error(), run.ui.transfer("send to") as progress:
             run.fleet.all(
@@ -225,7 +225,7 @@ class DataSwap:
         try:
             yield
         except BaseException:
-            with self.run.interrupts.defer("the new files were being deleted again"):
+            with self.run.interrupts.defer("the staged files were being deleted"):
                 self._discard()
             raise
 
@@ -234,10 +234,10 @@ class DataSwap:
         failed = roll_back_data(self.run, self.id).errors
         if failed:
             self.run.ui.warn(
-                f"/var/lib/etcd/restore-{self.id} may still be on {', '.join(failed)}:"
-                " a copy of the snapshot; the next restore deletes it"
+                f"a copy of the snapshot may remain in /var/lib/etcd/restore-{self.id}"
+                f" on {', '.join(failed)}; the next restore deletes it"
             )
-        self.run.ui.line("the new files are deleted again; nothing was restored")
+        self.run.ui.line("deleted the staged files; nothing was restored")
 
     def start_new_cluster(self) -> None:
         """Stop the old cluster, swap the data, then start and verify the new cluster.
@@ -252,7 +252,7 @@ class DataSwap:
         }
         try:
             self._stop_old_cluster()
-            run.ui.step("Swap the data, and start the new cluster")
+            run.ui.step("Swap the data and start the new cluster")
             run.fleet.all(lambda host: host_steps.step(host, "swap", id_))
             host_changes.push(run, late)
             run.fleet.all(lambda host: host_steps.step(host, "release"))
@@ -270,8 +270,8 @@ class DataSwap:
                 raise HostsFailed(error.reasons, hint=outcome) from None
             if isinstance(error, Denied):
                 outcome += (
-                    "; if the snapshot has another password: `inv stop`; then run the"
-                    " same command with that one"
+                    "; if the snapshot has a different password: `inv stop`; then run"
+                    " the same command with that password"
                 )
             if isinstance(error, OpsError):
                 raise OpsError(f"nothing was restored: {error}", hint=outcome) from None
@@ -297,8 +297,8 @@ class DataSwap:
             set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:
             hint = (
-                "the new cluster serves; run the same command again to set the old data"
-                " aside"
+                "the new cluster is serving; run the same command again to set the old"
+                " data aside"
             )
             raise HostsFailed(error.reasons, hint=hint) from None
 
@@ -312,7 +312,7 @@ class DataSwap:
         run.ui.step(
             f"Stop {', '.join(running)}"
             if running
-            else "No member runs: keep etcd from starting"
+            else "Block etcd from starting (no member is running)"
         )
         leader = running[-1:]
         for names in ([name for name in run.names if name not in leader], leader):
@@ -324,15 +324,16 @@ class DataSwap:
         ids = {status.cluster_id for status in statuses}
         if ids & self.old.cluster_ids:
             raise Unhealthy(
-                f"the members still run in the old cluster ({next(iter(ids)):x})"
+                "the members are still running in the old cluster"
+                f" ({next(iter(ids)):x})"
             )
         # An election may still be in progress.
         health_gate.wait_healthy(run, poll=health_gate.query_ignoring_alarms)
         alarms = {alarm.kind for status in statuses for alarm in status.alarms}
         if alarms:
             run.ui.warn(
-                f"the alarm {', '.join(sorted(alarms))} came with the snapshot, and"
-                " nobody can write until it is ended: `inv alarms`"
+                f"the snapshot has an active alarm ({', '.join(sorted(alarms))}), and"
+                " writes are rejected until it is cleared: `inv alarms`"
             )
         size = self.snapshot.info.size
         by_member = run.fleet.all(
@@ -344,8 +345,8 @@ class DataSwap:
         for name, data in by_member.items():
             if data.hash is None:
                 run.ui.warn(
-                    f"{name} gave no hash of its data in time; compare the members"
-                    " later: `inv check-data`"
+                    f"{name} did not return a hash of its data in time; compare the"
+                    " members later: `inv check-data`"
                 )
 
     def _roll_back(self) -> str:
@@ -368,18 +369,19 @@ class DataSwap:
             run.ui.warn(str(failure))
         if undone.errors:
             outcome = (
-                "the old data is not back everywhere; once the hosts answer:"
-                " `inv restore-undo`; if this was a recovery, repeat: `inv recover`"
+                "could not put the old data back on every host; once the hosts"
+                " respond: `inv restore-undo`; if this was a recovery, repeat:"
+                " `inv recover`"
             )
         elif start_errors:
             outcome = (
-                "the old data is back, but not every member serves again: `inv status`"
+                "the old data is back, but not all members are serving: `inv status`"
             )
         elif old.cluster_ids:
             ids = ", ".join(f"{cluster_id:x}" for cluster_id in old.cluster_ids)
-            outcome = f"the old data is back, and the old cluster ({ids}) serves"
+            outcome = f"the old data is back, and the old cluster ({ids}) is serving"
         else:
-            outcome = "the old data is back, and no member runs, as before"
+            outcome = "the old data is back, and as before, no member is running"
         run.ui.line(outcome)
         return outcome
 

@@ -45,10 +45,10 @@ class KeyDifferences:
 
     def __str__(self) -> str:
         parts = {
-            "missing now": len(self.missing),
-            "with another value now": len(self.changed),
-            "the same": self.same,
-            "with a lease: ignored, because only its application can renew it": (
+            "missing": len(self.missing),
+            "with a different value": len(self.changed),
+            "unchanged": self.same,
+            "with a lease (skipped, because only the application can renew it)": (
                 self.leased
             ),
         }
@@ -92,8 +92,8 @@ def confirm(
             run.ui.data(line)
         return
     replaced = sum(1 for entry in wanted if entry.changed)
-    also = f", and replaces the value of {replaced} of them" if replaced else ""
-    run.confirm(f"This writes {count(len(wanted), noun)} of {source}{also}")
+    also = f" and overwrites {replaced} of them" if replaced else ""
+    run.confirm(f"This writes {count(len(wanted), noun)} from {source}{also}")
     run.record_plan(plan)
 
 

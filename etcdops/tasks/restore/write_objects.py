@@ -67,7 +67,10 @@ class KeyRestorer:
         any objects that it would harm.
         """
         if self.old.in_keys(chosen.entries):  # restored objects may depend on the kept
-            advice = "afterwards, the same command says whether they can be replaced"
+            advice = (
+                "afterward, run the same command again to see whether they can be"
+                " replaced"
+            )
         plan = self._plan(differences.wanted(overwrite=True))
         replaces = any(entry.changed for entry in plan.entries)
         has_root = all(k8s_object.key != self.root_key for k8s_object in plan.left_out)
@@ -84,7 +87,7 @@ class KeyRestorer:
         plan = self._plan(wanted)
         self._refuse_harm(plan)
         for why, group in _group_by_value(plan.left_out).items():
-            self.run.ui.line(f"left out: {_describe_objects(group)}, because {why}")
+            self.run.ui.line(f"skipped {_describe_objects(group)} because {why}")
         for warning in self._warnings(plan):
             self.run.ui.warn(warning)
         return plan
@@ -92,16 +95,16 @@ class KeyRestorer:
     def _warnings(self, plan: WritePlan) -> Iterator[str]:
         if plan.has_hidden_addresses:
             yield (
-                "Services are encrypted or cannot be decoded, so it is unchecked"
-                " whether two get the same address or port; to check:"
+                "could not check for duplicate addresses or ports, because Services"
+                " are encrypted or cannot be decoded; to check:"
                 " `kubectl get services --all-namespaces`"
             )
         for claim, volume in self.old.volumes(self.old.in_keys(plan.entries)):
             if not is_live(volume, plan.present):
                 yield (
                     f"{volume} of {claim} was deleted, probably with its data, which"
-                    " etcd does not have; delete the claim, or when the data is in your"
-                    f" storage: {self.commands.restore(volume)}"
+                    " is not stored in etcd; delete the claim, or if the data is in"
+                    f" your storage: {self.commands.restore(volume)}"
                 )
             elif claim.uid != plan.present[volume.key].claim:
                 yield f"{volume} is no longer reserved for {claim}, which may stay Lost"
@@ -131,7 +134,7 @@ class KeyRestorer:
         if plan.harmful:
             raise Refused(
                 "nothing was written",
-                hint="without --overwrite, the present objects stay as they are",
+                hint="without --overwrite, the existing objects are left unchanged",
                 kind="summary",
                 reasons=self._refusals(plan.harmful),
             )
@@ -176,8 +179,8 @@ class KeyRestorer:
         if keys:
             first = to_single_line(min(keys), self.commands.in_hex)
             yield OpsError(
-                f"{count(len(keys), 'key')} changed in the meantime: kept; the first is"
-                f" {first}",
+                f"skipped {count(len(keys), 'key')} that changed during the restore;"
+                f" the first is {first}",
                 hint="run the same command again to see them",
             )
 
@@ -190,7 +193,7 @@ class KeyRestorer:
         if not objects:
             return
         self.run.ui.step(
-            f"Wait {SETTLE_SECONDS} s, and look whether Kubernetes keeps them"
+            f"Wait {SETTLE_SECONDS} s and check that Kubernetes keeps the objects"
         )
         time.sleep(SETTLE_SECONDS)
         present = read_current(self.client, old, objects)
@@ -230,7 +233,7 @@ class KeyRestorer:
                 yield current.key
             else:
                 self.run.ui.warn(
-                    f"{current} was restored, and then changed; check its data"
+                    f"{current} was restored but then modified; check its data"
                 )
 
     def _lost_object_errors(
@@ -248,7 +251,8 @@ class KeyRestorer:
         for k8s_object in lost:
             if k8s_object.key in staying and k8s_object not in harmful:
                 yield OpsError(
-                    f"{k8s_object} is not restored: a controller or a person was faster",
+                    f"{k8s_object} was not restored: a controller or a user wrote it"
+                    " concurrently",
                     hint=commands.replace(k8s_object),
                 )
         absent = [k8s_object for k8s_object in lost if k8s_object.key not in staying]
@@ -261,10 +265,11 @@ class KeyRestorer:
         ]:
             why = restore_order.why_gone(deleted[0], self.old, present)
             yield OpsError(
-                f"Kubernetes has deleted {summary(deleted)} again; the first,"
-                f" {deleted[0]}, because {why}",
+                f"Kubernetes deleted {summary(deleted)} again; the first,"
+                f" {deleted[0]}, was deleted because {why}",
                 hint=(
-                    "to find the command for the whole deletion: `inv snapshot.changes`"
+                    "to find the command that undoes the entire deletion:"
+                    " `inv snapshot.changes`"
                 ),
             )
 
@@ -321,7 +326,7 @@ def _address_conflict_errors(plan: WritePlan) -> list[OpsError]:
 
 def _require_no_errors(errors: Sequence[OpsError], done: str) -> None:
     if errors:
-        raise OpsError(f"the restore is not complete: {done}", reasons=errors)
+        raise OpsError(f"the restore is incomplete: {done}", reasons=errors)
 
 
 def require_none_terminating(left_out: Iterable[KubernetesObject], source: str) -> None:
@@ -332,9 +337,10 @@ def require_none_terminating(left_out: Iterable[KubernetesObject], source: str) 
     for k8s_object in left_out:
         if k8s_object.deletion and not k8s_object.is_routine:
             raise OpsError(
-                f"{k8s_object} is not restored: in {source}, it is being deleted already",
+                f"{k8s_object} was not restored: it was already being deleted in"
+                f" {source}",
                 hint=(
-                    "to find the time before:"
+                    "to restore it from before the deletion:"
                     f" `inv restore-keys {selector_for(k8s_object).flags}`"
                 ),
             )

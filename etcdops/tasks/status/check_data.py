@@ -40,7 +40,7 @@ def check_data(run: Run) -> None:
         shown = ["" if number is None else str(number) for number in numbers]
         same = {True: "yes", False: "NO", None: "?"}[agrees]
         cells.append((name, *shown, same, error))
-    columns = ("member", "revision", "keys", "hash", "same as majority", "why not")
+    columns = ("member", "revision", "keys", "hash", "same as majority", "reason")
     document = {
         "revision": revision,
         "same": not result.reason,

@@ -150,7 +150,7 @@ def _wait_for(listing: Future[Any]) -> OpsError | None:
         listing.result(STORE_TIMEOUT)
     except TimeoutError:
         return OpsError(
-            f"no answer within {STORE_TIMEOUT:.0f} s", hint="`inv snapshot.list`"
+            f"no response within {STORE_TIMEOUT:.0f} s", hint="`inv snapshot.list`"
         )
     except OpsError as error:
         return error
@@ -187,9 +187,9 @@ def _mark_abandoned(views: Views) -> None:
     serving = {name: view for name, view in views.items() if view.has_quorum}
     for name, error in views.errors.items():
         if is_non_member(name, serving):
-            error.message += ", and it is no member any more"
+            error.message += ", and it is no longer a member"
             error.hint = (
-                "keep its etcd off; to revoke its keys and set its old data aside:"
+                "do not start its etcd; to revoke its keys and set its old data aside:"
                 f" `inv remove-member {name}`"
             )
 

@@ -52,7 +52,7 @@ def health(run: Run) -> None:
         )
         took = f"{view.took:.1f} ms" if healthy else ""
         cells.append((member.name, member.address, YES_NO[healthy], took, error))
-    columns = ("member", "endpoint", "healthy", "took", "why not")
+    columns = ("member", "endpoint", "healthy", "took", "reason")
     run.emit(plain_document(rows), lambda: run.ui.table(columns, cells))
     raise_errors(views, reasons)
 

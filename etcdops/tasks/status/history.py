@@ -122,7 +122,7 @@ def history(
     )
     older = len(runs) - len(shown)
     if older and not run.json:
-        run.ui.warn(f"older runs that are not shown: {older}; --limit=0 shows all")
+        run.ui.warn(f"older runs not shown: {older}; use --limit=0 to show all")
 
 
 def _find(runs: list[PastRun], which: str) -> PastRun:
@@ -136,25 +136,25 @@ def _find(runs: list[PastRun], which: str) -> PastRun:
                 "to see what happened to a key:"
                 f" `inv snapshot.changes {shlex.quote(which)}`"
             )
-        raise UsageError(f"there is no record of a run {which}", hint=hint)
+        raise UsageError(f"no recorded run matches {which}", hint=hint)
     if len(matches) > 1:
         ids = ", ".join(recorded_run.run for recorded_run in matches[:5])
-        raise UsageError(f"{which} matches {ids}", hint="give more of the id")
+        raise UsageError(f"{which} matches {ids}", hint="specify more of the ID")
     return matches[0]
 
 
 def _show_table(run: Run, directory: Path, runs: list[PastRun]) -> None:
     if not runs:
-        run.ui.result(f"there is no record of any run in {directory}")
+        run.ui.result(f"no runs are recorded in {directory}")
         return
-    columns = ("run", "began (UTC)", "who", "took", "end", "command")
+    columns = ("run", "started (UTC)", "who", "took", "exit", "command")
     rows = []
     for recorded_run in runs:
         if recorded_run.seconds < 120:
             took = f"{recorded_run.seconds:.1f} s"
         else:
             took = f"{recorded_run.seconds / 60:.0f} min"
-        end = {"ended": str(recorded_run.exit), "running": "runs"}.get(
+        end = {"ended": str(recorded_run.exit), "running": "running"}.get(
             recorded_run.state, recorded_run.state
         )
         rows.append(
@@ -182,15 +182,16 @@ def _show_run(run: Run, directory: Path, recorded_run: PastRun, *, calls: bool) 
 
     def show() -> None:
         run.ui.result(
-            f"{recorded_run.command}, by {recorded_run.who} on {recorded_run.cluster}, {_time(recorded_run)} UTC"
+            f"{recorded_run.command}, by {recorded_run.who} on"
+            f" {recorded_run.cluster}, {_time(recorded_run)} UTC"
         )
         for line in describe(recorded, calls=calls):
             run.ui.result(line)
         if recorded_run.state == "running":
-            run.ui.result("it still runs")
+            run.ui.result("still running")
         elif recorded_run.state == "cut short":
             run.ui.result(
-                "cut short here: its process was killed; run the same command again"
+                "cut short here: the process was killed; run the same command again"
             )
 
     run.emit({**vars(recorded_run), "events": recorded}, show)
@@ -254,9 +255,9 @@ def _describe_call(event: Event) -> str:
     arguments = event.get("args", "")
     call = f"{host}  {script} {arguments}".rstrip()
     if "took" not in event:
-        return f"{call}, and it is not known whether this finished"
+        return f"{call}  outcome unknown"
     rc = event.get("rc")
-    end = "no end" if rc is None else f"exit {rc}"
+    end = "no exit code" if rc is None else f"exit {rc}"
     why = f": {event['error']}" if event.get("error") else ""
     return f"{call}  {end} after {event['took']:.2f} s{why}"
 
@@ -280,6 +281,6 @@ def _describe(event: Event) -> list[str]:
             return str(event.get("text")).splitlines()
         case "end":
             calls = event.get("calls")
-            end = f"ended with {event.get('code')}, after {calls} remote calls"
+            end = f"exited with code {event.get('code')} after {calls} remote calls"
             return [*event.get("error", ()), end]
     return []

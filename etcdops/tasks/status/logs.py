@@ -118,7 +118,9 @@ def _unit(host: Host) -> str:
     """
     runtime = read_runtime(host)
     if not runtime_support.is_supported("logs", runtime):
-        raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
+        raise HostError(
+            f"etcd runs in a container; use {runtime.manager} to read its log"
+        )
     return runtime.unit
 
 

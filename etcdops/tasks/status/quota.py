@@ -16,21 +16,21 @@ from etcdops.output import format_size
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.restart_state import NEXT_START
 
-FREE_UP_SPACE = "to free space, unless the keys themselves fill it: `inv space`"
+FREE_UP_SPACE = "to free space, unless live keys fill the quota: `inv space`"
 
 
 def too_full(views: Views) -> Iterator[Reason]:
     for name, current, after_restart in _usage_ratios(views):
         if current > FULL:
-            when = "the next write is" if current >= 1 else "writes are soon"
+            when = "the next write will be" if current >= 1 else "writes will soon be"
             yield Reason(
-                f"{_describe_usage(current)}, so {when} refused", FREE_UP_SPACE, name
+                f"{_describe_usage(current)}, so {when} rejected", FREE_UP_SPACE, name
             )
         elif after_restart >= 1:
             size = format_size(statuses_of(views)[name].db_size)
             yield Reason(
-                "after a restart it would refuse all writes: the quota on its host is"
-                f" below the {size} of its database",
+                "it would reject all writes after a restart, because the quota"
+                f" configured on its host is smaller than its database ({size})",
                 "raise quota-backend-bytes in cluster.settings, then `inv deploy`",
                 name,
             )
@@ -43,7 +43,7 @@ def nearly_full(views: Views) -> Iterator[Reason]:
 
 
 def _describe_usage(ratio: float) -> str:
-    return f"its database takes {100 * ratio:.0f} % of the quota"
+    return f"its database uses {100 * ratio:.0f} % of the quota"
 
 
 def _usage_ratios(views: Views) -> Iterator[tuple[str, float, float]]:

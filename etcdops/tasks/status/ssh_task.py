@@ -29,7 +29,9 @@ def log_in(run: Run) -> int:
     single member, the process is replaced by ssh and this function does not return.
     """
     if not run.words:
-        raise UsageError("no member", hint=f"such as `inv ssh {run.names[0]}`")
+        raise UsageError(
+            "no member specified", hint=f"for example: `inv ssh {run.names[0]}`"
+        )
     name, *command = run.words
     if command[:1] == ["--"]:
         del command[0]
@@ -42,7 +44,9 @@ def log_in(run: Run) -> int:
 def _exec_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     member = run.config.member(run.config.name_of(name))
     if not shutil.which("ssh"):
-        raise UsageError("there is no program ssh here", hint="install openssh-client")
+        raise UsageError(
+            "ssh is not installed on this machine", hint="install openssh-client"
+        )
     # This imports Fabric, which is slow to load.
     from etcdops.remote.ssh.ssh_config import UserConfig
 
@@ -57,7 +61,9 @@ def _run_on_all_hosts(run: Run, command: str) -> int:
     Return the first nonzero exit code, or 0.
     """
     if not command:
-        raise UsageError("no command for all hosts", hint="`inv ssh all COMMAND`")
+        raise UsageError(
+            "no command specified to run on all hosts", hint="`inv ssh all COMMAND`"
+        )
     results = run.fleet.try_all(
         lambda host: host.run(
             'exec sh -c "$1" etcdops', HiddenArgument(command), check=False
@@ -68,7 +74,7 @@ def _run_on_all_hosts(run: Run, command: str) -> int:
         for line in result.stdout.splitlines() + result.stderr.splitlines():
             run.ui.data(f"{name}  {line}")
         if result.rc:
-            run.ui.warn(f"{name}: the command ended with {result.rc}")
+            run.ui.warn(f"{name}: the command exited with code {result.rc}")
             exit_code = exit_code or result.rc
     results.raise_errors()
     return exit_code

@@ -144,15 +144,15 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     elif split := find_split_brain(views):
         state = f"is split into {len(split.parts)} clusters"
     elif any(NOSPACE in view.alarms for view in views.values()):
-        state = "refuses all writes, because its quota is full"
+        state = "rejects all writes because its quota is full"
     elif has_quorum(views):
-        state = "serves, but is not healthy"
+        state = "is serving but unhealthy"
     elif views.errors and not has_lost_quorum(views):
-        state = "does not answer"
+        state = "is not responding"
     elif all(view.is_new for view in views.values()):
         state = "is not deployed on these hosts"
     else:
-        state = "is down: nobody can write"
+        state = "is down and cannot accept writes"
     rows = document["members"]
     healthy = sum(row["healthy"] for row in rows)
     versions = sorted({row["version"] for row in rows if "version" in row})
@@ -182,13 +182,15 @@ def backup_line(backup: ScheduleStatus) -> str:
     """
     newest = backup.newest
     if newest is None:
-        where = " on the hosts that answer" if backup.has_unresponsive_hosts else " yet"
+        where = (
+            " on the hosts that respond" if backup.has_unresponsive_hosts else " yet"
+        )
         interval = format_duration(backup.every)
-        return f"backup: no scheduled one{where}, one is due every {interval}"
+        return f"backup: no scheduled backup{where}; one is due every {interval}"
     age = format_duration(backup.age)
     line = f"backup: {age} ago on {newest.member}, revision {newest.revision}"
     if newest.since:
-        line += f", with the history of {format_duration(newest.taken - newest.since)}"
+        line += f", with {format_duration(newest.taken - newest.since)} of history"
     return line
 
 

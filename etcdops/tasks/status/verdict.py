@@ -105,7 +105,7 @@ def evaluate(situation: Situation) -> Verdict:
     backup_reasons += _too_new(situation)
     continuous = situation.config.backup.continuous
     if error := situation.store_error:
-        unknown = Reason(f"it is not known what the store has: {error}", error.hint)
+        unknown = Reason(f"could not read the store: {error}", error.hint)
         # The store has to be available at all times only with continuous backups.
         if continuous:
             backup_reasons.append(unknown)
@@ -159,7 +159,7 @@ def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
 def _warnings(views: Views) -> Iterator[str]:
     yield from reason_lines(quota.nearly_full(views))
     if has_lost_quorum(views):
-        yield "there is no quorum, so nobody can write; docs/night.md says what to do"
+        yield "the cluster has no quorum and cannot accept writes; see docs/night.md"
 
 
 def _unfinished_restores(views: Views) -> Iterator[Reason]:
@@ -270,7 +270,7 @@ def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Rea
         if row["member"] in views:
             row["errors"] = [
                 (
-                    "nothing is deployed here; to restore what the store has:"
+                    "nothing is deployed here; to restore from the store:"
                     " `inv restore latest`"
                 )
             ]

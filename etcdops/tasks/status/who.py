@@ -104,9 +104,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
             )
             where = f"since {start_time}" if start_time else f"in the WAL of {reader}"
             key = f"a key{prefix_clause(start, in_hex)}"
-            run.ui.data(f"nobody has written {key} {where}")
+            run.ui.data(f"no client has written {key} {where}")
             return
-        columns = ("client", "writes", "size", "slow", "through", "mostly below")
+        columns = ("client", "writes", "size", "slow", "via", "top prefixes")
         rows = [_row(client, run.config, in_hex) for client in clients]
         run.ui.table(columns, rows)
 
@@ -133,7 +133,7 @@ def _summarize_wal(
 
     def summarize(host: Host) -> Report:
         status = views[host.name].status
-        assert status, "only members that have told their status are asked"
+        assert status, "only members that reported a status are queried"
         script_args = str(status.cluster_id), time, prefix.hex()
         lines = []
         with run.ui.transfer("read the WAL of") as advance:
@@ -155,7 +155,7 @@ def _summarize_wal(
             )
         report = Report("\n".join(lines))
         if missing := report.get("missing"):
-            raise HostError(f"its WAL has no entry {missing}", host=host.name)
+            raise HostError(f"its WAL is missing entry {missing}", host=host.name)
         return report
 
     errors: list[OpsError] = []
@@ -186,7 +186,7 @@ def _slow_requests(
     for name, result in results.items():
         requests = slow_requests.parse(Report(result.stdout))
         if isinstance(requests, str):
-            run.ui.line(f"the slow requests of {name} are not known: {requests}")
+            run.ui.line(f"could not read the slow requests of {name}: {requests}")
         else:
             known[name] = requests
     return known
@@ -230,21 +230,24 @@ def waiting_clients(
 def _describe_coverage(reader: str, reached: str, wanted: datetime) -> str:
     if not reached:
         return (
-            f"all that the WAL of {reader} has; its host has not recorded yet when"
-            " that was; to let it do so: `inv deploy`; for a container:"
-            " `inv snapshot.schedule`"
+            f"showing the entire WAL of {reader}, because its host has not recorded"
+            " the times of its entries yet; to enable that: `inv deploy`; for a"
+            " container: `inv snapshot.schedule`"
         )
     start_time = datetime.fromisoformat(reached)
     shown = f"since {time_args.show(start_time)}"
     if start_time - wanted > revision_times.MAX_GAP:
-        return f"{shown}: the WAL of {reader} or its newest gigabyte begins there"
+        return (
+            f"{shown}, which is the start of the WAL of {reader} or of its latest"
+            " gigabyte"
+        )
     return shown
 
 
 def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
     prefixes = []
     for key_prefix, number in client.prefixes.most_common(MAX_PREFIXES):
-        name = to_single_line(key_prefix, in_hex) or "keys without a folder"
+        name = to_single_line(key_prefix, in_hex) or "keys without a prefix"
         prefixes.append(f"{name} ({number:,})")
     members = [name for name, _ in client.members.most_common()]
     return (
