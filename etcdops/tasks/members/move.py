@@ -209,7 +209,7 @@ def _confirm(move: Move) -> None:
     if move.is_needed_for_quorum and move.fact.view.has_quorum and move.systemctl_verb:
         question = (
             f"The other members have no quorum without {move.name}, so the cluster"
-            " will be unavailable while it restarts"
+            " will be unavailable while that member restarts"
         )
         move.run.confirm(question, move.facts)
 

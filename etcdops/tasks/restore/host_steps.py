@@ -14,8 +14,8 @@ from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
 from etcdops.remote.ssh.compression import compress_file
 from etcdops.remote.ssh.timeouts import Timeout
 
-# The timeout in seconds for a step that stops etcd. The kubelet gives the API server 30
-# s to stop, and restore.sh itself gives up after 100 s.
+# The timeout in seconds for a step that stops etcd. The kubelet gives the API server
+# 30 s to stop, and restore.sh itself gives up after 100 s.
 STOP_TIMEOUT = 240
 READ_TIMEOUT = 100  # seconds to read a database, plus an allowance for its size
 

@@ -1,7 +1,7 @@
 """The recover task: build a new cluster from the survivors after losing quorum.
 
-A survivor is a reachable host whose data is not damaged. No backup is needed unless
-every database is damaged.
+A survivor is a reachable host with data that is not known to be damaged. No backup is
+needed unless every database is damaged.
 
 A survivor's own data is never modified. Instead, etcd is started on a copy, which
 yields a snapshot that includes everything in the survivor's WAL. The newest of these

@@ -23,7 +23,7 @@ class MemberSource:
     name: str
 
 
-# LocalFile | Backup | Latest | OfMember | AtTime | AtRevision
+# LocalFile | Backup | Latest | MemberSource | AtTime | AtRevision
 Source = SnapshotRef | MemberSource | PointTarget
 
 
@@ -65,6 +65,8 @@ def parse_source(
 
 
 def _is_file_name(word: str) -> bool:
-    # 2026-12-26T04:00:00Z_etcd.
-    """Names of files may begin with a time: RKE writes 2026-12-26T04:00:00Z_etcd."""
+    """Return whether ``word`` is a file name, even if it starts with a time.
+
+    RKE, for example, writes snapshots named 2026-12-26T04:00:00Z_etcd.
+    """
     return word.endswith(("_etcd", ".db", ".gz", ".zip")) or Path(word).exists()

@@ -1,9 +1,9 @@
 """Detect and report the damage from restoring with a stale project directory.
 
 A stale pki.dir may be missing CAs, revocations or passwords, which locks applications
-out or lets revoked clients back in. A restore is never refused for this reason, and new
-hosts have nothing to compare pki.dir with, so it is compared with the store and the
-snapshot instead.
+out or lets revoked clients back in. The project directory sync never blocks a restore,
+and new hosts have nothing to compare pki.dir with, so it is compared with the store and
+the snapshot instead.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class StaleDirectory:
         elif self._is_unrelated:
             ui.warn(
                 "the store last saw this cluster with different CAs from those in"
-                f" {pki}; certificates issued by those CAs will be rejected"
+                f" {pki}; certificates issued by the earlier CAs will be rejected"
             )
         for reason in self._trust_mismatches():
             ui.warn(reason.text)
