@@ -119,8 +119,26 @@ def format_task_list(
         for name in names.split():
             line = f"  {name:{NAME_COLUMN_WIDTH}}{descriptions[name]}"
             lines.append(_wrap(line, width, indent=2 + NAME_COLUMN_WIDTH))
-    footer = f"{program} TASK --help explains a task and its flags."
-    lines += ["", _wrap(COMMON_FLAGS, width), _wrap(footer, width)]
+    footer = (
+        COMMON_FLAGS,
+        f"{program} TASK --help explains a task and its flags.",
+        f"{program} help lists the pages of the manual.",
+    )
+    lines += ["", *(_wrap(line, width) for line in footer)]
+    return "\n".join(lines)
+
+
+def format_page_list(titles: Mapping[str, str], program: str, width: int) -> str:
+    """Return the output of ``help`` without an argument: the pages of the manual."""
+    lines = [f"Usage: {program} help PAGE", "", "Pages of the manual"]
+    for name, title in titles.items():
+        line = f"  {name:{NAME_COLUMN_WIDTH - 1}} {title}".rstrip()
+        lines.append(_wrap(line, width, indent=2 + NAME_COLUMN_WIDTH))
+    footer = (
+        f"{program} --list lists the tasks.",
+        f"{program} help TASK explains a task and its flags.",
+    )
+    lines += ["", *(_wrap(line, width) for line in footer)]
     return "\n".join(lines)
 
 

@@ -17,6 +17,7 @@ import functools
 import sys
 import threading
 import time
+from typing import NoReturn
 
 from invoke.exceptions import Exit
 from invoke.parser import Parser, ParserContext
@@ -24,10 +25,11 @@ from invoke.parser.parser import ParseMachine
 from invoke.program import Program
 
 from etcdops import program_name
-from etcdops.cli import manual, parser, preprocess_argv, usage
+from etcdops.cli import help_text, manual, parser, preprocess_argv, usage
 from etcdops.cli.task import OpsTask
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard
+from etcdops.output.terminal import TerminalInfo
 
 THREAD_GRACE = 0.25  # seconds
 _invoke_parse_tasks = Program.parse_tasks
@@ -79,20 +81,32 @@ def _parse_tasks(program: Program) -> None:
 
 
 def _handle_help_command(program: Program) -> None:
-    """Treat `help TASK` as `--help TASK`, and print the page for `help PAGE.md`."""
+    """Handle the ``help`` command, unless the project has a task of that name.
+
+    ``help`` lists the pages of the manual, ``help PAGE.md`` prints one, and
+    ``help TASK`` is the same as ``--help TASK``.
+    """
     command, *topic = program.core.unparsed or [""]
     if command != "help" or "help" in program.collection:
         return
-    if topic and manual.is_link(topic[0]):
-        try:
-            Reporter().data(manual.read(topic[0]), keep_line_breaks=True)
-        except BrokenPipeError:  # the reader has exited, as in `inv help PAGE | head`
-            discard(sys.stdout)
-        raise Exit
+    if not topic:
+        width = TerminalInfo.of(sys.stdout).width
+        pages = help_text.format_page_list(manual.titles(), program_name.NAME, width)
+        _print_and_exit(pages)
+    if manual.is_link(topic[0]):
+        _print_and_exit(manual.read(topic[0]))
     # Set directly: the task parser rejects a task name after --help as ambiguous.
-    has_task = topic and not topic[0].startswith("-")
+    has_task = not topic[0].startswith("-")
     program.args.help.set_value(topic[0] if has_task else True, cast=False)
     program.core.unparsed = []
+
+
+def _print_and_exit(text: str) -> NoReturn:
+    try:
+        Reporter().data(text, keep_line_breaks=True)
+    except BrokenPipeError:  # the reader has exited, as in `inv help PAGE | head`
+        discard(sys.stdout)
+    raise Exit
 
 
 def _remember_config(program: Program) -> None:

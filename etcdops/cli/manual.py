@@ -22,17 +22,22 @@ def is_link(word: str) -> bool:
     return bool(re.fullmatch(LINK, word))
 
 
+def titles() -> dict[str, str]:
+    """Return the title of each page of the manual, by file name."""
+    return {name: _title(_read_page(name)) for name in _page_names()}
+
+
 def read(link: str) -> str:
     """The text that ``link`` leads to."""
     match = re.fullmatch(LINK, link)
     assert match
     name, anchor = match.groups()
-    pages = sorted(page.name for page in MANUAL_DIR.glob("*.md"))
+    pages = _page_names()
     if name not in pages:
         raise UsageError(
             f"the manual has no page {name}", hint=f"it has {', '.join(pages)}"
         )
-    page = (MANUAL_DIR / name).read_text(encoding="utf-8")
+    page = _read_page(name)
     text = section(page, anchor) if anchor else page
     if not text:
         raise UsageError(
@@ -50,6 +55,20 @@ def section(page: str, anchor: str) -> str:
             ends = (later.start() for later in headings if len(later["level"]) <= level)
             return page[heading.start() : next(ends, len(page))]
     return ""
+
+
+def _page_names() -> list[str]:
+    return sorted(page.name for page in MANUAL_DIR.glob("*.md"))
+
+
+def _read_page(name: str) -> str:
+    return (MANUAL_DIR / name).read_text(encoding="utf-8")
+
+
+def _title(page: str) -> str:
+    """Return the first heading of ``page`` without backticks, or '' if it has none."""
+    headings = (match["title"] for match in re.finditer(CODE_OR_HEADING, page))
+    return next(filter(None, headings), "").replace("`", "")
 
 
 def _anchor(title: str) -> str:

@@ -78,7 +78,7 @@ def test_help_asks_for_no_configuration(inv: Inv, nowhere: Path, words: str) -> 
     assert done.stdout.startswith("Usage: inv ")
 
 
-@pytest.mark.parametrize("words", ["--help", "-h", "help"])
+@pytest.mark.parametrize("words", ["--help", "-h"])
 def test_the_help_of_the_program(inv: Inv, words: str) -> None:
     done = inv(*words.split())
     assert (done.returncode, done.stderr) == (0, "")

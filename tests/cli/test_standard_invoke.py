@@ -111,6 +111,10 @@ def test_help_command_in_hints_prints_the_manual(standard):
     assert standard("help", "docs/invoke.md").ok().lines[0].startswith("# Invoke")
 
 
+def test_help_command_without_an_argument_lists_the_pages(standard):
+    assert any(line.startswith("  invoke.md ") for line in standard("help").ok().lines)
+
+
 def test_help_command_explains_a_task(standard):
     assert standard("help", "put").ok().lines[0].startswith("Usage: ")
 

@@ -1,0 +1,27 @@
+"""``inv help`` without an argument lists the pages of the manual."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from etcdops.paths import ROOT
+
+Inv = Callable[..., subprocess.CompletedProcess[str]]
+
+
+def test_help_lists_every_page_with_its_title(inv: Inv, tmp_path: Path) -> None:
+    done = inv("help", config=tmp_path / "missing.yaml")
+    assert (done.returncode, done.stderr) == (0, "")
+    listed = dict(re.findall(r"(?m)^  (\S+\.md) +(.+)$", done.stdout))
+    assert set(listed) == {page.name for page in (ROOT / "docs").glob("*.md")}
+    first_line = inv("help", "night.md").stdout.splitlines()[0]
+    assert first_line == f"# {listed['night.md']}"
+    assert "`" not in done.stdout
+
+
+def test_page_list_and_task_list_refer_to_each_other(inv: Inv) -> None:
+    assert "inv --list lists the tasks" in inv("help").stdout
+    assert "inv help lists the pages" in inv("--list").stdout
