@@ -37,6 +37,6 @@ from etcdops.cli.tasks.health import status  # etcdctl endpoint status
 from etcdops.cli.tasks.members import move_leader  # etcdctl move-leader
 # isort: on
 
-# Every task above this line, plus those that go beyond the guide, such as `upgrade`
+# Collect the tasks above, plus those that go beyond the guide, such as `upgrade`.
 ns = build_collection(globals())
 add_developer_tasks(ns, Path(__file__).parent)  # `test` and `dev.*`

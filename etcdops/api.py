@@ -21,7 +21,7 @@ def connections(context: Context) -> dict[str, Connection]:
     built-in tasks. Like any Fabric connection, each opens on first use. Invoke's
     flags, such as ``--echo`` and ``--dry``, apply to its ``run()`` and ``sudo()``.
 
-    An error in config.yaml is printed, and ends the program with exit code 2.
+    An error in config.yaml is printed, and the program exits with code 2.
 
     Args:
         context: The first argument of your task.

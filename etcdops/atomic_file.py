@@ -1,5 +1,9 @@
-"""Files on the control machine: written atomically, and keys are never readable for
-others, not even for a moment."""
+"""Write, lock and sync files on the control machine.
+
+Files are replaced atomically: the new content goes to a temporary file, which is synced
+and then renamed. The temporary file is created with mode 0600, so a private key is
+never readable by other users, even briefly.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +29,18 @@ NO_LOCKS_HINT = (
     " the control machine"
 )
 
-IGNORE_ALL = b"*\n"  # for git
+IGNORE_ALL = b"*\n"  # a .gitignore that ignores everything
 LOCK_TIMEOUT = 10.0  # seconds
-CHUNK_SIZE = 1 << 20  # bytes; a large file takes no more memory than a small one
+CHUNK_SIZE = 1 << 20  # bytes; keeps memory use independent of the file size
 
 
 @dataclass(frozen=True)
 class NewFile:
     """A file to write.
 
-    The umask does not change ``mode``. ``owner`` is a user and a group, or None to keep
-    ours.
+    Attributes:
+        mode: The exact permissions, regardless of the umask.
+        owner: The user and group IDs, or None to use those of this process.
     """
 
     path: Path
@@ -45,19 +50,20 @@ class NewFile:
 
 
 def temporary_path(path: Path) -> Path:
-    """The file that gets the new content first and is then renamed to ``path``.
+    """Return the path where new content is written before it is renamed to ``path``.
 
-    A killed run may leave it.
+    A killed run may leave this file behind.
     """
     return path.with_name(f".{path.name}.new")
 
 
 def write(files: Sequence[NewFile]) -> None:
-    """Write ``files``, in this order, each by one rename.
+    """Write ``files``, renaming them into place in the given order.
 
-    All are on the disk before the first is renamed, so a full disk (``OpsError``)
-    changes nothing. If the run is killed between two renames, the other files keep
-    their temporary names. Callers must hold ``locked`` on the folder.
+    Every file is synced before the first rename, so a full disk raises ``OpsError``
+    without replacing any file. If the run is killed between two renames, the remaining
+    files keep their temporary names. The caller must hold the directory's lock (see
+    ``locked``).
     """
     written: list[Path] = []
     try:
@@ -67,7 +73,7 @@ def write(files: Sequence[NewFile]) -> None:
             with file_errors(file.path):
                 _write_temporary(file)
         _sync_dirs(files)
-    except BaseException:  # also after Ctrl-C: these files may hold private keys
+    except BaseException:  # includes Ctrl-C: these files may hold private keys
         for path in written:
             path.unlink(missing_ok=True)
         raise
@@ -78,7 +84,7 @@ def write(files: Sequence[NewFile]) -> None:
 
 
 def outdated(files: Iterable[NewFile]) -> list[NewFile]:
-    """Those of ``files`` that are missing or have another content."""
+    """Return the files that are missing on disk or whose content differs."""
     return [
         file
         for file in files
@@ -87,8 +93,7 @@ def outdated(files: Iterable[NewFile]) -> list[NewFile]:
 
 
 def move(path: Path, to: Path) -> None:
-    """Rename ``path``, replace a file that has the new name, and wait until this is on
-    the disk."""
+    """Rename ``path``, replacing any existing file, and sync both directories."""
     with file_errors(to):
         path.replace(to)
         sync(to.parent)
@@ -96,22 +101,22 @@ def move(path: Path, to: Path) -> None:
 
 
 def remove(path: Path) -> None:
-    """Delete ``path`` if it exists, and wait until this is on the disk."""
+    """Delete ``path`` if it exists, and sync its directory."""
     with file_errors(path):
         path.unlink(missing_ok=True)
         sync(path.parent)
 
 
 def create_private_dir(path: Path) -> None:
-    """Create ``path`` and missing folders above it with mode 0700.
+    """Create ``path`` and any missing parents with mode 0700.
 
-    Folders that exist keep their mode.
+    Existing directories keep their mode.
     """
     if path.is_dir():
         return
     create_private_dir(path.parent)
     with file_errors(path):
-        path.mkdir(0o700, exist_ok=True)  # another run may have just made it
+        path.mkdir(0o700, exist_ok=True)  # another run may have just created it
         try:
             path.chmod(0o700)
         except OSError:
@@ -121,32 +126,36 @@ def create_private_dir(path: Path) -> None:
 
 
 def create_secret_dir(path: Path) -> None:
-    """Like ``create_private_dir``, and git ignores what is in it, unless the folder also
-    has files of the project."""
+    """Create a private directory with a .gitignore that ignores its contents.
+
+    No .gitignore is added if the directory already has one, if it holds the project
+    itself (.git or config.yaml), or if its parent already ignores everything.
+    """
     create_private_dir(path)
     ignore = path / ".gitignore"
     parent_ignore = path.parent / ".gitignore"
     if any((path / name).exists() for name in (ignore.name, ".git", "config.yaml")):
         return
-    # who cannot write here gets an error with the first secret
+    # If the directory is not writable, writing the first secret reports the error.
     with suppress(OSError, OpsError):
         if not parent_ignore.exists() or parent_ignore.read_bytes() != IGNORE_ALL:
             write([NewFile(ignore, IGNORE_ALL, 0o644)])
 
 
 def make_private(path: Path) -> None:
-    """Make a file that somebody else wrote readable for its owner only."""
+    """Restrict an existing file to its owner (mode 0600)."""
     with file_errors(path):
         path.chmod(0o600)
 
 
 @contextmanager
 def locked(directory: Path, seconds: float | None = None) -> Iterator[None]:
-    """Lock ``directory``. ``Refused`` if another run still has the lock after ``seconds``.
-    A killed run loses its lock.
+    """Hold an exclusive lock on ``directory`` during the block.
 
-    Most runs write for a moment only, and a long run must not fail because of that. So
-    the usual limit is not zero.
+    Raise ``Refused`` if another run still holds the lock after ``seconds``. The default
+    is ``LOCK_TIMEOUT`` rather than zero because most runs hold the lock only briefly,
+    and that should not make a long run fail. The kernel releases the lock if the run is
+    killed.
     """
     busy_error = Refused(
         f"{directory}: another run is writing here",
@@ -164,8 +173,14 @@ def locked(directory: Path, seconds: float | None = None) -> Iterator[None]:
 
 @contextmanager
 def file_lock(path: Path, seconds: float, holder: str) -> Iterator[None]:
-    """Lock the file ``path``; ``OpsError`` beginning with ``holder`` if another process
-    has it for ``seconds``."""
+    """Hold an exclusive lock on the file ``path`` during the block.
+
+    Raise ``OpsError`` if another process still holds the lock after ``seconds``.
+
+    Args:
+        holder: What the other process is doing, such as "another run has been
+            downloading X". The error message appends the duration.
+    """
     busy_error = OpsError(
         f"{holder} for {seconds:.0f} s",
         hint=f"end that run; 'fuser {path}' shows its process id",
@@ -176,8 +191,7 @@ def file_lock(path: Path, seconds: float, holder: str) -> Iterator[None]:
 
 
 def _lock(fd: int, path: Path, seconds: float, busy_error: OpsError) -> None:
-    """Lock ``path``, which is open as ``fd``; ``busy_error`` if another process still has
-    the lock after ``seconds``."""
+    """Lock the open file ``fd``, or raise ``busy_error`` after ``seconds``."""
     deadline = time.monotonic() + seconds
     while True:
         try:
@@ -189,11 +203,11 @@ def _lock(fd: int, path: Path, seconds: float, busy_error: OpsError) -> None:
             raise OpsError(
                 f"{path}: cannot be locked: {error.strerror}", hint=NO_LOCKS_HINT
             ) from None
-        time.sleep(0.1)  # waiting in flock itself would have no limit
+        time.sleep(0.1)  # poll, because a blocking flock() has no timeout
 
 
 def create_private(path: Path) -> BinaryIO:
-    """Create a file that only its owner can read, from the first moment."""
+    """Create and open a new file that is never readable by anyone but its owner."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
     return os.fdopen(os.open(path, flags, 0o600), "wb")
 
@@ -206,13 +220,18 @@ def read_chunks(path: Path, size: int = CHUNK_SIZE) -> Iterator[bytes]:
 
 @contextmanager
 def file_errors(path: Path, participle: str = "written") -> Iterator[None]:
-    """Turn an ``OSError`` into an ``OpsError``: ``path`` could not be ``participle``, which
-    is read, written or removed."""
+    """Convert an ``OSError`` in the block into an ``OpsError`` about ``path``.
+
+    A full disk or an exceeded quota raises the subclass ``DiskFull``.
+
+    Args:
+        participle: The operation for the message, such as "read" or "removed".
+    """
     try:
         yield
     except OSError as error:
         hint = "correct that, then run the same command again"
-        if error.errno == errno.EPERM:  # of chmod
+        if error.errno == errno.EPERM:  # typically from chmod()
             hint = NO_PERMISSIONS_HINT
         message = f"{path}: cannot be {participle}: {error.strerror or error}"
         error_class = (
@@ -222,12 +241,12 @@ def file_errors(path: Path, participle: str = "written") -> Iterator[None]:
 
 
 def sync(directory: Path) -> None:
-    """Wait until changes of the names in ``directory`` are on the disk."""
+    """Flush the entries of ``directory`` to disk, making renames durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         _sync(fd)
     except OSError as error:
-        # some shares can sync files only
+        # Some network file systems can sync files but not directories.
         if error.errno not in {errno.EINVAL, errno.ENOTSUP}:
             raise
     finally:
@@ -235,15 +254,15 @@ def sync(directory: Path) -> None:
 
 
 def sync_file(stream: IO[bytes]) -> None:
-    """Wait until everything that was written to ``stream`` is on the disk."""
+    """Flush everything written to ``stream`` to disk."""
     stream.flush()
     _sync(stream.fileno())
 
 
 def _sync(fd: int) -> None:
-    # on macOS, fsync leaves the data in the cache of the disk
+    # On macOS, fsync() does not flush the drive's write cache.
     if hasattr(fcntl, "F_FULLFSYNC"):
-        with suppress(OSError):  # some disks and all shares refuse this
+        with suppress(OSError):  # unsupported by some drives and by network shares
             fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
             return
     os.fsync(fd)
@@ -254,7 +273,7 @@ def _write_temporary(file: NewFile) -> None:
     path.unlink(missing_ok=True)  # left by a killed run
     with create_private(path) as stream:
         if file.owner:
-            # before the mode, because chown removes set-ID bits
+            # Set the owner before the mode, because chown clears the set-ID bits.
             _set_owner(stream.fileno(), *file.owner)
         os.fchmod(stream.fileno(), file.mode)
         stream.write(file.data)
@@ -262,11 +281,10 @@ def _write_temporary(file: NewFile) -> None:
 
 
 def _set_owner(fd: int, user: int, group: int) -> None:
-    """Set the owner of an open file. If only the group cannot be set, it stays as it
-    is.
+    """Set the owner of an open file, tolerating a failure to set only the group.
 
-    A user who is not in a group cannot give it to a file. But on macOS new files have
-    the group of their folder, so users have files of such groups.
+    A user cannot assign a group that they do not belong to. They can still own files
+    with such a group, because on macOS a new file inherits the group of its directory.
     """
     try:
         os.fchown(fd, user, group)

@@ -1,7 +1,6 @@
-"""The errors that are expected. Each has a message of one line, an exit code, and a
-hint what to do next.
+"""Expected errors, each with a one-line message, a hint and an exit code.
 
-The user sees them without a traceback. Any other exception is a bug in etcdops.
+The user sees these without a traceback. Any other exception is a bug in etcdops.
 """
 
 from __future__ import annotations
@@ -11,14 +10,17 @@ from dataclasses import dataclass
 
 
 class OpsError(Exception):
-    """Something failed.
+    """The base class of all expected errors.
 
-    ``hint`` says what to do next, ``host`` is the name of the member where it happened.
-    ``reasons`` has the errors that this one sums up, such as one of each host.
+    Attributes:
+        message: What failed and why.
+        hint: What to do next.
+        host: The name of the member where the error occurred, or ''.
+        reasons: The errors that this one summarizes, such as one per host.
     """
 
     exit_code = 1
-    label = "error"  # the word before its lines
+    label = "error"  # printed at the start of each line
 
     def __init__(
         self,
@@ -39,20 +41,20 @@ class OpsError(Exception):
 
     @property
     def failures(self) -> tuple[OpsError, ...]:
-        """Its ``reasons``, or itself if it has none."""
+        """The underlying ``reasons``, or this error alone if there are none."""
         return self.reasons or (self,)
 
     @property
     def summary(self) -> str:
-        """All ``failures`` in one line."""
+        """All ``failures`` on one line."""
         return "; ".join(map(str, self.failures))
 
 
 @dataclass(frozen=True)
 class Reason:
-    """What is wrong, the command that helps, and the host where it is so.
+    """A problem that is reported rather than raised, with a hint for fixing it.
 
-    ``host`` is '' if the whole cluster is concerned.
+    ``host`` is '' if the problem concerns the whole cluster.
     """
 
     message: str
@@ -61,7 +63,7 @@ class Reason:
 
     @property
     def text(self) -> str:
-        """It without the host."""
+        """The message and the hint, without the host."""
         return f"{self.message}; {self.hint}" if self.hint else self.message
 
     def __str__(self) -> str:
@@ -69,7 +71,10 @@ class Reason:
 
 
 def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
-    """A line for each different reason: "etcd01, etcd02: no answer"."""
+    """Return one line per distinct reason, prefixed with the hosts that share it.
+
+    For example: "etcd01, etcd02: connection refused".
+    """
     hosts: dict[str, list[str]] = {}
     for reason in reasons:
         text = Reason(reason.message, reason.hint).text
@@ -82,32 +87,33 @@ def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
 
 
 def join_reasons(reasons: Iterable[Reason]) -> str:
-    """All ``reasons`` in one line."""
+    """Join ``reasons`` into a single line."""
     return "; ".join(reason_lines(reasons))
 
 
 class UsageError(OpsError):
-    """The command line or config.yaml is wrong. Nothing was changed."""
+    """An error in the command line or in config.yaml. Nothing was changed."""
 
     exit_code = 2
 
 
 class DamagedData(OpsError):
-    """A snapshot or a database could be read, but its content is damaged."""
+    """A snapshot or database that is readable but has corrupt content."""
 
     HINT = "use another backup: `inv snapshot.list`"
 
 
 class DiskFull(OpsError):
-    """A disk of the control machine has no room for a file."""
+    """A write that failed for lack of disk space on the control machine."""
 
 
 class Refused(OpsError):
-    """It would be unsafe to go on. Nothing was changed.
+    """A refusal to continue because that would be unsafe. Nothing was changed.
 
-    ``kind`` names what is wrong, such as "port-taken", and stays the same when the
-    message is reworded. It is written to the record of the run, and not shown. A
-    refusal that only sums up its ``reasons`` has the kind "summary".
+    Attributes:
+        kind: A stable identifier for the problem, such as "port-taken", that survives
+            rewording of the message. It goes into the run record and is not displayed.
+            A refusal that only summarizes its ``reasons`` has the kind "summary".
     """
 
     exit_code = 3
@@ -127,24 +133,26 @@ class Refused(OpsError):
 
 
 class WrongRuntime(Refused):
-    """The task does not work with what runs this etcd, such as kubeadm."""
+    """A refusal because the task does not support the runtime, such as kubeadm."""
 
 
 class Locked(Refused):
-    """Another run has the lock of the cluster."""
+    """A refusal because another run holds the cluster lock."""
 
 
 class HostError(OpsError):
-    """One host could not be reached, or a command on it failed."""
+    """A failure to reach one host or to run a command on it."""
 
     exit_code = 4
-    # seconds for which a host is not tried again if a connection has failed like this
+    # Seconds to wait before reconnecting after a connection fails with this error.
     retry_after = 1.0
 
 
 class Unreachable(HostError):
-    """A host does not answer: it is off, has no network, or config.yaml has the wrong
-    address."""
+    """A host that does not respond.
+
+    It may be powered off or disconnected, or config.yaml may have the wrong address.
+    """
 
 
 class NoForwarding(HostError):
@@ -152,27 +160,29 @@ class NoForwarding(HostError):
 
 
 class CommandTimeout(HostError):
-    """The login has worked, but a command has not ended in time."""
+    """A command that did not finish in time, although the login succeeded."""
 
 
 class ConnectionLost(HostError):
-    """The connection broke while a command ran.
+    """A connection that dropped while a command was running.
 
-    Only the host knows whether the command finished.
+    The command may or may not have finished on the host.
     """
 
 
 class LockLost(OpsError):
-    """Another run has taken the lock of the cluster, so what this run knows may be out
-    of date on every host."""
+    """The loss of the cluster lock to another run.
+
+    Everything that this run knows about the hosts may be stale.
+    """
 
     exit_code = 4
 
 
 class HostsFailed(OpsError):
-    """Some hosts failed.
+    """A failure on one or more hosts.
 
-    ``reasons`` has one entry for each, in the order of config.yaml.
+    ``reasons`` has one error per failed host, in config.yaml order.
     """
 
     exit_code = 4
@@ -183,7 +193,7 @@ class HostsFailed(OpsError):
 
 
 def exit_code(error: BaseException | None) -> int:
-    """The exit code of a run that ``error`` has ended; 0 without one."""
+    """Return the exit code of a run that ended with ``error``, or 0 for None."""
     if error is None:
         return 0
     if isinstance(error, KeyboardInterrupt):
@@ -192,8 +202,10 @@ def exit_code(error: BaseException | None) -> int:
 
 
 def refusal_kinds(error: OpsError) -> dict[str, list[str]]:
-    """The kind of each refusal in ``error``, with the hosts that it names:
-    ``{"port-taken": ["etcd02"], "bad-release": []}``."""
+    """Map each refusal kind in ``error`` to the hosts that it applies to.
+
+    For example: ``{"port-taken": ["etcd02"], "bad-release": []}``.
+    """
     kinds: dict[str, list[str]] = {}
     for refusal in _refusals(error):
         hosts = kinds.setdefault(refusal.kind, [])
@@ -210,14 +222,16 @@ def _refusals(error: OpsError) -> Iterator[Refused]:
 
 
 def cause(error: OpsError) -> OpsError:
-    """The error of the first host if ``error`` is that hosts failed, else ``error``
-    itself."""
+    """Return the first host's error for ``HostsFailed``, and otherwise ``error``."""
     return error.reasons[0] if isinstance(error, HostsFailed) else error
 
 
 def raise_local_error(errors: Iterable[OpsError]) -> None:
-    """Raise the first error that the control machine has caused, such as a full disk
-    here: no host is to blame for it."""
+    """Raise the first error that is not a ``HostError``, if there is one.
+
+    Such an error, like a full local disk, originates on the control machine, so its
+    ``host`` is cleared.
+    """
     for error in errors:
         if not isinstance(error, HostError):
             error.host = ""
@@ -225,9 +239,9 @@ def raise_local_error(errors: Iterable[OpsError]) -> None:
 
 
 def extend_error(error: OpsError, suffix: str, *, hint: str) -> OpsError:
-    """``cause`` with ``suffix`` behind its message, and another hint.
+    """Return a new error that appends the clause ``suffix`` to ``cause(error)``.
 
-    The exit code stays that of ``error``.
+    The new error has the given ``hint`` and keeps the exit code of ``error``.
     """
     failed = cause(error)
     combined = OpsError(f"{failed.message}; {suffix}", host=failed.host, hint=hint)
@@ -236,12 +250,12 @@ def extend_error(error: OpsError, suffix: str, *, hint: str) -> OpsError:
 
 
 class Unhealthy(OpsError):
-    """The command is done, but the cluster is not healthy."""
+    """An unhealthy cluster, found by a task or left behind after it ran."""
 
     exit_code = 5
 
 
 class NeedsAttention(Unhealthy):
-    """The command is done, and has found only warnings."""
+    """A result with only warnings, from a task that otherwise completed."""
 
     label = "warning"

@@ -1,8 +1,8 @@
-"""What to type if the packages of an extra (s3, age, verify) are not installed.
+"""Build the command that installs a missing optional extra (s3, age or verify).
 
-Few users need them, so etcdops does not depend on them. The command depends on how
-etcdops was installed. It never asks an index for etcdops itself: PyPI does not have it,
-so a package of that name would be a stranger's.
+Few users need the extras, so they are not regular dependencies. The right command
+depends on how etcdops was installed. It never requests etcdops itself from a package
+index: etcdops is not on PyPI, so a package of that name would be someone else's.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from urllib.parse import unquote
 from etcdops import paths
 from etcdops.errors import UsageError
 
-# The extras of pyproject.toml, each with a module that only it brings
+# The extras in pyproject.toml, each with a module that only that extra installs.
 EXTRA_MODULES = {"s3": "boto3", "age": "pyrage", "verify": "testinfra"}
 
 
 def missing_extra_error(extra: str, message: str) -> UsageError:
-    """The error ``message``, with the command that installs ``extra`` as its hint."""
+    """Return an error whose hint is the command that installs ``extra``."""
     return UsageError(message, hint=f"run: `{shlex.join(_install_command(extra))}`")
 
 
 def _install_command(extra: str) -> list[str]:
     if not paths.IS_INSTALLED:
-        # pyrage has no wheel for musl, and must not keep the other extras from there
+        # pyrage has no musl wheel, which must not block the other extras on musl.
         lock_name = "extras" if extra == "age" else "without-age"
         lock = str(paths.ROOT / f"requirements-{lock_name}.lock")
         return [*_pip_install(), "--no-deps", "--require-hashes", "-r", lock]
@@ -38,7 +38,7 @@ def _install_command(extra: str) -> list[str]:
     if (environment / "pipx_metadata.json").exists():
         return ["pipx", "inject", environment.name, *_requirements(extra)]
     if (environment / "uv-receipt.toml").exists() and (source := _install_url()):
-        # uv removes the extras that this command does not name
+        # uv uninstalls any extra that the command omits, so list the installed ones.
         extras = ",".join(
             name
             for name, module in EXTRA_MODULES.items()
@@ -49,22 +49,24 @@ def _install_command(extra: str) -> list[str]:
 
 
 def _pip_install() -> list[str]:
-    """The command that installs packages for this Python."""
-    if shutil.which("uv"):  # an environment that uv has made has no pip
+    """Return the command that installs packages into the current environment."""
+    if shutil.which("uv"):  # environments created by uv have no pip
         return ["uv", "pip", "install", "--python", sys.executable]
     return [sys.executable, "-m", "pip", "install"]
 
 
 def _requirements(extra: str) -> list[str]:
-    """The packages of an extra, such as ``["boto3<2,>=1.40"]``."""
-    # a line is such as: boto3<2,>=1.40; extra == 's3'
+    """Return the requirements of ``extra``, such as ``["boto3<2,>=1.40"]``."""
+    # Each line looks like this: boto3<2,>=1.40; extra == 's3'
     lines = "\n".join(metadata.requires("etcdops") or ())
     return re.findall(rf"(.+); extra == .{extra}.", lines)
 
 
 def _install_url() -> str:
-    """The URL from which etcdops was installed (PEP 610); '' if that is not known, or
-    if it is a file that is gone."""
+    """Return the URL that etcdops was installed from (PEP 610).
+
+    Return '' if it is unknown or refers to a local path that has since been deleted.
+    """
     record = metadata.distribution("etcdops").read_text("direct_url.json")
     origin = json.loads(record or "{}")
     url: str = origin.get("url", "")
@@ -72,6 +74,6 @@ def _install_url() -> str:
     if url.startswith("file://") and not Path(path).exists():
         return ""
     if git := origin.get("vcs_info"):
-        # without the commit, uv would also bring a newer etcdops
+        # Pin the commit, or uv would also upgrade etcdops.
         return f"git+{url}@{git['commit_id']}"
     return url

@@ -1,5 +1,9 @@
-"""Texts that a user wrote: read as an editor shows them, and written again in the form
-in which they were saved."""
+"""Read and rewrite hand-edited text files, such as config.yaml.
+
+Editors save files with different encodings, line endings and invisible characters.
+``decode`` returns the text as the user saw it, and ``encode`` converts an edited
+version back to the file's original format.
+"""
 
 from __future__ import annotations
 
@@ -7,35 +11,36 @@ import codecs
 import re
 from difflib import SequenceMatcher
 
-# Python reads a byte that is not UTF-8 as U+DC80... (surrogateescape), which YAML
-# refuses even in a comment. So such a byte is U+10FF80... in the text.
+# surrogateescape decodes invalid UTF-8 bytes to U+DC80..U+DCFF, which YAML rejects even
+# in a comment. Map them to the private-use range U+10FF80..U+10FFFF instead.
 _FROM_BYTES = {0xDC00 + byte: 0x10FF00 + byte for byte in range(128, 256)}
 _TO_BYTES = {character: byte for byte, character in _FROM_BYTES.items()}
-# Joined files and copied texts have marks that nobody sees, and old DOS programs end a
-# file with Ctrl-Z.
+# Concatenated files and pasted text can contain invisible characters, and old DOS
+# programs end a file with Ctrl-Z.
 _INVISIBLE = "[\ufeff\u200b\u200e\u200f\u2060\xad\x1a\u202a-\u202e\u2066-\u2069]"
 _SPACE = "[\xa0\u1680\u2000-\u200a\u202f\u205f\u3000\u2028\u2029]"
 
 
 def decode(data: bytes) -> str:
-    r"""The text in ``data``, with ``\n`` after each line, plain spaces, and without
-    invisible characters.
+    r"""Decode ``data``, normalizing whitespace and removing invisible characters.
 
-    A byte that is not UTF-8 becomes a character from U+10FF80 on, since it may be any
-    letter of an old code page. That does not matter in a comment, but a value that has
-    one must be refused (``str.isprintable`` is false for it).
+    Line endings become ``\n``, and Unicode spaces become plain spaces.
+
+    A byte that is not valid UTF-8 could be any letter of a legacy code page, so it
+    becomes a placeholder at or above U+10FF80. That is harmless in a comment, but the
+    caller must reject a value that contains one, which ``str.isprintable`` detects.
     """
     return _normalize(data.decode(*_detect_encoding(data)))
 
 
 def encode(text: str, old: bytes) -> bytes:
-    """``text``, which was ``decode(old)`` before it was edited, as ``old`` was saved.
+    """Encode ``text``, an edited version of ``decode(old)``, in the format of ``old``.
 
-    Other lines keep every byte.
+    Unchanged lines are preserved byte for byte.
     """
     encoding = _detect_encoding(old)
     content = old.decode(*encoding)
-    # not a part of the first line, which may be edited
+    # Handle the BOM separately so that it survives an edit to the first line.
     bom = "\ufeff" if content.startswith("\ufeff") else ""
     line_end = _detect_line_ending(content)
     original_lines = content.removeprefix(bom).splitlines(keepends=True)
@@ -59,8 +64,7 @@ def _detect_line_ending(content: str) -> str:
 
 
 def _detect_encoding(data: bytes) -> tuple[str, str]:
-    """The encoding, and what Python does with bytes that it does not allow: they are
-    kept."""
+    """Return the encoding of ``data`` and an error handler that keeps invalid bytes."""
     is_little_endian = data.startswith(codecs.BOM_UTF16_LE) or data[1:2] == b"\0"
     is_big_endian = data.startswith((codecs.BOM_UTF16_BE, b"\0"))
     if len(data) % 2 == 0 and (is_little_endian or is_big_endian):
@@ -73,5 +77,6 @@ def _normalize(text: str) -> str:
     text = re.sub(_INVISIBLE, "", text)
     text = re.sub(_SPACE, " ", text)
     text = re.sub("\r\n?", "\n", text)
-    # YAML allows no tab there, although nobody sees it
+    # YAML rejects tabs on blank lines and before a comment line, where they are
+    # invisible.
     return re.sub(r"(?m)^ *\t[ \t]*(?=#|$)", "", text)

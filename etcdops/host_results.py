@@ -1,5 +1,4 @@
-"""What work on several hosts has given: the answers of some, and the errors of the
-others."""
+"""The outcome of an operation on several hosts: a result or an error for each."""
 
 from __future__ import annotations
 
@@ -13,9 +12,11 @@ U = TypeVar("U")
 
 
 class HostResults(dict[str, T]):
-    """The answers by the name of the host.
+    """The results of the hosts that succeeded, by host name.
 
-    ``errors`` has the hosts that gave none, ``names`` has all of them.
+    Attributes:
+        errors: The errors of the hosts that failed, by host name.
+        names: The names of all hosts, in their original order.
     """
 
     def __init__(self, results: Mapping[str, T | OpsError]) -> None:
@@ -29,12 +30,12 @@ class HostResults(dict[str, T]):
                 self[name] = result
 
     def raise_errors(self, hint: str = "") -> None:
-        """Raise ``HostsFailed`` if any host gave no answer."""
+        """Raise ``HostsFailed`` if any host failed."""
         if self.errors:
             raise HostsFailed([*self.errors.values()], hint=hint)
 
     def map(self, transform: Callable[[T], U]) -> HostResults[U]:
-        """The same errors, and what ``transform`` makes of each answer."""
+        """Return a copy with ``transform`` applied to each result. Errors are kept."""
         return HostResults(
             {
                 name: self.errors.get(name) or transform(self[name])
@@ -43,7 +44,7 @@ class HostResults(dict[str, T]):
         )
 
     def without(self, names: Collection[str]) -> HostResults[T]:
-        """The answers and errors of the other hosts."""
+        """Return a copy without the results and errors of the hosts in ``names``."""
         return HostResults(
             {
                 name: self.errors.get(name) or self[name]

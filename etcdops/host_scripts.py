@@ -1,6 +1,7 @@
-"""The programs that run on the hosts, and the scripts of files/ that each consists of.
+"""The registry of host scripts: the shell code that etcdops runs on the hosts.
 
-The scripts of a program share their functions and variables, so their order counts.
+A host script is a concatenation of shell files from files/. They share functions and
+variables, so their order matters.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from etcdops import paths
 
-# They only serve other scripts, so the name of a program leaves them out.
+# Files that only support other files, and are omitted from a host script's name.
 HELPERS = {
     "api-server",
     "client",
@@ -45,12 +46,19 @@ def _read(script: str) -> str:
 
 @dataclass(frozen=True)
 class HostScript:
-    """Scripts of files/, between the lines of shell ``head`` and ``tail``."""
+    """A shell script assembled from files in files/.
+
+    Attributes:
+        scripts: The names of the files, without the directory or ".sh".
+        head: Shell code that runs before the files.
+        tail: Shell code that runs after the files.
+        variables: The variable assignments in ``head``, which --echo displays.
+    """
 
     scripts: tuple[str, ...] = ()
     head: tuple[str, ...] = ()
     tail: tuple[str, ...] = ()
-    variables: tuple[str, ...] = ()  # the assignments in ``head``, for --echo
+    variables: tuple[str, ...] = ()
 
     @property
     def text(self) -> str:
@@ -58,21 +66,25 @@ class HostScript:
 
     @property
     def name(self) -> str:
-        """What the record of a run calls it: its scripts, as in
-        ``host-facts+etcd-status``, or else its first command."""
+        """The name used in run records, such as ``host-facts+etcd-status``.
+
+        A script that has only helper files is named after its first inline command.
+        """
         names = [script for script in self.scripts if script not in HELPERS]
         lines = map(str.strip, "\n".join(self.head + self.tail).splitlines())
         commands = (line for line in lines if line and not line.startswith("#"))
         return ("+".join(names) or next(commands, ""))[:80]
 
     def after(self, commands: str) -> HostScript:
+        """Return a copy that runs ``commands`` first."""
         return replace(self, head=(commands, *self.head))
 
     def then(self, commands: str) -> HostScript:
+        """Return a copy that runs ``commands`` last."""
         return replace(self, tail=(*self.tail, commands))
 
     def with_variables(self, **variables: object) -> HostScript:
-        """This program with shell variables set, whatever characters they have."""
+        """Return a copy that first sets these shell variables, safely quoted."""
         assignments = [
             f"{name}={shlex.quote(str(text))}" for name, text in variables.items()
         ]
@@ -81,7 +93,7 @@ class HostScript:
         )
 
     def including(self, *scripts: str) -> HostScript:
-        """This program with more ``scripts`` before client.sh, each once."""
+        """Return a copy with ``scripts`` added before client.sh, without duplicates."""
         index = self.scripts.index("client")
         joined = (*self.scripts[:index], *scripts, *self.scripts[index:])
         return replace(self, scripts=tuple(dict.fromkeys(joined)))
@@ -92,11 +104,11 @@ def _script(*scripts: str) -> HostScript:
 
 
 def _member_script(*scripts: str) -> HostScript:
-    """A program whose ``scripts`` ask member.sh, as client.sh does."""
+    """Return a host script for files that depend on member.sh, as client.sh does."""
     return _script("static-pods", "member", *scripts)
 
 
-# Only functions, for commands that the caller adds with ``then``
+# These only define functions. The caller appends commands with then().
 COMMON = _script()
 MEMBER = _member_script()
 CLIENT = _member_script("client")
@@ -105,11 +117,11 @@ ETCDCTL = _member_script("client", "while-connected")
 JOURNAL = _script("pod-log", "while-connected")
 LEAVE_KUBEADM = _member_script("leave-kubeadm").after("set -eu")
 
-# The lock
+# The cluster lock
 LOCK = _script("lock")
 CHECK_LOCK = _script("check-lock")
 
-# Questions to a host
+# Queries
 FACTS = _member_script(
     "data-folder",
     "reach",
@@ -126,25 +138,25 @@ STATUS = _member_script("pod-log", "client", "etcd-status")
 SERVICE_STATUS = _member_script("pod-log", "etcd-status")
 DATA_REVISION = _member_script("client", "member-metric", "data-revision")
 FIND_ETCD = _script("find-etcd")
-# without client.sh, which only knows an etcd that is deployed or adopted
+# Omits client.sh, which works only with a deployed or adopted etcd.
 INSPECT_ETCD = _member_script("pod-log", "inspect-etcd", "etcd-status")
 PORTS = _script("reach", "firewall", "ports")
 TEST_CONFIG = _script("test-config")
 WHO_WRITES = _member_script("wal-files", "who-writes")
 
-# For a ``Probe``, which adds them to FACTS or STATUS
+# Probes, which are added to FACTS or STATUS
 API_SERVER_LOGIN = _script("api-server", "api-server-login")
 CONNECTIONS = _member_script("connections")
 SCHEDULE_STATUS = _script("schedule-status")
 HIGHEST_REVISION = _script("highest-revision")
 MEMBER_WALS = _member_script("member-wals")
-NEXT_START = _member_script("next-start")  # FACTS has it anyway
+NEXT_START = _member_script("next-start")  # already part of FACTS
 RECORDED_TIMES = _script("recorded-times")
 SLOW_REQUESTS = _member_script("pod-log", "member-log", "slow-requests")
 REJECTIONS = _member_script("pod-log", "member-log", "rejected")
-DISK_LATENCY = _script("disk-latency")  # needs the variables of FACTS
+DISK_LATENCY = _script("disk-latency")  # needs the variables that FACTS sets
 
-# Copies of the data
+# Snapshots and the WAL
 SNAPSHOT = _member_script("client", "report-member", "pack", "snapshot")
 SAVE_STOPPED_MEMBER = _member_script("temporary-etcd", "pack", "save-stopped-member")
 REPLAY = _script("temporary-etcd", "pack", "replay")
@@ -169,16 +181,16 @@ SERVICE = _member_script("old-wal", "service")
 RESTORE = _member_script("selinux", "wal-folder", "pack", "restore")
 KEEP_BINARIES = _member_script("keep-binaries")
 CANARY = _member_script("client", "canary")
-RAFT_LOG = _member_script("client", "raft-snapshot")  # for the steps that ask etcd
-RAFT_SNAPSHOT = _script("raft-snapshot")  # for the others
+RAFT_LOG = _member_script("client", "raft-snapshot")  # for steps that query etcd
+RAFT_SNAPSHOT = _script("raft-snapshot")  # for the other steps
 RECORD_METRICS = _script("record-metrics")
 REMOVE_METRICS = _script("remove-metrics")
 REMOVE_SCHEDULE = _member_script("remove-schedule")
 CLEAN_HOST = _script("remove-metrics", "clean-host")
 HOST_REMAINS = _script("data-folder", "wal-folder", "host-remains")
 
-# Installed on the hosts, where systemd runs them. After a change of their text, the
-# hosts have an old copy until it is installed again.
+# These are installed on the hosts and run by systemd. After a change to their text, the
+# hosts keep running the old version until it is reinstalled.
 BACKUP = _member_script("client", "backup")
 METRICS = _member_script("api-server", "client", "metrics")
 RECORD_TIMES = _member_script("client", "old-wal", "record-times")

@@ -1,6 +1,6 @@
-"""The paths on the control machine and on the hosts.
+"""Paths on the control machine and on the hosts.
 
-docs/hosts.md lists what is where on a host.
+docs/hosts.md describes the file layout of a host.
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ from pathlib import Path
 from etcdops import program_name
 
 PACKAGE = Path(__file__).resolve().parent
-# a wheel carries files/ and templates/ inside of the package
+# A wheel ships files/ and templates/ inside the package.
 IS_INSTALLED = (PACKAGE / "files").is_dir()
-# dev.bundle leaves this marker in the single-file executable
+# dev.bundle adds this marker to the single-file executable.
 IS_BUNDLED = (PACKAGE / "BUNDLED").exists()
-ROOT = PACKAGE if IS_INSTALLED else PACKAGE.parent  # of the checkout
+ROOT = PACKAGE if IS_INSTALLED else PACKAGE.parent  # contains files/ and templates/
 FILES = ROOT / "files"
 TEMPLATES = ROOT / "templates"
-# Where config.yaml is if it is not named, and not in the current folder or above it
+# The default project directory, used if no config.yaml is specified or found in the
+# current directory or its parents.
 PROJECT = (
     Path.cwd() if IS_INSTALLED or program_name.NAME == program_name.INSTALLED else ROOT
 )
@@ -29,20 +30,20 @@ LAB = PROJECT / "lab"  # the lab's key, known hosts and config.yaml
 
 USER = "etcd"
 ACCOUNTS_FILE = "/etc/passwd"
-UNPACK_DIR = "/opt"  # apply.sh unpacks there what it is sent
+UNPACK_DIR = "/opt"  # where apply.sh unpacks the uploaded archive
 CONF_DIR = "/etc/etcd"
 CONF = f"{CONF_DIR}/etcd.conf"
-# not on the data disk, with which it would be lost
+# Kept off the data disk so that it survives the loss of that disk.
 IDENTITY = f"{CONF_DIR}/identity.json"
 ADOPTED = f"{CONF_DIR}/adopted.conf"  # written by `inv adopt`, removed by `inv deploy`
-TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` has put that
-WRITTEN = f"{CONF_DIR}/written.sha256"  # the digests of the files that etcdops wrote
+TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` moves ADOPTED
+WRITTEN = f"{CONF_DIR}/written.sha256"  # digests of the files that etcdops wrote
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"
-# names the CAs in both files, for the environment of etcd
+# Identifies the CAs in both files above. It is loaded into etcd's environment.
 TRUST = f"{SSL_DIR}/trust.env"
-# etcd reads it at each handshake, and lets nobody in without it
+# etcd reads this CRL on every TLS handshake, and rejects all clients if it is missing.
 REVOKED = f"{SSL_DIR}/revoked.crl"
 SERVER = f"{SSL_DIR}/server.pem"
 SERVER_KEY = f"{SSL_DIR}/server-key.pem"
@@ -52,22 +53,22 @@ PEER = f"{SSL_DIR}/peer.pem"
 PEER_KEY = f"{SSL_DIR}/peer-key.pem"
 
 UNITS = "/etc/systemd/system"
-# `systemctl enable` puts a link to a timer there
+# `systemctl enable` links a timer into this directory.
 ENABLED_TIMERS = f"{UNITS}/timers.target.wants"
 SERVICE = "etcd.service"
 UNIT = f"{UNITS}/{SERVICE}"
 DROP_INS = f"{UNIT}.d"
-# only for a member that was adopted; systemd reads it after the others
+# Only for adopted members. The "zz" prefix makes systemd read this drop-in last.
 GUARD = f"{DROP_INS}/zz-etcdops.conf"
-# only with `data_dir` in config.yaml; see data-folder.sh
+# Used only if config.yaml sets `data_dir`; see data-folder.sh.
 MOUNT = f"{UNITS}/var-lib-etcd.mount"
 
 LIBRARY = "/usr/local/lib/etcdops"
-BACKUP = f"{LIBRARY}/backup"  # the program of the two units below
+BACKUP = f"{LIBRARY}/backup"  # run by the service and timer below
 BACKUP_SERVICE = f"{UNITS}/etcdops-backup.service"
 BACKUP_TIMER = f"{UNITS}/etcdops-backup.timer"
-NOTIFY = f"{LIBRARY}/notify"  # has the secrets of `notify` in config.yaml
-NOTIFY_SERVICE = f"{UNITS}/etcdops-notify.service"  # runs it when a backup has failed
+NOTIFY = f"{LIBRARY}/notify"  # contains the `notify` secrets from config.yaml
+NOTIFY_SERVICE = f"{UNITS}/etcdops-notify.service"  # runs NOTIFY if a backup fails
 BACKUP_ENABLED = f"{ENABLED_TIMERS}/etcdops-backup.timer"
 BACKUP_FILES = (
     BACKUP,
@@ -77,13 +78,13 @@ BACKUP_FILES = (
     BACKUP_TIMER,
     BACKUP_ENABLED,
 )
-METRICS = f"{LIBRARY}/metrics"  # the program of the two units below
+METRICS = f"{LIBRARY}/metrics"  # run by the service and timer below
 METRICS_SERVICE = f"{UNITS}/etcdops-metrics.service"
 METRICS_TIMER = f"{UNITS}/etcdops-metrics.timer"
 METRICS_FILES = (METRICS, METRICS_SERVICE, METRICS_TIMER)
-# by the task that writes them
+# The files of each timer, keyed by the task that installs them.
 TIMER_FILES = {"snapshot.schedule": BACKUP_FILES, "export-metrics": METRICS_FILES}
-TIMES = f"{LIBRARY}/times"  # the program of the two units below
+TIMES = f"{LIBRARY}/times"  # run by the service and timer below
 TIMES_SERVICE = f"{UNITS}/etcdops-times.service"
 TIMES_TIMER = f"{UNITS}/etcdops-times.timer"
 TIMES_FILES = (
@@ -96,14 +97,14 @@ TIMES_FILES = (
 STATE_DIR = "/var/lib/etcd"
 DATA_DIR = f"{STATE_DIR}/default.etcd"
 WAL_DIR = f"{DATA_DIR}/member/wal"
-# with `wal_dir` in config.yaml; see wal-folder.sh
+# Used only if config.yaml sets `wal_dir`; see wal-folder.sh.
 LINKED_WAL_DIR = f"{DATA_DIR}/member/log/wal"
-# etcd does not start while this exists; holds the id of a restore
+# etcd does not start while this file exists. It contains the ID of a restore.
 RESTORING = f"{STATE_DIR}/restoring"
-RECOVERY = "recover"  # its content while `inv recover` saves the data of a member
+RECOVERY = "recover"  # the content of RESTORING while `inv recover` saves member data
 
-RELEASES = "/opt/etcd"  # one folder per version
-CURRENT = f"{RELEASES}/current"  # a symlink, which an upgrade changes
+RELEASES = "/opt/etcd"  # one directory per version
+CURRENT = f"{RELEASES}/current"  # a symlink that an upgrade switches
 BIN_DIR = "/usr/local/bin"
 BINARIES = ("etcd", "etcdctl", "etcdutl")
 
@@ -113,7 +114,10 @@ METRICS_PORT = 2381  # on loopback
 
 
 def script(name: str) -> Path:
-    """A file in a folder of files/, such as 'apply.sh'. No two have the same name."""
+    """Return the path of a shell file such as 'apply.sh'.
+
+    File names are unique across the subdirectories of files/.
+    """
     (path,) = FILES.glob(f"*/{name}")
     return path
 
@@ -140,10 +144,10 @@ def program() -> Path:
 
 
 def is_program_in_shared_directory() -> bool:
-    """Return whether the single-file executable is below a directory such as /tmp.
+    """Return whether the single-file executable is under a world-writable directory.
 
-    Once the file is deleted there, as a reboot may do, any user can put a different
-    program at its path.
+    In a directory such as /tmp, a reboot may delete the file, and any user could then
+    put a different program at its path.
     """
     if not IS_BUNDLED:
         return False
@@ -152,7 +156,7 @@ def is_program_in_shared_directory() -> bool:
 
 
 def is_program_of_another_user() -> bool:
-    """Return whether a user other than us and root owns part of the program's path."""
+    """Return whether a non-root user other than us owns part of the program's path."""
     files = (program(), program().resolve())
     owners = {path.lstat().st_uid for file in files for path in (file, *file.parents)}
     return not owners <= {0, os.geteuid()}

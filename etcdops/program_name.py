@@ -1,6 +1,11 @@
-"""The name of the program as the user typed it: ``./inv``, ``etcdops`` or ``inv``.
+"""Adapt the commands in messages to the way the user invoked the program.
 
-Messages are written with ``inv``. What shows them puts in the name that was typed.
+The program may be run as ``./inv``, ``etcdops`` or ``inv``. Messages in the source
+always use ``inv``, and ``with_typed_name`` substitutes the actual name on output. It
+also rewrites references to the manual so that they work from the current directory.
+
+The wrapper script is the small ``inv`` script that ``init`` writes into a project
+directory. It is distinct from the ``./inv`` of a git clone.
 """
 
 from __future__ import annotations
@@ -18,22 +23,22 @@ _PACKAGE = Path(__file__).resolve().parent
 MANUAL_DIR = _PACKAGE / "docs"  # in a wheel
 if not MANUAL_DIR.exists():
     MANUAL_DIR = _PACKAGE.parent / "docs"
-MAX_MANUAL_PATH_LENGTH = (
-    24  # characters that a message spends on the folder of the manual
-)
-# Text in single quotes, including the apostrophes that shlex.quote() has escaped.
+# If the path to the manual is longer, messages show the `help` command instead.
+MAX_MANUAL_PATH_LENGTH = 24
+# Text in single quotes, including any apostrophes escaped by shlex.quote().
 _QUOTED = r"""(?<![\w'])'[^']*'(?:"'"'[^']*')*(?!\w)"""
-# the script in the folder of a cluster, as it was typed; '' if it has not started us
+# The wrapper script's path as the user typed it, or '' if it did not start us.
 WRAPPER_SCRIPT = os.environ.pop("ETCDOPS_CALLED_AS", "")
-# the ./inv of a clone, as it was typed; '' if it has not started us
+# The path of a clone's ./inv as the user typed it, or '' if it did not start us.
 _CLONE_SCRIPT = os.environ.pop("ETCDOPS_PROGRAM", "")
 
 
 def _invoked_name() -> str:
     script = _CLONE_SCRIPT
-    if WRAPPER_SCRIPT:  # it has no slash after `sh inv`
+    if WRAPPER_SCRIPT:  # with `sh inv`, the path has no slash
         return WRAPPER_SCRIPT if "/" in WRAPPER_SCRIPT else f"./{WRAPPER_SCRIPT}"
-    # A whole path is only for people, who paste it. Logs and notifications keep `inv`.
+    # Show an absolute path only on a terminal, where people copy commands. Logs and
+    # notifications keep `inv`.
     is_shown = not script.startswith("/") or os.isatty(2)
     if "/" in script and is_shown and script != shutil.which("inv"):
         return script
@@ -41,24 +46,24 @@ def _invoked_name() -> str:
 
 
 NAME = _invoked_name()
-_installed = INSTALLED  # the program to name for a new project directory
+_installed = INSTALLED  # the command to suggest for a new project directory
 
 
 def use_single_file(file: str) -> None:
-    """Let messages name the single-file executable, which was started as ``file``."""
+    """Make messages refer to the single-file executable, invoked as ``file``."""
     global NAME, _installed
     path = Path(file).absolute()
     if shutil.which(path.name) == str(path):
         typed = _installed = path.name
     else:
         _installed = str(path)
-        typed = file if "/" in file else f"./{file}"  # it has no slash after `sh FILE`
+        typed = file if "/" in file else f"./{file}"  # `sh FILE` has no slash
     if not WRAPPER_SCRIPT:
         NAME = typed
 
 
 def _launch_argv(program: str) -> list[str]:
-    """Return the words that start ``program``, which may be on a noexec mount."""
+    """Return the argv that starts ``program``, which may be on a noexec mount."""
     is_file = "/" in program and os.access(program, os.R_OK)
     return ["sh", program] if is_file and not os.access(program, os.X_OK) else [program]
 
@@ -67,27 +72,33 @@ _options: list[str] = []
 
 
 def remember_config(path: str) -> None:
-    """``-f PATH`` was typed, so the commands in messages need it, too: without it they
-    would mean another cluster."""
+    """Add ``-f PATH`` to the commands in later messages.
+
+    Without the flag, those commands would act on a different cluster.
+    """
     _options[:] = ["-f", path]
 
 
 def use_wrapper_script(script: Path) -> None:
-    """Let the following messages name ``script``, which was just written."""
+    """Make later messages use the new ``script`` if it is in the current directory."""
     global NAME
     if script.parent == Path.cwd():
         NAME = f"./{script.name}"
 
 
 def typed_command() -> str:
-    """The command line of this run."""
+    """Return the command line of this run."""
     return shlex.join([*_launch_argv(NAME), *sys.argv[1:]])
 
 
 def user_text_pattern() -> str:
-    """A pattern for the text in a message that is not ours: what stands in quotes, and
-    each typed word that could be taken for a command or a page of the manual."""
-    # messages show a flag's value alone, and control characters escaped
+    """Return a regex that matches the user's own text within a message.
+
+    That text must not be rewritten. The pattern matches anything in single quotes, and
+    any command-line argument that looks like a command or a page of the manual.
+    """
+    # Messages show a flag's value without the flag, and escape control characters, so
+    # match the pieces in between.
     arguments = re.split(r"\0--[a-z-]+=|[\0-\x1f]", "\0".join(sys.argv))[1:]
     looks_like_ours = re.compile(r"inv \S|docs/.|`.+`")
     typed = [
@@ -95,15 +106,19 @@ def user_text_pattern() -> str:
         for argument in arguments
         if looks_like_ours.search(argument)
     ]
-    # A hint or a marked command is ours even if the user has typed the same text.
+    # A hint or a marked command is our text even if the user typed the same thing.
     patterns = [rf"(?<!; )(?<!`){argument}" for argument in typed]
     return "|".join([*patterns, _QUOTED])
 
 
 def with_typed_name(text: str) -> str:
-    """A message of ours, with the commands in it as the user has to type them, and
-    with the way to each page of the manual. The user's text in it stays."""
-    # `alone`: it needs no configuration, or names it. `key`: as in inv get docs/KEY
+    """Rewrite the commands and manual links in a message so that they work as shown.
+
+    The user's own text within the message is left unchanged.
+    """
+    # The group `alone` matches commands that need no -f or already have one. The group
+    # `key` keeps a key such as the one in `inv get docs/KEY` from being treated as a
+    # page.
     command = (
         r"(?P<sudo>sudo )?(?P<program>(?:sh \./|\./)?inv )"
         r"(?=(?P<alone>-f |--|help |lab\.)|[a-z-]|TASK|\.\.\.)"
@@ -132,7 +147,7 @@ def _rewrite_match(match: re.Match[str]) -> str:
 
 
 def _page_reference(page: str) -> str:
-    """The path of a page of the manual; if that is long, the command that prints it."""
+    """Return the path of a manual page, or a ``help`` command if the path is long."""
     directory = _shortest_manual_path()
     if len(directory) <= MAX_MANUAL_PATH_LENGTH:
         return f"{directory}/{page}"
@@ -140,7 +155,7 @@ def _page_reference(page: str) -> str:
 
 
 def _shortest_manual_path() -> str:
-    """The shortest path to the folder of the manual."""
-    with suppress(OSError):  # the current folder may have been deleted
+    """Return the relative or absolute path to the manual, whichever is shorter."""
+    with suppress(OSError):  # the current directory may have been deleted
         return min(os.path.relpath(MANUAL_DIR), str(MANUAL_DIR), key=len)
     return str(MANUAL_DIR)

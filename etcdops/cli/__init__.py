@@ -1,5 +1,10 @@
-"""The program and its tasks: the flags of each task, its help, and the call of the
-function that does the work."""
+"""The command-line interface, built on Invoke.
+
+``tasks/`` defines each task's flags and help text, and calls the implementation in
+``etcdops.tasks``. ``task.py`` has the decorator that runs a task, and ``program.py``
+has the entry point. The other modules handle argument parsing, help, shell completion
+and usage errors.
+"""
 
 import gc
 import sys
@@ -11,10 +16,13 @@ from typing import Any
 
 @contextmanager
 def _fast_import() -> Iterator[None]:
-    """Import Invoke in this block, without what takes time and is of no use here: it is
-    half of what a start loads."""
-    gc.disable()  # it would search the modules again and again while they are loaded
-    # Invoke needs unittest.mock only for MockContext, and that loads asyncio.
+    """Speed up the import of Invoke, which is half of what is loaded at startup.
+
+    The block runs with garbage collection disabled and with a stub for
+    ``unittest.mock``.
+    """
+    gc.disable()  # the collector would repeatedly scan the modules being loaded
+    # Invoke imports unittest.mock only for MockContext, and that pulls in asyncio.
     module = ModuleType("unittest.mock")
     module.Mock = _lazy_mock  # type: ignore[attr-defined]
     is_new = sys.modules.setdefault(module.__name__, module) is module
@@ -23,7 +31,7 @@ def _fast_import() -> Iterator[None]:
     finally:
         if is_new:
             del sys.modules[module.__name__]
-        gc.freeze()  # the modules stay
+        gc.freeze()  # exclude the loaded modules from future collections
         gc.enable()
 
 
@@ -34,7 +42,7 @@ def _lazy_mock(**options: Any) -> Any:
 
 
 with _fast_import():
-    # the .venv/bin/inv of every release looks for it here
+    # The .venv/bin/inv script of every release imports main from this module.
     from etcdops.cli.program import main
 
 __all__ = ["main"]

@@ -1,6 +1,6 @@
-"""What the Tab key offers: tasks, flags, members, backups, settings and applications.
+"""Shell completion for tasks, flags, members, backups, settings and applications.
 
-Only files of this machine are read, so no host and no store is waited for.
+Completion reads only local files, so it never waits for a host or a remote store.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from etcdops.cli.parser import UNSUPPORTED_FLAGS, TaskContext
 from etcdops.errors import OpsError
 
 CONFIG_FLAGS = ("-f", "--config")
-# Each calls the program as it was typed, with the words up to the cursor. The last
-# word is empty after a space. Any Invoke project answers --complete, so its `inv` is
-# completed as before.
+# Each script runs the program under its typed name and passes the words up to the
+# cursor. After a space, the last word is empty. Every Invoke project supports
+# --complete, so completion keeps working for the `inv` of other projects.
 SCRIPTS = {
     "bash": r"""_complete_etcdops() {
     local offers offer
@@ -53,14 +53,22 @@ def candidates(
     context_of: Callable[[str], TaskContext],
     config: Path,
 ) -> list[str]:
-    """What may stand for the last of the ``typed`` words; the shell filters it.
+    """Return the possible completions for the last word in ``typed``.
 
-    ``core`` has the flags of the program. With no offer, the shell offers files.
+    The shell filters the candidates by prefix. If there are none, bash and zsh complete
+    file names instead.
+
+    Args:
+        typed: The arguments up to the cursor.
+        core: The parser context of the global flags.
+        tasks: The names of all tasks.
+        context_of: Returns the parser context of a task.
+        config: The path of config.yaml.
     """
     *before, word = _split_at_equals(typed) or [""]
     name = next((token for token in before if token in tasks), "")
     if not name and word in tasks:
-        # The scripts of earlier releases leave out the empty word after a space.
+        # The completion scripts of earlier releases omit the empty word after a space.
         longer = [task for task in tasks if task.startswith(word)]
         task_candidates = candidates([*typed, ""], core, tasks, context_of, config)
         return longer + [
@@ -77,12 +85,12 @@ def candidates(
     if not isinstance(context, TaskContext):
         return [] if before and before[-1] in CONFIG_FLAGS else sorted(tasks)
     words = before[before.index(name) + 1 :]
-    if name == "ssh":  # it reads its words by itself
+    if name == "ssh":  # this task parses its own arguments
         return [] if words else ["all", *_values_for_metavar("MEMBER", config)]
     argument = _argument_after(words, context)
     if not argument:
         return sorted(tasks)
-    # zsh and fish take --snapshot=la for one word
+    # zsh and fish treat --snapshot=la as one word, so candidates must repeat the flag.
     flag, equals, _ = typed[-1].rpartition("=")
     start = flag + equals if flag else ""
     metavar = help_text.metavar_for(context, argument)
@@ -90,7 +98,7 @@ def candidates(
 
 
 def config_argument(typed: Sequence[str]) -> str | None:
-    """The file that ``-f`` names among the ``typed`` words."""
+    """Return the value of ``-f`` or ``--config`` in ``typed``, if there is one."""
     words = _split_at_equals(typed)
     for flag, value in pairwise(words[:-1]):
         if flag in CONFIG_FLAGS:
@@ -99,7 +107,7 @@ def config_argument(typed: Sequence[str]) -> str | None:
 
 
 def _split_at_equals(typed: Sequence[str]) -> list[str]:
-    """``--at 9`` for ``--at=9``, and for ``--at = 9``, which bash makes of that."""
+    """Normalize ``--at=9``, which bash passes as ``--at = 9``, to ``--at 9``."""
     words: list[str] = []
     for word in typed:
         if word != "=":
@@ -108,7 +116,7 @@ def _split_at_equals(typed: Sequence[str]) -> list[str]:
 
 
 def _argument_after(words: Sequence[str], context: TaskContext) -> Argument | None:
-    """The argument whose value follows these ``words`` of a task."""
+    """Return the task argument that the next word after ``words`` would set."""
     positionals = [
         argument
         for argument in context.positional_args
@@ -129,14 +137,14 @@ def _argument_after(words: Sequence[str], context: TaskContext) -> Argument | No
 
 
 def _values_for_metavar(metavar: str, path: Path) -> list[str]:
-    """The values of a ``metavar``; none if the config.yaml at ``path`` has a mistake."""
+    """Return the candidate values for ``metavar``, or [] if config.yaml is invalid."""
     if metavar not in {"APPLICATION", "BACKUP", "MEMBER", "SETTING"}:
         return []
-    # these take a third of a second
+    # Imported here because these modules take a third of a second to load.
     from etcdops.config.keys import all_keys
     from etcdops.config.load import load_config
 
-    with suppress(OpsError, OSError):
+    with suppress(OpsError, OSError):  # an error message would garble the prompt
         config = load_config(path)
         if metavar == "MEMBER":
             return list(config.names)

@@ -1,4 +1,4 @@
-"""Which config.yaml a task works with."""
+"""Find the config.yaml that a task should use."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from etcdops import file_encoding, paths, program_name
 
 
 def config_path(explicit: str | None, *, creates_config: bool = False) -> Path:
-    """The configuration file: the one ``explicit`` with -f, else ETCDOPS_CONFIG, else the
-    config.yaml beside the ./inv of a cluster's folder, else that of the current folder
-    or the nearest above it, else that of the checkout.
+    """Return the path of config.yaml, using the first of these that applies.
 
-    A task that ``creates_config`` writes a new one into the current folder.
+    1. ``explicit``, the value of ``-f``.
+    2. The ETCDOPS_CONFIG environment variable.
+    3. The current directory, if the task ``creates_config``.
+    4. The directory of the wrapper script that started the program.
+    5. The current directory or its nearest parent that has a config.yaml.
+    6. The default project directory, ``paths.PROJECT``.
     """
     if explicit is not None:
         return Path(explicit).absolute()
@@ -29,7 +32,7 @@ def config_path(explicit: str | None, *, creates_config: bool = False) -> Path:
 
 
 def _nearest_config() -> Path | None:
-    with suppress(OSError):  # the current folder may have been deleted
+    with suppress(OSError):  # the current directory may have been deleted
         for directory in (Path.cwd(), *Path.cwd().parents):
             path = directory / "config.yaml"
             if os.path.lexists(path) and _may_be_cluster_config(path):
@@ -38,11 +41,10 @@ def _nearest_config() -> Path | None:
 
 
 def _may_be_cluster_config(path: Path) -> bool:
-    """Whether a config.yaml may be about a cluster: other programs have a file of this
-    name, too.
+    """Return whether ``path`` may be our config.yaml rather than another program's.
 
-    One with mistakes counts, and so does one that cannot be read. Otherwise the task
-    would work on the cluster of another folder.
+    An invalid or unreadable file counts as ours. Skipping it could make the task act on
+    the cluster of a different directory.
     """
     try:
         text = file_encoding.decode(path.read_bytes())

@@ -1,4 +1,4 @@
-"""Add the developer's tasks, which only a checkout has, to its tasks.py."""
+"""Add the developer tasks, which exist only in a checkout, to tasks.py."""
 
 from __future__ import annotations
 

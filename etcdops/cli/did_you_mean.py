@@ -1,11 +1,12 @@
-"""What somebody may have meant with a word that is no task or flag of ours.
+"""Suggest what the user meant by an unknown task, flag or argument.
 
-A guess never names a task that can harm, unless its name was typed, or missed by one
-letter: at night people type what the program says.
+People under pressure run whatever the program suggests. A fuzzy match therefore never
+suggests a destructive task unless the user typed its name with at most a one-letter
+typo or with its words reordered.
 
-The lists of words here are frozen: add none. No list can have all that people try. If
-a first try fails, name the way in the message or in the --help of the task that was
-tried.
+Do not extend the word lists in this module, because no list can cover everything that
+people try. If a first attempt commonly fails, explain the right command in that task's
+error message or --help text instead.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ OWN_CA = (
     "to replace the CA, after which every client needs new files:"
     " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
 )
-# What does a job, and the words that people know for it. Words may be joined by any of
-# `.`, `-` and `_`, in any order, with or without an `s` at the end.
+# Maps each hint to the task names that people may try instead. The words of a name can
+# be in any order, joined by `.`, `-` or `_`, with or without a plural `s`.
 TASK_SYNONYMS = {
     (
         "to see what was changed from here: `inv history`; for etcd's own log:"
@@ -279,7 +280,8 @@ TASK_SYNONYMS = {
         "compaction, compact-revision, delete-revisions, revision, revisions"
     ),
 }
-# What the same words mean before the name of a key, as in ``unlock /locks/a``.
+# Hints that take precedence when the word is followed by a key, as in `unlock
+# /locks/a`.
 KEY_COMMAND_HINTS = {
     "`inv get KEY --prefix --json`": "export dump save download",
     "to find the holder's key: `inv etcdctl get KEY --prefix --sort-by=CREATE"
@@ -292,15 +294,15 @@ KEY_COMMAND_HINTS = {
     "`inv restore-keys KEY`": "undelete",
     "`inv snapshot.changes KEY`": "undo rollback revert log audit blame diff",
 }
-# One thing has several names.
+# Words that are treated as equivalent within task names.
 WORD_SYNONYMS = {
     "node": "member",
     "host": "member",
     "server": "member",
     "machine": "member",
 }
-# Keys of config.yaml, and their values, by the task and the flags with which people
-# expect to set them.
+# For each task ("" for any task), maps a config.yaml setting and its value to the flags
+# that people expect to set it with.
 SETTINGS_BY_FLAG: Mapping[str, Mapping[str, str]] = {
     "snapshot.schedule": {
         "backup.schedule.every VALUE": "interval cron schedule",
@@ -345,7 +347,8 @@ MEMBER_FLAG_HINTS = {
     "write the member without a flag: `inv TASK VALUE`": "limit only member node",
     "omit it to select all members: `inv TASK`": "all",
 }
-# What to do instead of a flag that people know from etcdctl or expect.
+# For each task ("" for any task), maps a hint to the unsupported flags that trigger it.
+# People know these flags from etcdctl or simply expect them.
 FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     "get": {
         "`inv get KEY --at='VALUE'`": "when since before",
@@ -484,7 +487,7 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         ),
     },
 }
-# What to do instead of naming one member, or another thing, after these tasks.
+# Hints for an unexpected argument, such as a member name, by task.
 ARGUMENT_HINTS = {
     "rotate-certs": (
         "to replace the certificates of all members without a restart:"
@@ -506,7 +509,8 @@ ARGUMENT_HINTS = {
         " `openssl x509 -noout -text -in FILE`"
     ),
 }
-# What etcdctl only shows. Its other commands would avoid the checks of our tasks.
+# Only read-only etcdctl commands are suggested, because the others would bypass the
+# safety checks in our tasks.
 READ_ONLY_ETCDCTL_COMMANDS = {
     "alarm list",
     "endpoint hashkv",
@@ -522,11 +526,11 @@ INTERVALS = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 
 
 def hint_for_flag(task: str, flag: str, value: str) -> str:
-    """What to do instead of a flag that does not exist, '' if nobody knows."""
+    """Return a hint for an unknown flag, or '' if there is none."""
     flag_name = flag.strip("-").replace("_", "-")
     if value.startswith("s3://") and (setting := setting_for(task, flag_name, value)):
         return _config_hint(task, setting)
-    if flag_name == "user" and ":" in value:  # etcdctl's, with the password
+    if flag_name == "user" and ":" in value:  # etcdctl's --user=NAME:PASSWORD
         name = shlex.quote(value.partition(":")[0])
         return f"`inv config auth.user {name}`; then you are asked for the password"
     if hint := _look_up(flag_name, FLAG_HINTS.get(task, {}), FLAG_HINTS[""]):
@@ -538,7 +542,7 @@ def hint_for_flag(task: str, flag: str, value: str) -> str:
 
 
 def _with_value(hint: str, value: str) -> str:
-    """Put ``value``, quoted for the shell, in the place of VALUE."""
+    """Replace VALUE in ``hint`` with the shell-quoted ``value``."""
     if not value:
         return hint
     in_quotes = value.replace("'", "'\\''")
@@ -547,7 +551,7 @@ def _with_value(hint: str, value: str) -> str:
 
 
 def _look_up(word: str, *tables: Mapping[str, str]) -> str:
-    """The first answer that has ``word`` among its words, '' if there is none."""
+    """Return the first hint whose word list contains ``word``, or ''."""
     for table in tables:
         for hint, words in table.items():
             if word in words.split():
@@ -556,22 +560,22 @@ def _look_up(word: str, *tables: Mapping[str, str]) -> str:
 
 
 def _config_hint(task: str, setting: str) -> str:
-    """What sets a key of config.yaml, and then uses it."""
+    """Return a hint with the commands that change ``setting`` and then apply it."""
     next_task = "deploy" if setting.startswith("cluster.") else task
-    if setting.startswith("backup.keep."):  # the task itself would delete at once
+    if setting.startswith("backup.keep."):  # the task would delete backups at once
         next_task = "snapshot.prune --dry-run"
     key, typed = shlex.split(setting)
     if "..." in typed:  # no value was given
         return f"`inv config {setting}`; then `inv {next_task}`"
     from etcdops.tasks.config.suggestions import (
-        command_without_config,  # takes long to load
+        command_without_config,  # slow to import
     )
 
     return f"`{command_without_config(key, typed)}`; then `inv {next_task}`"
 
 
 def hint_for_argument(task: str, word: str) -> str:
-    """What to do instead of a word that ``task`` does not take, '' if nobody knows."""
+    """Return a hint for an argument that ``task`` does not accept, or ''."""
     word = INTERVALS.get(word, word)
     flag = "every" if re.fullmatch(r"\d+[mhd]", word) else ""
     if setting := setting_for(task, flag, word):
@@ -580,9 +584,9 @@ def hint_for_argument(task: str, word: str) -> str:
 
 
 def hint_for_task(typed: str, *arguments: str) -> str:
-    """What to do instead of a task that does not exist, '' if nobody knows.
+    """Return a hint for an unknown task, or '' if there is none.
 
-    ``arguments``: the words after it, as in ``alarm disarm``.
+    ``arguments`` are the words after the task name, as in ``alarm disarm``.
     """
     hint = _look_up(typed, KEY_COMMAND_HINTS)
     if hint and arguments and arguments[0].startswith("/"):
@@ -604,14 +608,19 @@ def _synonym_hint(typed: str) -> str:
 
 
 def tasks_with_same_words(typed: str, names: Iterable[str]) -> list[str]:
-    """The tasks whose names have these words in any order: ``remove-member`` for
-    ``member remove``."""
+    """Return the tasks whose names consist of the typed words in any order.
+
+    For example, ``member remove`` matches ``remove-member``.
+    """
     return [name for name in names if _word_set(name) == _word_set(typed)]
 
 
 def similar(typed: str, names: Collection[str], harmful: Collection[str]) -> list[str]:
-    """The tasks that ``typed`` is the beginning of, has in another order, or resembles:
-    at most two. One that is ``harmful`` only if a single letter is wrong."""
+    """Return the task names that most resemble ``typed``.
+
+    Try reordered words, one-letter typos, prefixes, and finally up to two fuzzy
+    matches. Tasks in ``harmful`` are excluded from prefix and fuzzy matching.
+    """
     if reordered := tasks_with_same_words(typed, names):
         return reordered
     safe = [name for name in names if name not in harmful]
@@ -621,15 +630,18 @@ def similar(typed: str, names: Collection[str], harmful: Collection[str]) -> lis
 
 
 def tasks_mentioning(word: str, texts: Mapping[str, str]) -> list[str]:
-    """The tasks whose explanation has this word, if they are at most two."""
+    """Return the tasks whose help text contains ``word``, if there are at most two.
+
+    Words of three letters or fewer never match.
+    """
     stem = word.lower().removesuffix("s")
     names = [name for name, text in texts.items() if stem in text.lower()]
     return names if len(word) > 3 and len(names) <= 2 else []
 
 
 def similar_flags(typed: str, flags: Iterable[str]) -> list[str]:
-    """The flags that ``typed`` is the beginning of, or else two similar ones."""
-    # dashes alone make no two flags alike
+    """Return the flags that start with ``typed``, or else up to two fuzzy matches."""
+    # Strip the leading dashes, which would make all flags look similar.
     known = {flag.lstrip("-"): flag for flag in sorted(flags)}
     part = typed.lstrip("-")
     prefix_matches = [flag for flag in known if part and flag.startswith(part)]
@@ -640,8 +652,10 @@ def similar_flags(typed: str, flags: Iterable[str]) -> list[str]:
 
 
 def setting_for(task: str, flag: str, value: str) -> str:
-    """The key of config.yaml and the value that somebody wanted to set with a flag:
-    'backup.schedule.every 1h'; '' if there is none."""
+    """Return the config.yaml setting that the user tried to set with a flag, or ''.
+
+    The result includes the value, as in 'backup.schedule.every 1h'.
+    """
     flag_name = flag.strip("-").replace("_", "-")
     if value.startswith("s3://"):
         flag_name = "s3"
@@ -654,9 +668,9 @@ def setting_for(task: str, flag: str, value: str) -> str:
 
 
 def is_typo(typed: str, name: str) -> bool:
-    """Whether at most one letter is missing, and one too much.
+    """Return whether the names differ by one or two inserted or deleted letters.
 
-    So it is if one is wrong, or in the wrong place.
+    This includes one wrong letter and one misplaced letter.
     """
     blocks = difflib.SequenceMatcher(None, typed, name).get_matching_blocks()
     same = sum(block.size for block in blocks)

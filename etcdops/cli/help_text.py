@@ -1,4 +1,4 @@
-"""What ``--list`` and ``--help`` print."""
+"""Format the output of ``--list``, ``--help`` and ``help``."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from etcdops.cli.task import FLAGS
 COMMON_FLAGS = (
     "--dry-run changes nothing, --json is for scripts, -f FILE names a config.yaml."
 )
-NAME_COLUMN_WIDTH = 22  # of the column with the names of tasks
-# What stands for the value of an argument, if that is not its name in capitals.
+NAME_COLUMN_WIDTH = 22  # the column of task or page names
+# The placeholder for an argument's value, keyed by "ARGUMENT" or "TASK ARGUMENT". The
+# default is the argument's name in uppercase.
 METAVARS = {
     "address": "IP",
     "after": "KEY",
@@ -58,9 +59,9 @@ METAVARS = {
 
 
 def usage(context: TaskContext) -> str:
-    """The arguments of a task: '[BACKUP] [--at=TIME] [--revision=N]'.
+    """Return a task's argument synopsis: '[BACKUP] [--at=TIME] [--revision=N]'.
 
-    Flags that many tasks have are only in the table below.
+    The shared flags in ``FLAGS`` are abbreviated to '[OPTIONS]'.
     """
     required = [
         argument
@@ -86,8 +87,11 @@ def usage(context: TaskContext) -> str:
 
 
 def flags(context: TaskContext) -> list[tuple[str, str]]:
-    """Each flag of a task under its own name, with its text:
-    ``("--at=TIME", "As the cluster was at this time")``."""
+    """Return a ``(flag, help)`` pair for each flag of a task, omitting aliases.
+
+    The flag includes its placeholder, as in ``--at=TIME``. A flag that is on by default
+    is listed in its ``--no-`` form.
+    """
     inverse_of = {flag: inverse for inverse, flag in context.inverse_flags.items()}
     rows = []
     for flag, argument in context.flags.items():
@@ -104,7 +108,7 @@ def _with_value(flag: str, context: TaskContext, argument: Argument) -> str:
 
 
 def metavar_for(context: TaskContext, argument: Argument) -> str:
-    """The kind of value that an argument takes, such as TIME."""
+    """Return the placeholder for an argument's value, such as TIME."""
     name = str(argument.names[0])
     return METAVARS.get(f"{context.name} {name}") or METAVARS.get(name) or name.upper()
 
@@ -112,7 +116,7 @@ def metavar_for(context: TaskContext, argument: Argument) -> str:
 def format_task_list(
     groups: Mapping[str, str], descriptions: Mapping[str, str], program: str, width: int
 ) -> str:
-    """The tasks of each group, with one line for each."""
+    """Return the output of ``--list``: the tasks by group, one per line."""
     lines = [f"Usage: {program} TASK [ARGUMENTS]"]
     for title, names in groups.items():
         lines += ["", title]
@@ -143,7 +147,10 @@ def format_page_list(titles: Mapping[str, str], program: str, width: int) -> str
 
 
 def format_task_help(synopsis: str, description: str, width: int) -> str:
-    """How to call a task, and what it does. Examples are indented, and stay whole."""
+    """Return a task's usage line and description, wrapped to ``width``.
+
+    Paragraphs with indented lines are examples, and are never wrapped.
+    """
     paragraphs = [_wrap(f"Usage: {synopsis}", width, indent=len("Usage: "))]
     for text in description.split("\n\n"):
         has_example = text.startswith(" ") or "\n " in text
@@ -152,7 +159,7 @@ def format_task_help(synopsis: str, description: str, width: int) -> str:
 
 
 def _wrap(text: str, width: int, indent: int = 0) -> str:
-    """``text`` for a terminal of that ``width``; as it is for 0, which is a pipe."""
+    """Wrap ``text`` to ``width``, or return it unchanged if ``width`` is 0 (a pipe)."""
     if not width or all(len(line) <= width for line in text.split("\n")):
         return text
     return textwrap.fill(

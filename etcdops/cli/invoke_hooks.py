@@ -1,13 +1,13 @@
 """Make any Invoke program parse our tasks correctly, including the standard ``inv``.
 
-Invoke gives a task no say in how its arguments are parsed, and its defaults are unsafe
-for ours (see parser.py). ``install()`` therefore wraps three methods of ``Program`` and
-one of the parser. Tasks that are not ours keep Invoke's behavior.
+Invoke does not let a task control how its arguments are parsed, and its defaults are
+unsafe for our tasks (see parser.py). ``install()`` therefore patches three methods of
+``Program`` and one method of the parser. Other tasks keep Invoke's behavior.
 
-More applies when our tasks are at the top level of the collection, as in this project's
-tasks.py: ``-f`` names config.yaml, usage errors exit with 2, and global flags that our
-tasks cannot honor are refused. A project that nests our tasks under a prefix keeps its
-own meaning for all of these.
+Further rules apply when our tasks are at the top level of the collection, as in this
+project's tasks.py: ``-f`` specifies config.yaml, usage errors exit with code 2, and
+global flags that our tasks cannot honor are rejected. A project that nests our tasks
+under a prefix keeps its own behavior in these cases.
 """
 
 from __future__ import annotations
@@ -59,8 +59,9 @@ def _make_parser(program: Program) -> Parser:
         if not isinstance(task, OpsTask):
             arguments = task.get_arguments(program.config.tasks.ignore_unknown_help)
             contexts.append(ParserContext(name, aliases, arguments))
-        # Invoke deep-copies every context, which takes 17 ms for all of our tasks.
-        # This searches for substrings because of forms such as --help=deploy.
+        # Invoke deep-copies every context, which takes 17 ms for all of our tasks, so
+        # add only those named on the command line. Match substrings because of forms
+        # such as --help=deploy.
         elif any(spelling in command_line for spelling in (name, *aliases)):
             contexts.append(parser.TaskContext(name, task, aliases))
     return Parser(initial=program.initial_context, contexts=contexts)
@@ -71,7 +72,7 @@ def _parse_tasks(program: Program) -> None:
         _invoke_parse_tasks(program)
         return
     program.core.unparsed = preprocess_argv.prepare(program.core.unparsed, sys.argv)
-    _remember_config(program)  # for the hint of a usage error
+    _remember_config(program)  # needed by the hints of usage errors
     with usage.reporting_errors(program):
         _handle_help_command(program)
         _invoke_parse_tasks(program)
@@ -123,7 +124,7 @@ def _refuse_unsupported_flags(program: Program) -> None:
 def _update_config(program: Program, merge: bool = True) -> None:
     """Keep Invoke from loading the file given with -f as its own configuration.
 
-    It would crash on a syntax error that we can report with its line number.
+    Invoke would crash on a syntax error, whereas we report it with its line number.
     """
     if not _has_top_level_tasks(program):
         _invoke_update_config(program, merge)

@@ -1,7 +1,8 @@
-"""``inv help docs/night.md#check-data`` prints a page of the manual, or a section.
+"""Read the pages of the manual for the ``help`` command.
 
-Messages name this command where the path of the page would be long, as it is in an
-installed package.
+``inv help docs/night.md#check-data`` prints a page or one of its sections. Messages
+suggest this command when the path to the page would be long, as it is in an installed
+package.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ import re
 from etcdops.errors import UsageError
 from etcdops.program_name import MANUAL_DIR
 
-# The pages link to each other without docs/. A link may be copied with the punctuation
-# after it.
+# The docs/ prefix is optional because links between pages omit it. Trailing punctuation
+# is allowed because users may copy it along with a link.
 LINK = r"(?:docs/)?(?P<page>[\w-]+\.md)(?:#(?P<anchor>[\w-]*))?[.,;:)]?"
-# In a block of code, a line that begins with # is a comment.
+# Code blocks are matched too, so that a # comment in one is not taken for a heading.
 CODE_OR_HEADING = r"(?ms)^```.*?^```|^(?P<level>#+) (?P<title>[^\n]*)"
 
 
@@ -28,7 +29,7 @@ def titles() -> dict[str, str]:
 
 
 def read(link: str) -> str:
-    """The text that ``link`` leads to."""
+    """Return the page or section that ``link`` refers to."""
     match = re.fullmatch(LINK, link)
     assert match
     name, anchor = match.groups()
@@ -47,7 +48,7 @@ def read(link: str) -> str:
 
 
 def section(page: str, anchor: str) -> str:
-    """The section with this ``anchor``, with its subsections; '' if there is none."""
+    """Return the section with this ``anchor``, including its subsections, or ''."""
     headings = (match for match in re.finditer(CODE_OR_HEADING, page) if match["level"])
     for heading in headings:
         if _anchor(heading["title"]) == anchor:
@@ -72,5 +73,5 @@ def _title(page: str) -> str:
 
 
 def _anchor(title: str) -> str:
-    """As GitHub makes it: 'if-pki-is-lost' for 'If `pki/` is lost'."""
+    """Return GitHub's anchor for a heading: 'If `pki/` is lost' is 'if-pki-is-lost'."""
     return re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")

@@ -1,9 +1,9 @@
 """The parsing rules that our tasks add to Invoke's.
 
-Invoke accepts only required arguments without their flags, and it takes any word for
-such an argument: ``inv del --help`` would delete a key named ``--help``. For our tasks,
-one optional argument may also be positional, as in ``inv restart [etcd02]``, and a flag
-is never taken for a positional argument. Other tasks are parsed as usual.
+In Invoke, only required arguments can be positional, and they consume any word:
+``inv del --help`` would delete a key named ``--help``. For our tasks, one optional
+argument may also be positional, as in ``inv restart [etcd02]``, and a flag is never
+treated as a positional argument. Other tasks are parsed as usual.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from invoke.tasks import Task
 from etcdops.cli.preprocess_argv import KEY_TASKS, LITERAL_MARKER
 from etcdops.cli.task import NOT_GIVEN, OpsTask
 
-# arguments that may be the name of a task
+# Arguments whose value may happen to be the name of a task.
 FREE_TEXT_ARGUMENTS = {"name", "snapshot", "value", "which"}
-# What people type as well, by argument: other tools have these flags.
+# Undocumented aliases for each flag, which people know from other tools.
 FLAG_ALIASES = {
     "at": "--time --date",
     "count": "--count-only -c",
@@ -35,9 +35,9 @@ FLAG_ALIASES = {
     "to": "--version",
     "yes": "-y",
 }
-# Global flags that must precede the tasks. After a task, Invoke would ignore them, so
-# `deploy -c other.yaml` would deploy the default cluster. For `backup --list`, it would
-# list the tasks.
+# Global flags that must precede the tasks. Invoke would ignore most of them after a
+# task, so `deploy -c other.yaml` would deploy the default cluster, and `backup --list`
+# would list the tasks.
 LEADING_ONLY_FLAGS = {
     "--collection",
     "-c",
@@ -48,7 +48,8 @@ LEADING_ONLY_FLAGS = {
     "--version",
     "-V",
 }
-# Global flags that configure Context.run(), which our tasks do not use, with hints
+# Global flags that configure Context.run(), which our tasks do not use, and the hint
+# for each.
 UNSUPPORTED_FLAGS = {
     "command-timeout": "set ssh.command_timeout in config.yaml instead",
     "hide": "results go to stdout and messages to stderr, so redirect either",
@@ -58,10 +59,10 @@ UNSUPPORTED_FLAGS = {
 }
 DRY_FLAGS = {"--dry", "-R"}
 STRING_PREFIX_ARGUMENT = ("prefix", str)
-# Tasks that do something else without a value: an empty one is typed by scripts whose
-# variable is not set.
+# Tasks that behave differently when their argument is omitted. An empty argument is
+# rejected because it usually comes from an unset variable in a script.
 TASKS_REJECTING_EMPTY = {"upgrade"}
-# With these flags, restore-keys needs no prefix, and get no key.
+# With these flags, restore-keys needs no prefix and get needs no key.
 OBJECT_SELECTOR_FLAGS = {"--namespace", "--object"}
 _invoke_handle = ParseMachine.handle
 
@@ -84,7 +85,7 @@ class TaskContext(ParserContext):
                 positional.default = NOT_GIVEN
         self.variadic = ops_task.variadic
         for argument, flags in FLAG_ALIASES.items():
-            # a prefix is a text for some tasks
+            # For some tasks, --prefix takes a string, so -r is not an alias for it.
             if (
                 argument in self.args
                 and (argument, self.args[argument].kind) != STRING_PREFIX_ARGUMENT
@@ -105,16 +106,16 @@ class TaskContext(ParserContext):
         )
 
     def argument_for(self, word: str, tasks: Container[str]) -> Argument | None:
-        """The argument that a word without a flag is for, if no required one is
-        missing.
+        """Return the argument that the positional ``word`` sets, if any.
 
-        The name of a task begins the next one, as in ``inv restart status``, unless the
-        argument is a name that may be the same: an application may be called backup.
+        Return None to leave the word to Invoke, as when a required argument is still
+        missing. A task name starts the next task, as in ``inv restart status``, unless
+        the argument is free text: an application may well be named "backup".
         """
         argument = self.args[self.optional] if self.optional else None
         if not argument or _is_flag(word) or self.missing_positional_args:
             return None
-        if self.positionals_optional:  # it takes any word, as a required argument does
+        if self.positionals_optional:  # like required arguments, these accept any word
             unset = (
                 positional
                 for positional in self.positional_args
@@ -134,7 +135,7 @@ def _is_flag(word: str) -> bool:
 
 
 def handle(machine: Any, word: str) -> None:
-    """Parse one word; this replaces Invoke's ``ParseMachine.handle``."""
+    """Parse one word, in place of Invoke's ``ParseMachine.handle``."""
     if word.startswith(LITERAL_MARKER):
         _handle_literal(machine, word.removeprefix(LITERAL_MARKER))
         return
@@ -155,13 +156,14 @@ def _consume(machine: Any, word: str) -> bool:
     if not word and context.full_name in TASKS_REJECTING_EMPTY:
         machine.error("the version is empty")
     if machine.waiting_for_flag_value:
-        # With an unset variable, `--prefix $P --dry` would otherwise be a real run.
-        # Invoke has split `--prefix=--dry` in the same way, but that is deliberate.
+        # If $P is unset, `--prefix $P --dry` would consume --dry and start a real run.
+        # Invoke also splits `--prefix=--dry` into two words, but that form is
+        # deliberate, so check the original argv.
         if word in DRY_FLAGS and word in sys.argv:
             machine.error(f"{machine.flag} needs a value")
         return False
     if word == "--yes" and not is_own_flag:
-        return True  # this task asks for no confirmation
+        return True  # ignore it, since this task never asks for confirmation
     if context.rejects(word, machine.initial):
         machine.error(f"No idea what {word!r} is!")
     if context.missing_positional_args and _is_flag(word):

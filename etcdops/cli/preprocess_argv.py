@@ -1,19 +1,23 @@
-"""Prepares the words of a command line that Invoke would misread: a time without
-quotes, and keys and values that begin with a dash."""
+"""Rewrite command-line arguments that Invoke would misparse.
+
+These are unquoted times that contain spaces, keys and values that start with a dash,
+and arguments that are meant for etcdctl or ssh.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 
-# Stands before a word that is no flag, whatever it looks like. Nobody can type it.
+# Prefixed to a word that must not be parsed as a flag. Real arguments cannot contain
+# NUL.
 LITERAL_MARKER = "\0"
 KEY_TASKS = {"keys", "get", "put", "del", "watch", "who", "restore-keys", "config"}
 DASH_HINT = "a key or a value that begins with a dash stands after --, flags before it"
-# -5, -dash/a, -----BEGIN, '- item'; but -f/etc/a.yaml is a flag with its value
+# Matches -5, -dash/a, -----BEGIN and '- item', but not the flag -f/etc/a.yaml.
 DASHED_LITERAL = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")
 TIME_FLAGS = ("--at", "--since", "--time", "--date")
-# What belongs to the time before it, also if they do not make one together
+# Words that are joined to the preceding time even if the result is not a valid time.
 TIME_CONTINUATION = re.compile(
     r"\d\d?[:.h]\d\d(?!\.\d+\.)[\d:.,+-]*"
     r"|[ap]m|ago|morning|(after)?noon|evening|(mid)?night",
@@ -22,10 +26,12 @@ TIME_CONTINUATION = re.compile(
 
 
 def prepare(words: Sequence[str], argv: list[str]) -> list[str]:
-    """The ``words`` from the name of a task to ``--``, for Invoke's parser.
+    """Return ``words`` rewritten for Invoke's parser.
 
-    A task that takes keys also gets those after ``--``. That is removed from ``argv``
-    then, because other tasks refuse it.
+    ``words`` runs from the task name up to any ``--``. A task in ``KEY_TASKS`` also
+    gets the words after ``--`` as literals, and the ``--`` is removed from ``argv`` so
+    that the task does not reject it. For etcdctl and ssh, ``--`` is inserted into
+    ``argv`` before the arguments to forward.
     """
     if _forwards_arguments(words, argv):
         end = argv.index("--") if "--" in argv else len(argv)
@@ -44,11 +50,11 @@ def prepare(words: Sequence[str], argv: list[str]) -> list[str]:
 def _forwards_arguments(words: Sequence[str], argv: Sequence[str]) -> bool:
     """Return whether all words after the task belong to etcdctl or ssh.
 
-    For these tasks the two dashes are optional: `inv etcdctl member list`.
+    For these tasks, the ``--`` separator is optional: `inv etcdctl member list`.
     """
     if len(words) < 2 or words[0] not in ("etcdctl", "ssh"):
         return False
-    # as in `inv etcdctl -f FILE -- member list`
+    # Our own flags can precede the separator: `inv etcdctl -f FILE -- member list`.
     has_own_flag = "--" in argv and words[1].startswith("-")
     return not has_own_flag and words[1] not in ("-h", "--help")
 
@@ -56,14 +62,17 @@ def _forwards_arguments(words: Sequence[str], argv: Sequence[str]) -> bool:
 def _mark_literal(word: str) -> list[str]:
     if DASHED_LITERAL.match(word):
         return [LITERAL_MARKER + word]
-    # Invoke takes the --hex in --value=--hex for the next flag
+    # Invoke would treat the --hex in --value=--hex as the next flag.
     if with_value := re.fullmatch(r"(--[a-z]+)=(-.*)", word, re.DOTALL):
         return [with_value[1], LITERAL_MARKER + with_value[2]]
     return [word]
 
 
 def _join_times(words: Sequence[str]) -> list[str]:
-    """Make one word of ``--since 2026-12-26 04:49``, or 04:49 would be a prefix."""
+    """Join the words of an unquoted time into one argument.
+
+    In ``--since 2026-12-26 04:49``, the 04:49 would otherwise become a key prefix.
+    """
     joined: list[str] = []
     rest = list(words)
     while rest:
@@ -80,15 +89,14 @@ def _join_times(words: Sequence[str]) -> list[str]:
 
 
 def _count_time_words(first_word: str, following: Sequence[str]) -> int:
-    """How many of the ``following`` words belong to the time that starts with
-    ``first_word``."""
-    # --list and completion must not wait for this module
+    """Return how many ``following`` words continue the time in ``first_word``."""
+    # Imported here to keep --list and completion fast.
     from etcdops.remote.runs.time_formats import is_time, matches_time_format
 
     count = 0
     text = first_word
     for number, word in enumerate(following, 1):
-        if word.startswith("--"):  # to compile all spellings takes 50 ms
+        if word.startswith("--"):  # avoid compiling the time formats, which takes 50 ms
             break
         is_continuation = TIME_CONTINUATION.fullmatch(word) and number == count + 1
         if matches_time_format(f"{text} {word}") or (is_continuation and is_time(text)):

@@ -1,7 +1,7 @@
 """The program behind ``./inv`` and ``etcdops``: Invoke with the tasks built in.
 
 Unlike the standard ``inv``, it works in any directory, lists the tasks in groups and
-completes values. Both parse and run the tasks in the same way; see invoke_hooks.py.
+completes argument values. Both parse and run tasks the same way; see invoke_hooks.py.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from etcdops.output.terminal import TerminalInfo
 
 
 class Inv(Program):
-    """Invoke's program, with our help, completion and exit codes."""
+    """Invoke's ``Program``, with our help output, completion and exit codes."""
 
     def run(self, argv: list[str] | None = None, exit: bool = True) -> None:
         """Parse the entire command line, then run the tasks."""
@@ -67,7 +67,7 @@ class Inv(Program):
             raise Exit
 
     def _complete(self) -> None:
-        """Answer ``--complete -- inv WORDS``, which a shell runs for the Tab key."""
+        """Handle ``--complete -- inv WORDS``, which the completion scripts run."""
         typed = self.argv[self.argv.index("--") + 2 :] if "--" in self.argv else []
         candidates = completion.candidates(
             typed,
@@ -80,13 +80,15 @@ class Inv(Program):
         raise Exit
 
     def task_args(self) -> list[Argument]:
-        """No flags to load other tasks than ours."""
+        """Omit Invoke's flags for loading other task collections."""
         return []
 
     def load_collection(self) -> None:
-        """Load the tasks for operators, and in a checkout also those for developers,
-        from its tasks.py."""
-        # Invoke turns it on, and every start would compile the project
+        """Load the built-in tasks, or in a checkout, the tasks from its tasks.py.
+
+        tasks.py adds the developer tasks.
+        """
+        # Invoke disables bytecode caching, which would recompile our code on every run.
         sys.dont_write_bytecode = False
         if paths.IS_INSTALLED or program_name.NAME == program_name.INSTALLED:
             from etcdops.cli.tasks import ns
@@ -98,16 +100,16 @@ class Inv(Program):
         self.collection = ns
 
     def no_tasks_given(self) -> None:
-        """Show the tasks. Invoke shows its own flags, which nobody looks for first."""
+        """List the tasks, which is more useful than Invoke's list of global flags."""
         self.list_tasks()
         raise Exit
 
     def print_version(self) -> None:
-        """The name of the product, whatever was typed: `inv` is also Invoke's."""
+        """Print the version under the name etcdops, since `inv` could mean Invoke."""
         print(f"{program_name.INSTALLED} {self.version}")  # noqa: T201
 
     def print_help(self) -> None:
-        """``--help`` without a task: the tasks of an operator, in groups."""
+        """Print the grouped task list for ``--help`` without a task."""
         from etcdops.cli.tasks import GROUPS
 
         if not hasattr(self, "collection"):
@@ -120,14 +122,14 @@ class Inv(Program):
         print(help_text.format_task_list(groups, descriptions, self.name, width))  # noqa: T201
 
     def list_flat(self) -> None:
-        """``--list``: the tasks of an operator in groups, or all of one collection."""
+        """Print the grouped task list, or Invoke's list if given a group or depth."""
         if self.list_root or self.list_depth:
             super().list_flat()
         else:
             self.print_help()
 
     def print_task_help(self, name: str) -> None:
-        """``--help`` of a task: how to call it, what it does, and its flags."""
+        """Print the usage line, description and flags of a task."""
         context = self.parser.contexts[name]
         if not isinstance(context, parser.TaskContext):
             super().print_task_help(name)
@@ -146,11 +148,12 @@ class Inv(Program):
 
 
 def main() -> None:
-    # The garbage collector would search the loaded modules again and again, which takes
-    # a fifth of a second.
-    gc.disable()  # a task enables it
-    code: object = 1  # as after an exception that nobody has caught
-    # Exit handlers run in reverse order: _end() spares us the hooks' wait for threads.
+    # The garbage collector would repeatedly scan the loaded modules, which costs a
+    # fifth of a second.
+    gc.disable()  # re-enabled when a task starts
+    code: object = 1  # the exit code for an uncaught exception
+    # Exit handlers run in reverse order, so _at_exit() runs first and can skip the
+    # hooks' wait for threads.
     invoke_hooks.install()
     atexit.register(lambda: _at_exit(code))
     try:
@@ -167,23 +170,26 @@ def _run_program() -> None:
             name = program_name.NAME
             Inv(name=name, binary=name, version=__version__).run()
         finally:
-            if sys.stdout:  # None if the program was started with it closed
+            if sys.stdout:  # None if stdout was closed at startup
                 sys.stdout.flush()
-    except BrokenPipeError:  # the reader has ended, as in `inv keys | head`
+    except BrokenPipeError:  # the reader has exited, as in `inv keys | head`
         discard(sys.stdout)
 
 
 def _at_exit(code: object) -> None:
-    """Ignore Ctrl-C from now on: the task has ended, and a success must not look like
-    an interrupted run."""
+    """Protect the exit code while the interpreter shuts down.
+
+    Signals are ignored from here on, so that a task that succeeded does not appear to
+    have been interrupted.
+    """
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     gc.freeze()
-    # A thread may still be connecting to a host whose answer was not needed. Python
-    # ends such a thread with pthread_exit. If it is in the Rust code of cryptography
-    # then, glibc aborts the process: "FATAL: exception not rethrown".
+    # A thread may still be connecting to a host whose response was not needed. Python
+    # stops such a thread with pthread_exit(). If the thread is in cryptography's Rust
+    # code at that point, glibc aborts with "FATAL: exception not rethrown".
     if threading.active_count() > 1 and isinstance(code, int):
         for stream in filter(None, (sys.stdout, sys.stderr)):
-            with suppress(OSError, ValueError):
+            with suppress(OSError, ValueError):  # the stream may be broken or closed
                 stream.flush()
         os._exit(code)

@@ -1,5 +1,9 @@
-"""The decorator ``task``: it gives a function its flags and a ``Run``, and turns
-expected errors into lines."""
+"""The ``@task`` decorator, which turns a function into an Invoke task.
+
+The decorator adds the shared flags, passes the function a ``Run``, and handles the
+cluster lock and the project directory sync. It reports expected errors as a message and
+an exit code instead of a traceback.
+"""
 
 from __future__ import annotations
 
@@ -30,10 +34,12 @@ if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run as Run
     from etcdops.tasks.applications.hooks import ApplicationHooks
 else:
-    # for the annotations of tasks: --list and completion must not wait for the real one
+    # A placeholder for annotations. Importing the real class would slow down --list and
+    # completion.
     Run = Any
 
-FLAGS = {  # that several tasks have, with their help
+# The flags that several tasks share, with their help text.
+FLAGS = {
     "dry_run": "Show what would change, and change nothing.",
     "yes": "Do not ask for confirmation.",
     "json": "Print the result as JSON.",
@@ -52,26 +58,36 @@ FLAGS = {  # that several tasks have, with their help
     ),
 }
 MAX_GAP = 5.0  # seconds
-# new objects after which the garbage collector runs: the task still loads the modules
-# that it needs
+# The number of allocations between garbage collections. It is high because a task
+# starts by importing the modules that it needs.
 GC_THRESHOLD = 50_000
-# a task with one of these changes something: it needs the cluster to itself
+# A task with one of these flags makes changes, so it needs the cluster lock.
 MUTATING_FLAGS = {"dry_run", "yes"}
 DEVELOPER_PACKAGE = "etcdops_dev"  # the name under which dev/ is imported
 
 
-# Nobody can type it. An empty value is typed by scripts whose variable is not set.
+# Marks an omitted argument. Real arguments cannot contain NUL, whereas an empty string
+# can come from an unset variable in a script.
 NOT_GIVEN = "\0"
 
 
 class OpsTask(Task[Any]):
-    """A task, and which argument may stand without its flag, or be left out."""
+    """An Invoke task with the extra metadata that our parser needs.
 
-    full_name = ""  # such as snapshot.list, whatever another project calls the task
+    Attributes:
+        full_name: The canonical name, such as snapshot.list, even if another project
+            nests the task under a prefix.
+        sync: The policy for syncing the project directory, if any.
+        optional_positional: The optional argument that can be passed without its flag.
+        positionals_optional: Whether the positional arguments may all be omitted.
+        variadic: Whether ``optional_positional`` accepts multiple words.
+    """
+
+    full_name = ""
     sync: Sync | None = None
     optional_positional = ""
-    positionals_optional = False  # its required arguments may be left out, too
-    variadic = False  # this argument gets all further words
+    positionals_optional = False
+    variadic = False
 
     @property
     def runtime_support_key(self) -> str:
@@ -101,27 +117,32 @@ def task(
     sync: Sync | None = None,
     help: Mapping[str, str] = {},
 ) -> Callable[[Callable[..., None]], Task[Any]]:
-    """Make a function of ``run`` a task.
+    """Return a decorator that turns a function of a ``Run`` into a task.
 
-    A task that changes something, as its flags show, has the lock of the cluster while
-    it works with hosts.
+    A task with a flag from ``MUTATING_FLAGS`` holds the cluster lock while it works on
+    the hosts.
 
-    Arguments without a default are required, and can be given without their flags, in
-    this order. So can the first one with a default, if it is a text.
+    Parameters without a default become required positional arguments. The first
+    parameter with a default can also be passed positionally if that default is a string
+    or None.
 
-    ``flags``: keys of ``FLAGS``; their values reach the function through ``run``.
-    ``positional``: an argument that an earlier release required.
-    ``positionals_optional``: arguments without a default may be omitted, and are then None.
-    ``variadic``: the first argument with a default gets all further words, with
-        commas between them.
-    ``canary``: the task changes a cluster while clients write. It has the flags
-        ``--canary``, with this default, and ``--max-gap``.
-    ``words``: it takes the words after ``--``.
-    ``creates_config``: it can begin without a config.yaml, and writes one.
-    ``read_only``: it changes nothing, so it may run under Invoke's ``--dry``.
-    ``unless``: arguments with which a read-only task does change something.
-    ``sync``: how it syncs the project directory with the store. Without it, a task
-        that changes something gets ``Sync.DEFAULT``, and other tasks do not sync.
+    Args:
+        flags: Keys of ``FLAGS``. The function reads their values from ``run``.
+        positional: A parameter that is declared positional despite its default, because
+            an earlier release required it.
+        positionals_optional: Parameters without a default may be omitted, in which case
+            they are None.
+        variadic: The first parameter with a default receives all remaining words,
+            joined with commas.
+        canary: For a task that changes the cluster while clients are writing, the
+            default of ``--canary``. Setting it also adds ``--max-gap``.
+        words: The task accepts arguments after ``--``.
+        creates_config: The task can start without a config.yaml, and writes one.
+        read_only: The task changes nothing, so it may run under Invoke's ``--dry``.
+        unless: The arguments that cause a read-only task to make changes after all.
+        sync: How the task syncs the project directory with the store. By default, a
+            task with a mutating flag uses ``Sync.DEFAULT``, and others do not sync.
+        help: The help text for each of the function's own parameters.
     """
     defaults: dict[str, object] = dict.fromkeys(flags, False)
     if "without" in flags:
@@ -134,13 +155,14 @@ def task(
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
     def decorate(function: Callable[..., None]) -> Task[Any]:
-        # the tasks for developers hand the terminal to pytest and other tools
+        # Developer tasks hand the terminal to pytest and other tools, so they get
+        # neither the spinner nor our signal handlers.
         is_product = function.__module__ != DEVELOPER_PACKAGE
 
         @functools.wraps(function)
         def body(context: Context, *args: Any, **kwargs: Any) -> None:
             complete_environment()
-            # --list and completion must not wait for this module and all that it needs
+            # Imported here to keep --list and completion fast.
             from etcdops.remote.runs.run import Run
             from etcdops.remote.ssh import echo
 
@@ -165,16 +187,17 @@ def task(
                 listener=applications,
                 **{flag: arguments.pop(flag) for flag in flags},
             )
-            run.dry_run |= bool(is_dry)  # also for a read-only task
+            run.dry_run |= bool(is_dry)  # read-only tasks have no --dry-run flag
             break_lock = arguments.pop("break_lock", False)
-            # one that only looks changes nothing, and waits for nobody
+            # A dry run or --plan changes nothing, so it does not take the lock.
             locked_operation = changes and not (run.dry_run or arguments.get("plan"))
             name = task_.full_name
             with (
                 ignore_write_errors() if locked_operation else nullcontext(),
                 error_boundary(run),
                 echo.printing(run.ui.echo) if is_echoed else nullcontext(),
-                # TERM and HUP must not leave a plain database in a workspace
+                # SIGTERM and SIGHUP must not leave an unencrypted database in a
+                # temporary directory.
                 run.interrupts
                 if is_product and not locked_operation
                 else nullcontext(),
@@ -209,7 +232,7 @@ def task(
             for flag, default in defaults.items()
         ]
         parameters = [
-            # for Invoke, an argument whose default is None is required
+            # Invoke treats a positional argument whose default is None as required.
             parameter.replace(default=NOT_GIVEN)
             if parameter.default is None
             else parameter
@@ -217,7 +240,7 @@ def task(
         ]
         body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
         texts = {**help, **{flag: FLAGS[flag] for flag in defaults}}
-        # Invoke wants dashes in the keys of `help` where the argument has underscores.
+        # Invoke expects the keys of `help` to use dashes instead of underscores.
         task_ = OpsTask(
             body,
             name=function.__name__.strip("_").replace("_", "-"),
@@ -289,9 +312,9 @@ def synced(
 
 
 def is_destructive(task: Task[Any]) -> bool:
-    """Whether a task can delete or replace something for good.
+    """Return whether a task can permanently delete or replace something.
 
-    These ask before they do it, except for a few whose whole purpose it is.
+    Such tasks ask for confirmation, except for a few whose only purpose is deletion.
     """
     if task.name in {"deploy", "distribute", "rotate-certs"}:  # they keep a copy
         return False
@@ -300,7 +323,10 @@ def is_destructive(task: Task[Any]) -> bool:
 
 
 class _ApplicationListener:
-    """Loads applications/ when a plan first affects clients: most runs have none."""
+    """A proxy that imports the application hooks only when a plan needs them.
+
+    Most runs do not affect applications, and skip the slow import.
+    """
 
     watch: ApplicationHooks | None = None
 
@@ -317,10 +343,10 @@ class _ApplicationListener:
 
 @contextmanager
 def error_boundary(run: Run) -> Iterator[None]:
-    """Expected errors become lines on stderr and an exit code; Ctrl-C becomes 130."""
+    """Report expected errors on stderr and exit with their code (130 for Ctrl-C)."""
     try:
         yield
-        if sys.stdout:  # None if the program was started with it closed
+        if sys.stdout:  # None if stdout was closed at startup
             sys.stdout.flush()
     except KeyboardInterrupt as error:
         run.ui.error(run.explain_interrupt(error))
@@ -328,41 +354,41 @@ def error_boundary(run: Run) -> Iterator[None]:
     except OpsError as error:
         run.ui.error(run.explain_unreachable(error))
         raise Exit(code=error.exit_code) from None
-    except PermissionError as error:  # such as the files of a lab, which belong to root
+    except PermissionError as error:  # for example, lab files owned by root
         if not error.filename:
             raise
         hint = "run the same command as the owner of this file, or with sudo"
         run.ui.error(OpsError(f"{error.filename}: {error.strerror}", hint=hint))
         raise Exit(code=OpsError.exit_code) from None
-    except BrokenPipeError:  # the reader of stdout has ended, as in `inv keys | head`
+    except BrokenPipeError:  # the reader has exited, as in `inv keys | head`
         discard(sys.stdout)
         raise Exit(code=0) from None
 
 
 def exit_on_failure(code: int) -> None:
-    """End with ``code``, the exit code of another program that the task has run."""
+    """Exit with ``code`` if it is nonzero, typically to pass on a child's exit code."""
     if code:
         raise Exit(code=code)
 
 
 def _arguments_after_dashes() -> tuple[str, ...]:
-    """The words after ``--`` as they were typed.
+    """Return the arguments after ``--`` exactly as they were passed.
 
-    Invoke joins them with spaces, which loses their quotes.
+    Invoke's own copy joins them with spaces, which loses their quoting.
     """
     return tuple(dropwhile(lambda word: word != "--", sys.argv))[1:]
 
 
 def complete_environment() -> None:
-    """Give a name, a home folder and a place for downloads to a user who has none.
+    """Fill in a missing user name, home directory, cache directory or stdin.
 
-    Containers may run with a user id that passwd does not have. Python then finds the
-    user's name and home folder only in the environment, and fails if they are not
-    there.
+    A container may run with a user ID that is not in /etc/passwd. Python then looks for
+    the user name and home directory only in the environment, and fails if they are
+    unset. On Windows, exit with a message that recommends WSL.
     """
     if sys.platform == "win32":
         sys.exit("error: etcdops needs Linux or macOS; on Windows, run it in WSL")
-    if sys.stdin is None:  # the program was started with it closed
+    if sys.stdin is None:  # stdin was closed at startup
         sys.stdin = Path(os.devnull).open()  # noqa: SIM115 - it stays open
     try:
         getpass.getuser()
@@ -371,7 +397,7 @@ def complete_environment() -> None:
     try:
         home = Path.home()
     except RuntimeError:
-        home = Path("/")  # as Docker does it; only root can put a .ssh/config there
+        home = Path("/")  # like Docker; only root can create /.ssh/config
         os.environ["HOME"] = str(home)
     if not any(os.access(directory, os.W_OK) for directory in (home, home / ".cache")):
         os.environ.setdefault(

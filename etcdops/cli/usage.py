@@ -1,4 +1,4 @@
-"""Turn errors on the command line into one line, a hint and exit code 2."""
+"""Report command-line errors as one line with a hint, and exit with code 2."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from etcdops.cli.task import OpsTask, is_destructive
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
 
-# Patterns of Invoke's messages, and their replacements
+# Regexes that match Invoke's error messages, and our replacements for them.
 MESSAGE_REWRITES: dict[str, str | Callable[[re.Match[str]], str]] = {
     r"<Argument: (\S+).*?>": lambda match: f"--{match[1].replace('_', '-')}",
     r"^Flag (\S+) needed value and was not given one": r"\1 needs a value",
@@ -25,7 +25,7 @@ MESSAGE_REWRITES: dict[str, str | Callable[[re.Match[str]], str]] = {
     r"^Sub-collection '(.*)' not found": r"there is no group of tasks '\1'",
 }
 
-# Hints for a missing argument, by task
+# Hints for a missing argument, by task.
 MISSING_ARGUMENT_HINTS = {
     "put": (
         "to read the value from a file: `inv put KEY - < FILE`; a value that begins"
@@ -55,7 +55,7 @@ def reporting_errors(program: Program) -> Iterator[None]:
 
 
 class _Explainer:
-    """Works out what the user meant by a command line that does not parse."""
+    """A builder of helpful errors for command lines that Invoke cannot parse."""
 
     def __init__(self, program: Program) -> None:
         self._program = program
@@ -88,12 +88,12 @@ class _Explainer:
         """Return the message and the hint for an unrecognized word."""
         task_name = context.name or ""
         if word.startswith("-"):
-            # Invoke has cut a value such as -foo into letters
+            # Invoke splits a value such as -foo into single-letter flags.
             if task_name == "put" and not word.startswith("--"):
                 return f"unknown flag '{word}'", preprocess_argv.DASH_HINT
             if task_name in preprocess_argv.KEY_TASKS:
                 hint = preprocess_argv.DASH_HINT
-            # of the program's flags, only these mean something after a task
+            # Of the global flags, suggest only --config and --help after a task.
             flags = [*context.flags, "--config", "--help"]
             known = flags if task_name else self._program.initial_context.flags
             if matches := did_you_mean.similar_flags(word, known):

@@ -1,7 +1,8 @@
 """Output for the operator: results on stdout, progress and errors on stderr.
 
-A pipe gets one plain line for each message and each row. A terminal gets the same
-text in its width, with colours, and a sign of life while a task waits.
+Tasks print through a ``Reporter``. A pipe or file gets one plain line per message or
+table row. A terminal gets the same text wrapped to its width, with colors, and a
+spinner while a task is waiting.
 """
 
 from etcdops.output.reporter import MANY_CHANGES, Progress, Reporter

@@ -1,7 +1,7 @@
-"""Keep a run from recommending itself.
+"""Keep a run from recommending the command that is already running.
 
-A hint is written once for all tasks: "etcd does not run; `inv start`". In the output of
-`inv start`, it would send the operator in a circle.
+Hints are shared between tasks, as in "etcd is not running; `inv start`". In the output
+of `inv start` itself, that hint would send the operator in circles.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from collections.abc import Sequence
 
 from etcdops.output import markup
 
-# what an error says instead
+# Replaces a circular hint in an error. Other messages simply drop the hint.
 FALLBACK_HINT = (
     "the same command does not help: docs/night.md#if-a-command-does-not-help"
 )
-# With or without these, a command does the same to the cluster.
+# Flags that are ignored when comparing a hint with the running command.
 IGNORED_FLAGS = re.compile(r" (-f|--config)[ =]('[^']*'|\S+)| (-y|--yes|--json)(?= |$)")
 
 
 def remove_circular_hints(line: str, replacement: str = "") -> str:
-    """Return ``line`` with ``replacement`` for each hint that is the running command."""
+    """Substitute ``replacement`` for each hint that recommends the running command."""
     statement, *hints = markup.clauses(line)
     kept = [
         replacement if is_circular(hint, sys.argv[1:]) else str(hint) for hint in hints
@@ -33,7 +33,7 @@ def remove_circular_hints(line: str, replacement: str = "") -> str:
 
 
 def is_circular(hint: markup.Clause, argv: Sequence[str]) -> bool:
-    """Return whether ``hint`` only recommends the command with these arguments."""
+    """Return whether ``hint`` only recommends running the command in ``argv``."""
     if not markup.remedy(hint):
         return False
     _, space, hint_arguments = hint.command.partition(" ")

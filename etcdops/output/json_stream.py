@@ -1,4 +1,4 @@
-"""Prints a JSON document whose lists are too long to hold in memory."""
+"""Print a JSON document whose lists are too long to hold in memory."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from etcdops.output import spinner
 
 
 def print_json(fields: Iterable[tuple[str, object]]) -> None:
-    """Print an object as ``Reporter.json`` does. An iterator among its values becomes a
-    list, and is used up before the next field is asked for."""
+    """Print ``fields`` as a JSON object, formatted like ``Reporter.json``.
+
+    A value that is an iterator is printed as a list, and is exhausted before the next
+    field is requested.
+    """
     with spinner.paused():
         sys.stdout.writelines(_object_chunks(fields))
         sys.stdout.flush()

@@ -32,7 +32,7 @@ class Clause(NamedTuple):
     """A part of a message between semicolons.
 
     Attributes:
-        text: The prose, which is the label if there is a command.
+        text: The prose, which serves as the label if there is a command.
         command: The command that ends the clause, without backticks, or ''.
     """
 
@@ -97,13 +97,13 @@ def clauses(message: str) -> Iterator[Clause]:
 def remedy(clause: Clause) -> str:
     """Return the clause's command if it is an unconditional fix, and otherwise ''.
 
-    That is a command without a label, or with a label that states a purpose ("to ...").
-    Any other label has a condition or an earlier step, as in "free some space, then",
-    or asks for a retry, as in "continue with".
+    An unconditional fix has no label, or a label that states a purpose ("to ..."). Any
+    other label states a condition or an earlier step, as in "free some space, then", or
+    asks for a retry, as in "continue with".
     """
     return clause.command if not clause.text or clause.text.startswith("to ") else ""
 
 
 def first_remedy(hint: str) -> str:
-    """Return the unconditional fix that ``hint`` begins with, as marked text."""
+    """Return the first clause's unconditional fix in backticks, or '' if none."""
     return str(Clause("", remedy(next(clauses(hint)))))

@@ -19,7 +19,8 @@ from etcdops.program_name import user_text_pattern, with_typed_name
 
 DEFAULT_LABEL = "run"
 AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
-# A pipe gets it without commas, because scripts read it.
+# Counts that get thousands separators on a terminal. Piped output has none, because
+# scripts parse it.
 LARGE_COUNT = (
     r"(?<![\w,./-])(?<!revision )(?P<number>\d{4,}) (?=keys|writes|deleted|missing)"
 )
@@ -28,12 +29,12 @@ LARGE_COUNT = (
 def lay_out(
     text: str, terminal: TerminalInfo, first: str = "", indent: int = 2
 ) -> list[str]:
-    """Return the lines for a one-line message.
+    """Lay out a one-line message as terminal lines.
 
-    The first line begins with ``first``, and the others are indented.
+    The first line starts with ``first``, and the others are indented by ``indent``.
     """
     if not first.strip() and (lone_command := re.fullmatch(markup.MARKED, text)):
-        # The line above is its label.
+        # The previous message serves as the label.
         return [_command_line(lone_command["command"], terminal, len(first))]
     lines: list[str] = []
     start = first
@@ -47,9 +48,9 @@ def lay_out(
 
 
 def _blocks(text: str) -> Iterator[tuple[str, str]]:
-    """Yield each run of prose with '', and each label with its command.
+    """Yield ``(prose, '')`` for consecutive prose clauses, or ``(label, command)``.
 
-    Consecutive commands without a label of their own share one.
+    A command without a label shares the label of the command before it.
     """
     for has_command, run in groupby(markup.clauses(text), lambda c: bool(c.command)):
         if not has_command:
@@ -61,8 +62,11 @@ def _blocks(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:
-    """It is indented less if it fits then. It is never broken: a terminal wraps a
-    longer one so that it is still copied as one line."""
+    """Return the line for a command, reducing the indent if it would not fit.
+
+    A command is never split. If it is too long, the terminal soft-wraps it, so it can
+    still be copied as one line.
+    """
     command = with_typed_name(command)
     if indent + width_of(command) > terminal.width:
         indent = min(4, max(0, terminal.width - width_of(command)))
@@ -70,7 +74,7 @@ def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:
 
 
 def _unbreakable_words(text: str) -> Iterator[str]:
-    """What stays together on a line, with the spaces before it."""
+    """Yield the unsplittable pieces of ``text``, each with its leading spaces."""
     unbreakable = (
         rf"{user_text_pattern()}|{markup.MARKED}|inv \S+|{LARGE_COUNT}|{AMOUNT}"
     )
@@ -82,7 +86,7 @@ def _unbreakable_words(text: str) -> Iterator[str]:
 
 
 def fill(words: Iterable[str], width: int, first: str, indent: int) -> list[str]:
-    """Put as many words on each line as fit. Each word has its spaces before it."""
+    """Wrap ``words`` into lines of ``width``. Each word includes its leading spaces."""
     lines = [first]
     is_empty = True
     for word in words:

@@ -1,4 +1,4 @@
-"""All that a task prints goes through its ``Reporter``."""
+"""The ``Reporter``, through which a task prints its messages and results."""
 
 from __future__ import annotations
 
@@ -26,33 +26,33 @@ from etcdops.output.text import (
 )
 from etcdops.output.transfer import Transfer, describe
 
-MANY_CHANGES = 8  # lines; more are counted instead
-PROGRESS_INTERVAL = 10  # between two lines about a transfer
-# how a message begins, and what that means
+MANY_CHANGES = 8  # above this many lines, changes are counted instead of listed
+PROGRESS_INTERVAL = 10  # seconds between progress lines when there is no spinner
+# The prefixes that are highlighted at the start of a message.
 LABELS = {
     "error: ": Style.BAD,
     "refused: ": Style.BAD,
     "warning: ": Style.WARNING,
     "==> ": Style.HEADING,
 }
-# name of a transfer, bytes done, bytes in all (0: unknown)
+# Called with the transfer's name, the bytes done, and the total bytes (0 if unknown).
 Progress = Callable[[str, int, int], None]
 
 
 class Reporter:
-    """Prints the output of one run. All methods may be called from any thread."""
+    """The printer for one run's output. All methods are thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self.details = False  # show every change, however many there are
-        # is called with each line, except of tables and JSON
+        self.details = False  # list every change, even above MANY_CHANGES
+        # Called with each printed line, except for tables, JSON, prompts and --echo.
         self.on_line: Callable[[str], None] = lambda text: None
 
     def heading(self, title: str) -> None:
         self._print_message(f"==> {title}")
 
     def step(self, title: str) -> None:
-        """Print what the task does now. The sign of life repeats it."""
+        """Print a heading for the current step, and show it in the spinner."""
         self.heading(title)
         spinner.activity = one_line(for_display(title))
 
@@ -60,10 +60,10 @@ class Reporter:
         self._print_message(f"    {text}")
 
     def changes(self, title: str, by_host: Mapping[str, Sequence[object]]) -> None:
-        """Print ``title`` with the hosts that change, and the changes on each, or how
-        many they are if nobody would read them all.
+        """Print ``title``, the affected hosts, and the changes on each host.
 
-        Lines that several hosts share are printed once.
+        A change that several hosts share is printed once. If there are too many changes
+        to read, only their number is printed, unless ``details`` is set.
         """
         hosts = [host for host in by_host if by_host[host]]
         if hosts:
@@ -83,31 +83,30 @@ class Reporter:
         self._print_message(f"warning: {text}")
 
     def error(self, error: OpsError) -> None:
-        """Print an error, one line for each thing that went wrong, with what to do
-        next."""
+        """Print an error as one line per failure, each with its hint."""
         for line in error_lines(error):
             self._print_message(remove_circular_hints(line, FALLBACK_HINT))
 
     def result(self, text: str, style: Style = Style.PLAIN) -> None:
-        """Print a line of the result.
+        """Print a line of the task's result on stdout.
 
-        Commands in it get the program name that the user typed.
+        Commands in ``text`` are rewritten to use the program name that the user typed.
         """
         self.on_line(for_display(text))
         self._print(_render(text, TerminalInfo.of(sys.stdout), style), sys.stdout)
 
     def data(self, text: str, *, keep_line_breaks: bool = False) -> None:
-        """Print a line of the user's own text, such as the name of a key."""
+        """Print the user's own text, such as a key name, without parsing markup."""
         self.on_line(text)
         self._print(printable(text) if keep_line_breaks else one_line(text), sys.stdout)
 
     def rows(self, rows: Sequence[Sequence[str]]) -> None:
-        """Print the user's own text in columns that have no names."""
+        """Print the user's own text in aligned columns, without a header."""
         for line in table.without_header(rows, TerminalInfo.of(sys.stdout)):
             self.data(line)
 
     def command(self, text: str) -> None:
-        """Print a command to type, which has the typed name of the program already."""
+        """Print a command to copy. ``text`` must already use the typed program name."""
         self.on_line(f"    {text}")
         painted = TerminalInfo.of(sys.stdout).paint(one_line(text), Style.COMMAND)
         self._print(f"    {painted}", sys.stdout)
@@ -120,22 +119,23 @@ class Reporter:
         self._print("\n".join(lines), sys.stdout)
 
     def ask(self, question: str) -> str | None:
-        """Print a question on stderr, and return the answer; None after Ctrl-D."""
+        """Prompt on stderr and return the user's answer, or None on EOF (Ctrl-D)."""
         shown = _render(question, TerminalInfo.of(sys.stderr))
         with spinner.paused():
             self._print(shown, sys.stderr, end=" ")
             try:
                 return input()
             except EOFError:
-                self._print("", sys.stderr)  # ends the line of the question
+                self._print("", sys.stderr)  # terminate the prompt's line
                 return None
 
     @contextmanager
     def transfer(self, title: str) -> Iterator[Progress]:
-        """Show how far the transfers have come, their rate and the time that is left:
-        on a terminal in the sign of life, else in a line every few seconds.
+        """Show the progress, rate and remaining time of transfers during the block.
 
-        Yields ``advance(name, done, total)``.
+        Progress appears in the spinner on a terminal, and otherwise in a line every
+        ``PROGRESS_INTERVAL`` seconds. Yield the callback
+        ``advance(name, done, total)``.
         """
         if not spinner.is_active:
             yield self._transfer_in_lines(title)
@@ -169,7 +169,7 @@ class Reporter:
 
     @contextmanager
     def line_after(self, seconds: float, text: str) -> Iterator[None]:
-        """Print a line if the block takes longer than so many seconds."""
+        """Print ``text`` if the block is still running after ``seconds``."""
         timer = threading.Timer(seconds, self.line, [text])
         timer.daemon = True
         timer.start()
@@ -193,14 +193,14 @@ def _update(
 ) -> Transfer:
     now = time.monotonic()
     transfer = transfers.get(name)
-    if not transfer or done < transfer.done:  # it has begun, or begun again
+    if not transfer or done < transfer.done:  # a new or restarted transfer
         transfer = Transfer(began=now, first=done, now=now, done=done, total=total)
     transfers[name] = replace(transfer, now=now, done=done, total=total)
     return transfers[name]
 
 
 def _render(text: str, terminal: TerminalInfo, style: Style = Style.PLAIN) -> str:
-    """One of our messages as the screen shows it."""
+    """Format a message for ``terminal``: wrapped and colored, or plain for a pipe."""
     if not terminal.width:
         return printable(for_display(text))
     lines = []

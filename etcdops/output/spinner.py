@@ -1,4 +1,7 @@
-"""The last line of a terminal while a task waits: "⠹ 12 s  Restart etcd02"."""
+"""The status line that a terminal shows while a task waits.
+
+It looks like this: "⠹ 12 s  Restart etcd02".
+"""
 
 from __future__ import annotations
 
@@ -11,24 +14,24 @@ from contextlib import contextmanager, suppress
 
 from etcdops.output.terminal import Style, TerminalInfo, width_of
 
-QUIET_SECONDS = 0.5  # without other output, before the line appears
+QUIET_SECONDS = 0.5  # how long output must be idle before the spinner appears
 FRAME_SECONDS = 0.125
 FRAMES = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 ASCII_FRAMES = "|/-\\"
 
 
 class Spinner:
-    """A thread draws the line whenever nothing else was printed for a moment.
+    """A status line that a background thread draws whenever output is idle.
 
-    Whatever writes to the terminal, reads from it, or hands it to another program, does
-    so within ``paused``.
+    Any code that writes to the terminal, reads from it, or hands it to another program
+    must do so inside ``paused()``.
     """
 
     def __init__(self) -> None:
         self.activity = ""
-        self.transfer = ""  # is shown instead of the activity
+        self.transfer = ""  # if set, shown instead of the activity
         self.is_active = False
-        self._lock = threading.RLock()  # a signal handler pauses, too
+        self._lock = threading.RLock()  # reentrant: signal handlers also pause
         self._fd = -1
         self._pauses = 0
         self._quiet_seconds = 0.0
@@ -36,7 +39,7 @@ class Spinner:
 
     @contextmanager
     def during(self, activity: str) -> Iterator[None]:
-        """Show the line during the block, if stderr is a terminal."""
+        """Show the spinner during the block, if stderr is a terminal."""
         if not TerminalInfo.of(sys.stderr).width:
             yield
             return
@@ -55,7 +58,7 @@ class Spinner:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Erase the line, and draw none during the block."""
+        """Erase the spinner and keep it hidden during the block."""
         with self._lock:
             self._pauses += 1
             if self._is_drawn:
@@ -71,7 +74,8 @@ class Spinner:
         started = time.monotonic()
         modes = _terminal_modes(self._fd)
         while not stopped.wait(FRAME_SECONDS):
-            # Other modes: a program such as ssh asks for a password, or a pager runs.
+            # Changed terminal modes mean that another program is using the terminal,
+            # such as a pager or an ssh password prompt.
             if _terminal_modes(self._fd) != modes or _in_background(self._fd):
                 continue
             with self._lock:
@@ -86,17 +90,21 @@ class Spinner:
         self._replace_line(terminal.paint(text, Style.MINOR))
 
     def _replace_line(self, text: str) -> None:
-        # With spaces, because a dumb terminal knows no other way to erase.
+        # Overwrite with spaces, because a dumb terminal has no escape code for erasing.
         blank = " " * (TerminalInfo.of(sys.stderr).width - 1)
         data = f"\r{blank}\r{text}".encode(sys.stderr.encoding, "replace")
         self._is_drawn = bool(text)
-        # not through sys.stderr: a signal may have interrupted a print
+        # Bypass sys.stderr, because a signal may have interrupted a write to it. A
+        # failure to draw must not stop the task.
         with suppress(OSError):
             os.write(self._fd, data)
 
 
 def line(seconds: float, activity: str, terminal: TerminalInfo) -> str:
-    """It leaves the last column free: a line that has wrapped cannot be erased."""
+    """Return the spinner's text, shortened to fit the terminal.
+
+    The last column stays empty, because a line that has wrapped cannot be erased.
+    """
     frames = FRAMES if terminal.has_unicode else ASCII_FRAMES
     frame = frames[int(seconds / FRAME_SECONDS) % len(frames)]
     minutes, rest = divmod(int(seconds), 60)
@@ -108,21 +116,23 @@ def line(seconds: float, activity: str, terminal: TerminalInfo) -> str:
 
 
 def _terminal_modes(fd: int) -> object:
-    """Whether the terminal shows what is typed, and the like."""
-    import termios  # Windows has none, and must get as far as the message about WSL
+    """Return the terminal's attributes, such as echo mode, or None if unavailable."""
+    # Imported here because Windows has no termios, and startup must get far enough to
+    # recommend WSL.
+    import termios
 
     try:
         return termios.tcgetattr(fd)
-    except termios.error:  # it has been closed
+    except termios.error:  # the terminal was closed
         return None
 
 
 def _in_background(fd: int) -> bool:
-    """Whether the shell has the terminal, as after `inv backup &`."""
+    """Return whether this process is a background job, as with `inv backup &`."""
     try:
         return os.tcgetpgrp(fd) != os.getpgrp()
-    except OSError:  # no shell controls it
+    except OSError:  # not our controlling terminal
         return False
 
 
-spinner = Spinner()  # one, as there is one terminal
+spinner = Spinner()  # a singleton, because there is only one terminal

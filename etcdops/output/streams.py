@@ -1,4 +1,4 @@
-"""Standard output and standard error when nobody reads them any more."""
+"""Keep running when stdout or stderr can no longer be written."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Any, TextIO, cast
 
 
 class FailSafeStream:
-    """A stream that never raises. Once a write fails, it discards all that follows.
+    """A stream wrapper that discards all output after the first write error.
 
-    A write fails if the reader of a pipe has ended (BrokenPipeError), the terminal is
-    gone (EIO) or the disk is full (ENOSPC). ``stream`` is None if the program was
-    started with it closed.
+    A write fails if the reader of a pipe has exited (EPIPE), the terminal is gone (EIO)
+    or the disk is full (ENOSPC). ``stream`` is None if it was already closed when the
+    program started.
     """
 
     def __init__(self, stream: TextIO | None) -> None:
@@ -24,7 +24,7 @@ class FailSafeStream:
         return getattr(self._stream, name)
 
     def write(self, text: str) -> int:
-        """Write or discard ``text``. The length is returned in both cases."""
+        """Write or discard ``text``, and return its length either way."""
         try:
             return self._stream.write(text)
         except OSError:
@@ -32,7 +32,7 @@ class FailSafeStream:
             return len(text)
 
     def flush(self) -> None:
-        """Flush the stream. Most errors of ``write`` only appear here."""
+        """Flush the stream. Because of buffering, most write errors surface here."""
         try:
             self._stream.flush()
         except OSError:
@@ -41,11 +41,10 @@ class FailSafeStream:
 
 @contextmanager
 def ignore_write_errors() -> Iterator[None]:
-    """Do not let a failed write to stdout or stderr end the run, such as when Ctrl-C
-    also ends `| tee log`.
+    """Keep a failed write to stdout or stderr from aborting the run.
 
-    This is for tasks that change something: to stop half-way is worse than to lose
-    output.
+    For example, Ctrl-C also kills the ``tee`` in ``inv deploy | tee log``. For a task
+    that makes changes, losing output is better than stopping halfway.
     """
     with (
         redirect_stdout(cast(TextIO, FailSafeStream(sys.stdout))),
@@ -55,8 +54,7 @@ def ignore_write_errors() -> Iterator[None]:
 
 
 def discard(stream: TextIO) -> None:
-    """Discard what is in the buffer of ``stream``, and all that is written to it from
-    now on."""
+    """Redirect ``stream`` to /dev/null, including any output that is still buffered."""
     null = os.open(os.devnull, os.O_WRONLY)
     os.dup2(null, stream.fileno())
     os.close(null)

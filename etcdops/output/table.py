@@ -1,7 +1,12 @@
-"""Lay out a table. No cell is ever cut.
+"""Lay out tables without ever truncating a cell.
 
-A pipe gets each row on one line. A terminal gets problems first, and as many columns
-as fit. The other cells stand below their row, each with the name of its column.
+A pipe gets one line per row. On a terminal, rows with problems come first, and as many
+columns as fit are shown side by side. The remaining cells overflow below their row,
+labeled with their column names.
+
+Columns get special treatment based on their names. An advice column contains messages
+with command markup. A verdict column contains a status word such as "ok" or "failed",
+which determines the cell's color and the row's position.
 """
 
 from __future__ import annotations
@@ -17,10 +22,10 @@ from etcdops.output.text import one_line
 
 Row = Sequence[str]
 GAP = "  "
-OVERFLOW_INDENT = 3  # by so much the cells below a row are indented
-MIN_ADVICE_WIDTH = 32  # in a narrower column, sentences are hard to read
-# The columns that have our messages, with commands in them. Each is the last of its
-# table. All other cells are shown as they are.
+OVERFLOW_INDENT = 3  # indent of the cells that overflow below a row
+MIN_ADVICE_WIDTH = 32  # sentences are hard to read in a narrower column
+# The names of the advice columns, each of which must be last in its table. Markup is
+# not interpreted in other columns.
 ADVICE = {
     "cluster",
     "errors",
@@ -30,7 +35,7 @@ ADVICE = {
     "why, or what is left to you",
 }
 COUNT_COLUMNS = {"keys", "lag", "revisions"}
-# The columns that say whether all is well, and their words, the worst first.
+# The names of the verdict columns, and their status words from worst to best.
 VERDICT_COLUMNS = {"alarm", "healthy", "result", "same as majority", "state"}
 VERDICTS = {
     **dict.fromkeys(("error", "failed", "no", "NO", "CORRUPT", "NOSPACE"), Style.BAD),
@@ -63,7 +68,7 @@ class Cell:
 
 
 def lay_out(columns: Row, rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
-    """The lines of a table, with an empty one before and after it."""
+    """Return the lines of a table, with a blank line before and after it."""
     cells = [
         [_cell(*pair, terminal) for pair in zip(columns, row, strict=True)]
         for row in rows
@@ -82,9 +87,9 @@ def lay_out(columns: Row, rows: Sequence[Row], terminal: TerminalInfo) -> list[s
 
 
 def without_header(rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
-    """The lines of a table whose cells explain themselves.
+    """Return the lines of a table that needs no header.
 
-    If it is too wide, the last cell of each row stands below the others.
+    If the table is too wide, the last cell of each row moves below the other cells.
     """
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = [GAP.join(map(str.ljust, row, widths)).strip() for row in rows]
@@ -130,9 +135,10 @@ def _terminal_lines(
 def _fitting_widths(
     widths: Sequence[int], available: int, *, is_advice: bool
 ) -> list[int]:
-    """The widths of the first columns that fit side by side; at least of one.
+    """Return the widths of the leading columns that fit side by side (at least one).
 
-    ``is_advice``: the last column can be wrapped, so it takes the room that is left.
+    If ``is_advice`` is set, the last column can wrap, so it may shrink to the remaining
+    space.
     """
     fitting: list[int] = []
     available -= len(" ")
@@ -147,7 +153,7 @@ def _fitting_widths(
 
 
 def _rank(row: Sequence[Cell]) -> int:
-    """The place of a row among the others: the worse, the earlier."""
+    """Return a sort key that puts the rows with the worst verdicts first."""
     order = list(VERDICTS)
     ranks = (order.index(cell.text) for cell in row if cell.is_verdict)
     return min(ranks, default=len(order))
@@ -164,7 +170,11 @@ def _row_lines(
 
 
 def _overflow_lines(cells: Sequence[Cell], terminal: TerminalInfo) -> Iterator[str]:
-    """Such as 'size: 20 KiB   etcd: 3.6.17', and advice on lines of its own."""
+    """Yield the lines for the cells that did not fit in their row.
+
+    Ordinary cells share lines, as in 'size: 20 KiB   etcd: 3.6.17'. Advice gets lines
+    of its own.
+    """
     start = " " * OVERFLOW_INDENT
     words: list[str] = []
     for cell in cells:
@@ -184,7 +194,7 @@ def _overflow_lines(cells: Sequence[Cell], terminal: TerminalInfo) -> Iterator[s
 
 
 def _join_cells(texts: Row, widths: Sequence[int]) -> str:
-    """As many of the texts as there are widths."""
+    """Pad and join ``texts``, ignoring any beyond the last of ``widths``."""
     return " " + GAP.join(map(_padded, texts, widths))
 
 

@@ -1,4 +1,4 @@
-"""What is behind a stream: how wide it is, and whether it shows colours."""
+"""Detect the capabilities of an output stream: width, color and Unicode."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DEFAULT_WIDTH = 80
 
 
 class Style(Enum):
-    """What a text means, with the code of its colour."""
+    """A text style, named by purpose. The value is its ANSI SGR code."""
 
     PLAIN = ""
     BAD = "1;31"  # bold red
@@ -25,7 +25,10 @@ class Style(Enum):
 
 @dataclass(frozen=True)
 class TerminalInfo:
-    """``width`` is 0 for a file or a pipe, where lines have no limit."""
+    """The capabilities of an output stream.
+
+    ``width`` is 0 for a file or a pipe, where lines are never wrapped.
+    """
 
     width: int = 0
     has_colors: bool = False
@@ -38,7 +41,8 @@ class TerminalInfo:
         if not (stream and stream.isatty()):
             return cls(has_unicode=has_unicode)
         term = os.environ.get("TERM", "")
-        # A serial console tells only its kind. What tells neither is a program.
+        # A serial console sets TERM but reports no size. A terminal with neither is
+        # assumed to be driven by a program, and its lines are not wrapped.
         width = _columns(stream) or (DEFAULT_WIDTH if term else 0)
         has_colors = term not in ("", "dumb") and not os.environ.get("NO_COLOR")
         return cls(width, has_colors, has_unicode)
@@ -50,7 +54,7 @@ class TerminalInfo:
 
 
 def _columns(terminal: TextIO) -> int:
-    """The width that the terminal tells, or else COLUMNS; 0 if neither does."""
+    """Return the terminal's width, falling back to $COLUMNS and then to 0."""
     try:
         columns = os.get_terminal_size(terminal.fileno()).columns
     except OSError:
@@ -60,11 +64,13 @@ def _columns(terminal: TextIO) -> int:
 
 
 def width_of(text: str) -> int:
-    """The columns that ``text`` takes: a Chinese character takes two, a colour
-    none."""
+    """Return the display width of ``text`` in terminal columns.
+
+    Wide characters, such as Chinese ones, count as two, and color codes as zero.
+    """
     text = re.sub("\x1b[^m]*m", "", text)
     if text.isascii():
         return len(text)
     from wcwidth import wcswidth
 
-    return max(wcswidth(text), 0) or len(text)  # -1 with a control character
+    return max(wcswidth(text), 0) or len(text)  # -1 for a control character

@@ -1,4 +1,4 @@
-"""Errors, sizes, numbers and foreign text, as the operator reads them."""
+"""Format errors, counts, sizes, durations and untrusted text for display."""
 
 from __future__ import annotations
 
@@ -16,9 +16,8 @@ TIB = 1024 * GIB
 
 
 def printable(text: str) -> str:
-    """Escape control characters in ``text``, which may come from a host, except line
-    breaks."""
-    # undoes os.fsdecode
+    """Escape control characters, except newlines, in untrusted ``text``."""
+    # Show the invalid bytes that os.fsdecode() turned into surrogates as \xNN.
     decoded = text.encode("utf-8", "surrogateescape").decode(
         "utf-8", "backslashreplace"
     )
@@ -26,7 +25,7 @@ def printable(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Escape control characters in ``text``, also line breaks."""
+    """Escape all control characters in ``text``, including newlines."""
     return printable(text).replace("\n", r"\n")
 
 
@@ -37,7 +36,7 @@ def _escaped(character: str) -> str:
 
 
 def group_by_line(by_host: Mapping[str, Sequence[object]]) -> list[str]:
-    """``HOSTS  LINE`` for each different line, with all hosts that have it."""
+    """Return each distinct line once, prefixed with the hosts that share it."""
     hosts: dict[str, list[str]] = {}
     for host, lines in by_host.items():
         for line in lines:
@@ -48,10 +47,10 @@ def group_by_line(by_host: Mapping[str, Sequence[object]]) -> list[str]:
 
 
 def error_lines(error: OpsError) -> list[str]:
-    """The lines that are printed for an error, one for each thing that went wrong."""
+    """Return the lines to print for ``error``, one per distinct failure."""
     errors = [*error.reasons, error]
     if isinstance(error, HostsFailed) and not error.hint:
-        errors.pop()  # it says no more than the errors of the hosts
+        errors.pop()  # without a hint, the summary adds nothing to the host errors
     # A line break in a quoted argument must not separate a command's backticks.
     text = "\n".join(reason_lines(errors))
     lines = re.sub(MARKED, lambda command: one_line(command[0]), text).split("\n")
@@ -59,12 +58,12 @@ def error_lines(error: OpsError) -> list[str]:
 
 
 def count(number: int, noun: str) -> str:
-    """Such as "1 member" or "3 members"."""
+    """Return a count with its noun, such as "1 member" or "3 members"."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def format_size(size: int) -> str:
-    """Bytes in the largest unit that fits: ``512 B``, ``20 KiB``, ``4.1 MiB``."""
+    """Format a size in bytes, such as ``512 B``, ``20 KiB`` or ``4.1 MiB``."""
     for unit, unit_size in (("TiB", TIB), ("GiB", GIB), ("MiB", MIB)):
         if size >= unit_size:
             return f"{size / unit_size:.1f} {unit}"
@@ -74,7 +73,7 @@ def format_size(size: int) -> str:
 
 
 def format_duration(time: timedelta) -> str:
-    """``time`` in the largest unit that fits: ``45 s``, ``5 min``, ``2 h``, ``3 d``."""
+    """Format a duration in one unit: ``45 s``, ``5 min``, ``2 h`` or ``3 d``."""
     seconds = max(0, int(time.total_seconds()))
     for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds == size or seconds >= 2 * size:  # 90 s must not become 1 min

@@ -1,4 +1,4 @@
-"""How far transfers have come, how fast they are, and how long they will still take."""
+"""Compute and format the progress, rate and remaining time of transfers."""
 
 from __future__ import annotations
 
@@ -9,13 +9,20 @@ from datetime import timedelta
 
 from etcdops.output.text import format_duration, format_size
 
-MIN_RATE_SECONDS = 1.0  # seconds; a rate over less time says little
+MIN_RATE_SECONDS = 1.0  # a rate measured over less time is unreliable
 
 
 @dataclass(frozen=True)
 class Transfer:
-    """It had ``first`` bytes at the time ``began``, and has ``done`` bytes ``now``.
-    ``total`` is 0 if it is unknown."""
+    """The progress of one transfer.
+
+    Attributes:
+        began: The monotonic time of the first sample.
+        first: The bytes transferred at the first sample.
+        now: The monotonic time of the latest sample.
+        done: The bytes transferred at the latest sample.
+        total: The total size in bytes, or 0 if unknown.
+    """
 
     began: float
     first: int
@@ -25,7 +32,7 @@ class Transfer:
 
     @property
     def rate(self) -> float:
-        """Bytes a second; 0 if that is not known yet."""
+        """The average rate in bytes per second, or 0 if it is too early to tell."""
         seconds = self.now - self.began
         return (
             (self.done - self.first) / seconds if seconds >= MIN_RATE_SECONDS else 0.0
@@ -33,8 +40,10 @@ class Transfer:
 
 
 def describe(transfers: Collection[Transfer]) -> str:
-    """Transfers that run side by side, such as '2.0 MiB of 8.0 MiB, 512 KiB/s, 12 s
-    left'. The slowest one decides how much time is left."""
+    """Summarize parallel transfers: '2.0 MiB of 8.0 MiB, 512 KiB/s, 12 s left'.
+
+    The remaining time is that of the transfer expected to finish last.
+    """
     done = sum(transfer.done for transfer in transfers)
     total = sum(transfer.total for transfer in transfers)
     parts = [format_size(done) + (f" of {format_size(total)}" if total else "")]

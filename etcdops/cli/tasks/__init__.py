@@ -1,7 +1,10 @@
-"""The operator's tasks. Each consists of its flags, its help and one call.
+"""The operator's tasks: their flags, their help text and a call to the implementation.
 
-``ns`` is the Invoke collection of all of them, which other projects can import
-(docs/invoke.md). ``GROUPS`` is their table of contents.
+The docstring of a task is its ``--help`` text, and the first line appears in
+``--list``. Each task imports its implementation when it runs, which keeps startup fast.
+
+``ns`` is the Invoke collection of all tasks, which other projects can import (see
+docs/invoke.md).
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from etcdops.cli.tasks import (
     upkeep,
 )
 
-# What `inv --list` shows, in this order.
+# The headings and tasks that `inv --list` shows, in order.
 GROUPS = {
     "Start here": "lab.demo init config check deploy adopt",
     "Step by step, as in the etcd cluster guide": (
@@ -67,7 +70,7 @@ GROUPS = {
 
 
 class UpkeepGroup(Collection):
-    """The tasks ``upkeep.*``, whose group shares its name with the task ``upkeep``."""
+    """The ``upkeep.*`` collection, which shares its name with the ``upkeep`` task."""
 
     def task_with_config(self, name: str | None) -> tuple[Any, dict[str, Any]]:
         """Resolve the name ``upkeep``, which Invoke passes to the group as ''."""
@@ -77,18 +80,18 @@ class UpkeepGroup(Collection):
 
 
 def tasks_in(names: Mapping[str, object]) -> list[Task[Any]]:
-    """Return the tasks among the names that a module defines or imports."""
+    """Return the tasks in a module's namespace, whether defined there or imported."""
     return [value for value in names.values() if isinstance(value, Task)]
 
 
 def build_collection(names: Mapping[str, object]) -> Collection:
-    """Return a collection of the tasks in ``names`` and all other operator's tasks."""
+    """Return a collection of all built-in tasks plus any tasks in ``names``."""
     collection = Collection(
         *(task for module in MODULES for task in tasks_in(vars(module))),
         upkeep.upkeep,
         *tasks_in(names),
     )
-    # Not add_collection(), which rejects a name that a task already has.
+    # Bypass add_collection(), which rejects a name that a task already has.
     collection.collections.update({group.name: group for group in SUBCOLLECTIONS})
     return collection
 

@@ -1,4 +1,4 @@
-"""Who gets in: etcd's authentication, and TLS."""
+"""Tasks that enable and disable etcd authentication and TLS."""
 
 from __future__ import annotations
 

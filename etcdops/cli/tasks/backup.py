@@ -1,4 +1,4 @@
-"""Make a backup."""
+"""The ``backup`` task, which also runs the WAL archiver."""
 
 from __future__ import annotations
 

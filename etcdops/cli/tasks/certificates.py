@@ -1,4 +1,4 @@
-"""Make, show and replace the certificates of a cluster."""
+"""Tasks that create, list and rotate the cluster's certificates and CAs."""
 
 from __future__ import annotations
 

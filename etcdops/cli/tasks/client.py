@@ -1,4 +1,4 @@
-"""Access for applications."""
+"""The ``client.*`` tasks, which manage applications' access to the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Describe a cluster, deploy it, and start and stop its members."""
+"""Tasks that configure, deploy or adopt a cluster, and start or stop its members."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def init(
     if from_ and not of_cluster:
         from etcdops.tasks.init.fetch import fetch_directory, report
 
-        run.yes = yes  # not a flag of the task: it would take the lock of the cluster
+        run.yes = yes  # not declared in @task, which would take the cluster lock
         source = fetch_directory(run, from_, identity, hosts, name)
         if is_new:
             program_name.use_wrapper_script(script)
@@ -102,7 +102,8 @@ def config(
     key: str | None,
     value: str | None = None,
     unset: bool = False,
-    # no flag of @task: that would keep a record, and notify.url is a secret
+    # Not declared in @task, which would record the command line. Values such as
+    # notify.url are secret.
     dry_run: bool = False,
 ) -> None:
     """List the settings, or change one: inv config backup.dir /mnt/etcd.
@@ -147,7 +148,11 @@ def config(
 
 
 def _policy_for_setting(key: str) -> Sync:
-    """A stale directory may need a change of these settings before it can sync."""
+    """Return the sync policy for changing the setting ``key``.
+
+    A stale project directory does not block changes to per-machine settings or to
+    backup.include_folder, because it may need such a change before it can sync.
+    """
     from etcdops.config.keys import full_key
     from etcdops.recovery.project_dir.settings import is_per_machine
 

@@ -1,4 +1,4 @@
-"""How the cluster is, and what has happened to it."""
+"""Tasks that inspect the cluster's health, logs and history, and the ``ssh`` task."""
 
 from __future__ import annotations
 

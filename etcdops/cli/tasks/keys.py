@@ -1,4 +1,4 @@
-"""Keys and values, and etcdctl for all the rest."""
+"""Tasks that read and write keys, and the ``etcdctl`` passthrough."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FROM_SNAPSHOT = {
 
 
 def _refuse_flags(reason: str, **flags: object) -> None:
-    """``UsageError`` if one of these flags was given."""
+    """Raise ``UsageError`` if any of these flags was given."""
     for name, value in flags.items():
         if value or value == "":
             raise UsageError(f"--{name.replace('_', '-')} {reason}")
@@ -183,7 +183,7 @@ def put(
     """
     from etcdops.tasks.keys.key_tasks import put
 
-    run.yes = yes  # not a flag of the task: it would take the lock of the cluster
+    run.yes = yes  # not declared in @task, which would take the cluster lock
     put(run, key, value, ttl, in_hex=hex)
 
 
@@ -216,7 +216,7 @@ def del_(
     """
     from etcdops.tasks.keys.key_tasks import delete
 
-    # not flags of the task: it would take the lock of the cluster
+    # These flags are not declared in @task, which would take the cluster lock.
     run.dry_run = dry_run
     run.yes = yes
     delete(run, key, prefix=prefix, in_hex=hex)

@@ -1,4 +1,4 @@
-"""Practice hosts on this machine."""
+"""The ``lab.*`` tasks, which manage practice hosts on the control machine."""
 
 from __future__ import annotations
 

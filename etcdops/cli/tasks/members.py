@@ -1,4 +1,4 @@
-"""The members and their leader."""
+"""Tasks that change the membership or the leader, or destroy the cluster."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def replace_member(
         raise UsageError(f"--with={with_} and {new}: write one name")
     try:
         run.config.require_address(address)
-    except UsageError as error:  # two names, as for a new name on the same host
+    except UsageError as error:  # probably a new name without an address
         member = run.config.member(run.config.name_of(old))
         command = f"`inv replace-member {member.name} {address} {member.address}`"
         error.hint = f"for a new name on the same host: {command}"

@@ -1,4 +1,4 @@
-"""Let Prometheus and Grafana watch the cluster."""
+"""Tasks that set up monitoring with Prometheus and Grafana."""
 
 from __future__ import annotations
 

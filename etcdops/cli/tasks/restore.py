@@ -1,4 +1,4 @@
-"""Bring data back: a whole cluster, single keys, or what survives on its hosts."""
+"""Tasks that restore a cluster or individual keys, or recover from quorum loss."""
 
 from __future__ import annotations
 

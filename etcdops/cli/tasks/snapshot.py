@@ -1,4 +1,4 @@
-"""Look at the backups, delete old ones, and let the members make them."""
+"""The ``snapshot.*`` tasks, which inspect, rebuild, prune and schedule backups."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ RAW = "The file is member/snap/db from the disk of a dead member, not a backup."
 
 
 def _is_key_prefix(word: str) -> bool:
-    """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
+    """Return whether a BACKUP argument is really a key prefix, such as /app/."""
     if not word.startswith("/") or word.endswith((".db", ".db.gz", ".age")):
         return False
     from etcdops.recovery.data_dir.files import find_member_dirs
 
     try:
         return not (Path(word).is_file() or find_member_dirs(Path(word)))
-    except OSError:  # it is too long for a path
+    except OSError:  # too long to be a path
         return True
 
 

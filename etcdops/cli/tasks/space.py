@@ -1,4 +1,4 @@
-"""Give back the space that the databases take."""
+"""Tasks that reclaim database space."""
 
 from __future__ import annotations
 

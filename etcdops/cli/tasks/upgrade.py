@@ -1,4 +1,4 @@
-"""Change the etcd version."""
+"""Tasks that change the etcd version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Let the cluster look after itself."""
+"""Tasks that run and schedule upkeep, the cluster's routine maintenance."""
 
 from __future__ import annotations
 
