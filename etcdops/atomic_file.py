@@ -20,13 +20,14 @@ from typing import IO, BinaryIO
 from etcdops.errors import DiskFull, OpsError, Refused
 
 NO_PERMISSIONS_HINT = (
-    "if it is yours, its file system has no permissions for files: move the project to"
-    " one of this system, such as that of your home; or, for a drive of Windows in WSL,"
-    ' set options = "metadata" under [automount] in /etc/wsl.conf and restart WSL'
+    "if you own it, its file system may not support Unix permissions: move the"
+    " project to a native file system, such as your home directory; for a Windows"
+    ' drive in WSL, you can instead set options = "metadata" under [automount] in'
+    " /etc/wsl.conf and restart WSL"
 )
 NO_LOCKS_HINT = (
-    "its file system has no locks, as some network shares: use a folder on a disk of"
-    " the control machine"
+    "its file system may not support locks, as on some network shares: use a"
+    " directory on a local disk"
 )
 
 IGNORE_ALL = b"*\n"  # a .gitignore that ignores everything
@@ -159,7 +160,7 @@ def locked(directory: Path, seconds: float | None = None) -> Iterator[None]:
     """
     busy_error = Refused(
         f"{directory}: another run is writing here",
-        hint="wait until it has ended, then run the same command again",
+        hint="wait for it to finish, then run the same command again",
         kind="folder-locked",
     )
     with file_errors(directory):
@@ -183,7 +184,7 @@ def file_lock(path: Path, seconds: float, holder: str) -> Iterator[None]:
     """
     busy_error = OpsError(
         f"{holder} for {seconds:.0f} s",
-        hint=f"end that run; 'fuser {path}' shows its process id",
+        hint=f"stop that run; 'fuser {path}' shows its process ID",
     )
     with path.open("a") as file:
         _lock(file.fileno(), path, seconds, busy_error)
@@ -230,7 +231,7 @@ def file_errors(path: Path, participle: str = "written") -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        hint = "correct that, then run the same command again"
+        hint = "fix that, then run the same command again"
         if error.errno == errno.EPERM:  # typically from chmod()
             hint = NO_PERMISSIONS_HINT
         message = f"{path}: cannot be {participle}: {error.strerror or error}"

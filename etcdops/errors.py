@@ -100,7 +100,7 @@ class UsageError(OpsError):
 class DamagedData(OpsError):
     """A snapshot or database that is readable but has corrupt content."""
 
-    HINT = "use another backup: `inv snapshot.list`"
+    HINT = "use a different backup: `inv snapshot.list`"
 
 
 class DiskFull(OpsError):

@@ -27,8 +27,8 @@ OWN_CA = (
 # be in any order, joined by `.`, `-` or `_`, with or without a plural `s`.
 TASK_SYNONYMS = {
     (
-        "to see what was changed from here: `inv history`; for etcd's own log:"
-        " `inv logs`"
+        "to see what was changed from this machine: `inv history`; for etcd's own"
+        " log: `inv logs`"
     ): ("audit, event, events"),
     "`inv logs`": "log, journal, show-log, etcd-log, tail, journalctl, errors",
     "to see what happened to the keys, and how to undo it: `inv snapshot.changes`": (
@@ -88,7 +88,7 @@ TASK_SYNONYMS = {
         "top-keys"
     ),
     (
-        "to replace all data with the latest backup, or one that you name:"
+        "to replace all data with the latest backup, or one that you specify:"
         " `inv restore latest`"
     ): (
         "restore-backup, backup-restore, snapshot-restore, restore-snapshot, "
@@ -146,7 +146,7 @@ TASK_SYNONYMS = {
     "to list the addresses: `inv members`": (
         "endpoint, url, address, connection, connection-string, ip, ips"
     ),
-    "to log in, or to run a command there: `inv ssh NAME`": (
+    "to log in to a host or run a command on it: `inv ssh NAME`": (
         "terminal, exec, shell, run, run-command, command, cmd, df-h, uptime, host-run"
     ),
     "`inv get PREFIX --prefix --json | grep -B1 TEXT`": "search, grep",
@@ -154,8 +154,8 @@ TASK_SYNONYMS = {
     "to write variables for etcdctl: `inv client.add NAME PREFIX --for=env`": "env",
     "see the members in config.yaml; or `inv members --json`": "inventory, ansible",
     "`inv snapshot.verify FILE`": "etcdutl",
-    "clients reach the members at port 2379, the members each other at 2380, and this "
-    "machine all of them at 22": "port",
+    "clients connect to port 2379, members to each other's port 2380, and the control"
+    " machine to port 22": "port",
     (
         "to find closed ports: `inv check`; deploy can open them:"
         " docs/hosts.md#firewalls"
@@ -180,10 +180,8 @@ TASK_SYNONYMS = {
         " client needs new files: `inv rotate-ca`"
     ): "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
     "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
-    "for an application: `inv client.add NAME PREFIX`; a colleague who runs the"
-    " cluster needs config.yaml and pki/": (
-        "user, users, user-add, add-user, invite, admin"
-    ),
+    "for an application: `inv client.add NAME PREFIX`; another operator needs"
+    " config.yaml and pki/": "user, users, user-add, add-user, invite, admin",
     "`inv client.add NAME`": (
         "app, application, app-add, add-app, access, "
         "grant, role, roles, role-add, client, clients, add-client, connect, "
@@ -212,8 +210,8 @@ TASK_SYNONYMS = {
     "`inv upkeep.schedule`": (
         "auto, automate, housekeeping, autopilot, self-heal, daemon, service, maintain"
     ),
-    "an application's lock is a key: `inv keys PREFIX`; if another run hangs, run your"
-    " command again with --break-lock": (
+    "an application's lock is a key: `inv keys PREFIX`; if another run is stuck,"
+    " repeat your command with --break-lock": (
         "unlock, lock, force-unlock, break-lock, lock-release, release-lock"
     ),
     "`inv keys`": "ls, list, find, scan, list-keys, key-list, tree, key",
@@ -226,7 +224,7 @@ TASK_SYNONYMS = {
     ),
     "`inv adopt ADDRESS`": "takeover, take-over, existing, attach, import-cluster",
     (
-        "only if most members are lost for good, with any writes that only"
+        "only if most members are permanently lost, along with any writes that only"
         " they had: `inv recover`"
     ): "force-new-cluster, disaster-recovery",
     (
@@ -238,7 +236,7 @@ TASK_SYNONYMS = {
         "poweroff"
     ),
     "`inv lab.demo`": "demo, lab, try, sandbox, playground, example, vagrant, practice",
-    "for one task: `inv TASK --help`; the manual begins at docs/commands.md": (
+    "for one task: `inv TASK --help`; the manual starts at docs/commands.md": (
         "man, doc, docs, manual"
     ),
     (
@@ -264,7 +262,7 @@ TASK_SYNONYMS = {
         "cert, certificate, certificates, expiry, expired, cert-list, "
         "cert-status, cert-expiry, check-expiration"
     ),
-    "`inv etcdctl user passwd NAME`; your own password is that of auth.user in"
+    "`inv etcdctl user passwd NAME`; etcdops itself logs in as auth.user from"
     " config.yaml": (
         "password, passwd, user-passwd, user-password, reset-password, change-password"
     ),
@@ -339,12 +337,12 @@ SETTINGS_BY_FLAG: Mapping[str, Mapping[str, str]] = {
 
 
 NO_AGE_LIMIT = (
-    "retention counts backups, not their age, and backup.keep.daily keeps only the"
-    " newest one of each day: `inv config backup.keep.daily N`; then"
+    "retention is by count, not age, and backup.keep.daily keeps only the newest"
+    " backup of each day: `inv config backup.keep.daily N`; then"
     " `inv snapshot.prune --dry-run`"
 )
 MEMBER_FLAG_HINTS = {
-    "write the member without a flag: `inv TASK VALUE`": "limit only member node",
+    "pass the member without a flag: `inv TASK VALUE`": "limit only member node",
     "omit it to select all members: `inv TASK`": "all",
 }
 # For each task ("" for any task), maps a hint to the unsupported flags that trigger it.
@@ -361,7 +359,7 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     },
     "snapshot.schedule": {
         "`inv snapshot.schedule VALUE`": "time hour when",
-        "each host keeps a number of backups: `inv snapshot.schedule --keep=N`": (
+        "each host keeps a fixed number of backups: `inv snapshot.schedule --keep=N`": (
             "retention"
         ),
     },
@@ -373,31 +371,33 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         "`inv logs --lines=VALUE`": "last limit count",
     },
     "del": {
-        ("to delete every key that begins with it: `inv del KEY --prefix`"): "R rf all"
+        ("to delete every key with this prefix: `inv del KEY --prefix`"): "R rf all"
     },
     "monitoring": {
         (
             "set notify.command, or a URL: `inv config notify.url URL`; then"
             " `inv upkeep.schedule`"
         ): ("mail email notify slack to"),
-        "write the folder without a flag: `inv monitoring VALUE`": "folder path target",
+        "pass the directory without a flag: `inv monitoring VALUE`": (
+            "folder path target"
+        ),
     },
-    "put": {"write --ttl=VALUE": "expire expires expiry timeout for lease"},
+    "put": {"use --ttl=VALUE": "expire expires expiry timeout for lease"},
     "certs": {"`inv certs --days=N`": "expiring until within"},
     "restore": {
-        "to restore into another cluster, type this in its folder:"
+        "to restore into a different cluster, run this in its project directory:"
         " `inv restore BACKUP --of-cluster=NAME`": "to target into host hosts",
         (
-            "to go back to that time, and lose all later writes:"
+            "to roll back to that time and lose all later writes:"
             " `inv restore --at='VALUE'`"
         ): "when timestamp until",
         "to replace all data with a backup: `inv restore latest`": "latest last newest",
-        "write it without a flag: `inv restore VALUE`": "from file backup name",
+        "pass it without a flag: `inv restore VALUE`": "from file backup name",
     },
     "restore-keys": {
-        "write --at='VALUE'": "when timestamp until",
-        "write --snapshot='VALUE'": "from file backup name",
-        "write it without a flag: `inv restore-keys VALUE`": "key keys",
+        "use --at='VALUE'": "when timestamp until",
+        "use --snapshot='VALUE'": "from file backup name",
+        "pass it without a flag: `inv restore-keys VALUE`": "key keys",
     },
     "backup": {
         NO_AGE_LIMIT: "retention",
@@ -407,8 +407,8 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         "every backup is verified; for a test restore: `inv snapshot.verify --drill`": (
             "verify check test"
         ),
-        "write the name of a file without a flag: `inv backup VALUE`": "out target",
-        "a backup has no name of its own; for a copy: `inv backup ./VALUE.db`": (
+        "pass the file name without a flag: `inv backup VALUE`": "out target",
+        "backups are named automatically; for a named copy: `inv backup ./VALUE.db`": (
             "name label tag comment"
         ),
     },
@@ -417,18 +417,17 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         "`inv init VALUE@ADDRESS ...`": "user ssh-user u",
     },
     "add-member": {
-        "leave it out: a new member is a learner first, and votes when in sync": (
-            "learner"
-        ),
+        "omit it: a new member always joins as a learner, and is promoted once it has"
+        " caught up": "learner",
     },
     "doctor": {"to see the fix for each problem: `inv doctor`": "fix repair auto"},
     "upgrade": {
-        "write it without a flag: `inv upgrade VALUE`": "release",
-        "to take the newest patch release, omit the version: `inv upgrade`": (
+        "pass it without a flag: `inv upgrade VALUE`": "release",
+        "to get the newest patch release, omit the version: `inv upgrade`": (
             "latest newest"
         ),
     },
-    "downgrade": {"write it without a flag: `inv downgrade VALUE`": "release"},
+    "downgrade": {"pass it without a flag: `inv downgrade VALUE`": "release"},
     "rotate-ca": {OWN_CA: "ca ca-file cacert cert key from import"},
     "gen-ca": {
         "before the first deploy, put ca.pem and ca-key.pem into pki/: "
@@ -459,32 +458,32 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     "stop": MEMBER_FLAG_HINTS,
     "status": {
         (
-            "one cluster at a time, in its folder; or:"
-            " `inv -f FOLDER/config.yaml status`"
+            "run it for one cluster at a time, in that cluster's project directory;"
+            " or: `inv -f FOLDER/config.yaml status`"
         ): ("all clusters"),
         "`watch -n 5 inv status`": "watch follow live refresh",
     },
     "client.add": {
-        "an application whose program logs in with a password gets one: --for=PROGRAM;"
-        " otherwise its certificate is enough": "password pass",
+        "a password is generated if the program needs one: --for=PROGRAM; otherwise"
+        " the certificate is enough": "password pass",
         "access does not expire; to revoke it: `inv client.revoke NAME`": (
             "ttl expire expires expiry days until valid-for duration lifetime"
         ),
     },
     "": {
         "to see what would change: `inv TASK --dry-run`": "what-if simulate noop",
-        "no flag overrides a refusal; --yes answers questions": "force",
-        "type it in the folder of that cluster; or: `inv -f FOLDER/config.yaml TASK`": (
-            "cluster-name"
-        ),
-        "leave it out: etcdops knows all members and their certificates": (
+        "no flag overrides a refusal; --yes skips confirmation prompts": "force",
+        "run it in that cluster's project directory; or:"
+        " `inv -f FOLDER/config.yaml TASK`": "cluster-name",
+        "omit it: etcdops knows all members and their certificates": (
             "cluster endpoints endpoint cacert cert insecure-skip-tls-verify"
         ),
-        "this task has none; docs/json.md lists those that do": "json",
-        "for scripts there is --json": "write-out w o output format csv yaml",
-        "the members are in config.yaml; to write one: `inv init ADDRESS ...`": (
-            "host hosts inventory nodes"
+        "this task has no JSON output; docs/json.md lists the tasks that do": "json",
+        "for machine-readable output, use --json": (
+            "write-out w o output format csv yaml"
         ),
+        "the members are listed in config.yaml; to create that file:"
+        " `inv init ADDRESS ...`": "host hosts inventory nodes",
     },
 }
 # Hints for an unexpected argument, such as a member name, by task.
@@ -497,7 +496,7 @@ ARGUMENT_HINTS = {
     "config": "quote a value that has spaces: `inv config KEY VALUE`",
     "compact": "to keep only the newest N revisions: `inv compact --keep=N`",
     "deploy": (
-        "to change the members that differ from config.yaml: `inv deploy`; to restart"
+        "to update the members that differ from config.yaml: `inv deploy`; to restart"
         " one: `inv restart NAME`"
     ),
     **{
@@ -532,7 +531,9 @@ def hint_for_flag(task: str, flag: str, value: str) -> str:
         return _config_hint(task, setting)
     if flag_name == "user" and ":" in value:  # etcdctl's --user=NAME:PASSWORD
         name = shlex.quote(value.partition(":")[0])
-        return f"`inv config auth.user {name}`; then you are asked for the password"
+        return (
+            f"`inv config auth.user {name}`; you will then be prompted for the password"
+        )
     if hint := _look_up(flag_name, FLAG_HINTS.get(task, {}), FLAG_HINTS[""]):
         return _with_value(hint.replace("TASK", task), value)
     setting = setting_for(task, flag_name, value)
@@ -595,7 +596,7 @@ def hint_for_task(typed: str, *arguments: str) -> str:
     hint = _synonym_hint(words) or _synonym_hint(typed)
     if words in READ_ONLY_ETCDCTL_COMMANDS:
         etcdctl_command = shlex.join([typed, *arguments])
-        return f"{hint}; etcdctl's own: `inv etcdctl {etcdctl_command}`"
+        return f"{hint}; with etcdctl: `inv etcdctl {etcdctl_command}`"
     return hint
 
 

@@ -11,7 +11,7 @@ from etcdops.cli.parser import TaskContext
 from etcdops.cli.task import FLAGS
 
 COMMON_FLAGS = (
-    "--dry-run changes nothing, --json is for scripts, -f FILE names a config.yaml."
+    "--dry-run changes nothing, --json is for scripts, -f FILE selects a config.yaml."
 )
 NAME_COLUMN_WIDTH = 22  # the column of task or page names
 # The placeholder for an argument's value, keyed by "ARGUMENT" or "TASK ARGUMENT". The
@@ -27,7 +27,7 @@ METAVARS = {
     "config key": "SETTING",
     "csr": "FILE",
     "days": "N",
-    "dir": "FOLDER",
+    "dir": "DIR",
     "every": "DURATION",
     "for": "PROGRAM",
     "hosts": "IP",
@@ -97,7 +97,12 @@ def flags(context: TaskContext) -> list[tuple[str, str]]:
     for flag, argument in context.flags.items():
         text = argument.help or ""
         if flag in inverse_of:
-            rows.append((inverse_of[flag], f"Leave this out: {text}"))
+            rows.append(
+                (
+                    inverse_of[flag],
+                    f"Disable the following, which is on by default: {text}",
+                )
+            )
         else:
             rows.append((_with_value(flag, context, argument), text))
     return rows

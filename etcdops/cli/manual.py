@@ -36,13 +36,15 @@ def read(link: str) -> str:
     pages = _page_names()
     if name not in pages:
         raise UsageError(
-            f"the manual has no page {name}", hint=f"it has {', '.join(pages)}"
+            f"the manual has no page {name}",
+            hint=f"available pages: {', '.join(pages)}",
         )
     page = _read_page(name)
     text = section(page, anchor) if anchor else page
     if not text:
         raise UsageError(
-            f"{name} has no section {anchor}", hint=f"for all of it: `inv help {name}`"
+            f"{name} has no section {anchor}",
+            hint=f"for the whole page: `inv help {name}`",
         )
     return text.rstrip()
 

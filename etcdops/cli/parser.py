@@ -152,7 +152,7 @@ def _consume(machine: Any, word: str) -> bool:
     context: TaskContext = machine.context
     is_own_flag = word in context.flags
     if word in ("--key", "--value") and is_own_flag and context.flags[word].got_value:
-        machine.error(f"the {word.removeprefix('--')} is given twice")
+        machine.error(f"the {word.removeprefix('--')} was given twice")
     if not word and context.full_name in TASKS_REJECTING_EMPTY:
         machine.error("the version is empty")
     if machine.waiting_for_flag_value:
@@ -196,4 +196,4 @@ def _handle_literal(machine: Any, text: str) -> None:
     elif argument := context.argument_for("", ()):
         argument.value = text
     else:
-        machine.error(f"{text[:20]!r} is one word too many; write all flags before --")
+        machine.error(f"unexpected argument {text[:20]!r}; put all flags before --")

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 # NUL.
 LITERAL_MARKER = "\0"
 KEY_TASKS = {"keys", "get", "put", "del", "watch", "who", "restore-keys", "config"}
-DASH_HINT = "a key or a value that begins with a dash stands after --, flags before it"
+DASH_HINT = "put a key or value that starts with a dash after --, and flags before it"
 # Matches -5, -dash/a, -----BEGIN and '- item', but not the flag -f/etc/a.yaml.
 DASHED_LITERAL = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")
 TIME_FLAGS = ("--at", "--since", "--time", "--date")

@@ -62,7 +62,10 @@ class Inv(Program):
         if shell := self.args["print-completion-script"].value:
             if shell not in completion.SCRIPTS:
                 shells = ", ".join(completion.SCRIPTS)
-                raise Exit(f"no completion for '{shell}', only for {shells}")
+                raise Exit(
+                    f"no completion script for '{shell}'; the supported shells are"
+                    f" {shells}"
+                )
             print(completion.SCRIPTS[shell])  # noqa: T201
             raise Exit
 

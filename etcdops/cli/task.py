@@ -40,21 +40,24 @@ else:
 
 # The flags that several tasks share, with their help text.
 FLAGS = {
-    "dry_run": "Show what would change, and change nothing.",
+    "dry_run": "Show what would change, without changing anything.",
     "yes": "Do not ask for confirmation.",
     "json": "Print the result as JSON.",
     "break_lock": (
-        "Take the lock from another run. That run then stops before its next step."
+        "Take over the cluster lock from another run, which then stops before its"
+        " next step."
     ),
     "canary": (
-        "Write test keys during the run, and report failed writes and the longest wait."
+        "Write test keys during the run, and report failed writes and the longest"
+        " stall."
     ),
     "without": (
-        "Leave these members out, because their hosts are away, such as etcd05. They"
-        " get their part from inv deploy when they are back."
+        "Skip these members, such as etcd05, because their hosts are unreachable. Run"
+        " inv deploy to update them when they are back."
     ),
     "max_gap": (
-        "Stop before the next member if writes waited longer than this many seconds [5]"
+        "Stop before the next member if writes stalled for longer than this many"
+        " seconds (default: 5)."
     ),
 }
 MAX_GAP = 5.0  # seconds
@@ -206,7 +209,7 @@ def task(
                 if run.words and not words:
                     raise UsageError(
                         f"{task_.name} accepts nothing after --",
-                        hint="write all flags before it",
+                        hint="put all flags before it",
                     )
                 with (
                     run.locked_operation(name, break_lock=break_lock)

@@ -28,8 +28,8 @@ MESSAGE_REWRITES: dict[str, str | Callable[[re.Match[str]], str]] = {
 # Hints for a missing argument, by task.
 MISSING_ARGUMENT_HINTS = {
     "put": (
-        "to read the value from a file: `inv put KEY - < FILE`; a value that begins"
-        " with a dash stands after --"
+        "to read the value from a file: `inv put KEY - < FILE`; put a value that"
+        " starts with a dash after --"
     ),
 }
 
@@ -108,7 +108,7 @@ class _Explainer:
         if task_name:
             suggestion = self._suggest_for_phrase(task_name, word)
             suggestion = suggestion or did_you_mean.hint_for_argument(task_name, word)
-            return f"unknown word '{word}'", suggestion or hint
+            return f"unexpected argument '{word}'", suggestion or hint
         return f"unknown task '{word}'", self._suggest_task(word) or hint
 
     def _suggest_for_phrase(self, task_name: str, word: str) -> str:

@@ -7,15 +7,15 @@ from etcdops.cli.task import Run, task
 
 @task("dry_run", "yes")
 def auth_enable(run: Run) -> None:
-    """Turn on etcd's authentication (users and roles).
+    """Enable etcd authentication (users and roles).
 
         inv auth-enable --dry-run
         inv auth-enable
 
-    Creates the user root, and the user in auth.user if it is set. Then it turns
-    authentication on, and tests on every member that these tasks still have access.
-    If not, it turns authentication off again. Clients without a user are refused
-    from then on.
+    Creates the root user, and the user in auth.user if that is set. Then enables
+    authentication and checks on every member that etcdops still has access. If the
+    check fails, authentication is disabled again. Once it is enabled, etcd rejects
+    clients that have no user.
     """
     from etcdops.tasks.clients.auth import auth_enable
 
@@ -24,11 +24,11 @@ def auth_enable(run: Run) -> None:
 
 @task("dry_run", "yes")
 def auth_disable(run: Run) -> None:
-    """Turn off etcd's authentication; users and roles stay.
+    """Disable etcd authentication, keeping the users and roles.
 
         inv auth-disable
 
-    Every client that can connect may then read and write all keys.
+    Any client that can connect can then read and write all keys.
     """
     from etcdops.tasks.clients.auth import auth_disable
 
@@ -40,21 +40,19 @@ def auth_disable(run: Run) -> None:
     "json",
     "yes",
     help={
-        "close_http": (
-            "Refuse clients that use plain http. Do this when all clients use https."
-        )
+        "close_http": "Stop accepting plain HTTP. Use this once all clients use HTTPS."
     },
     canary=True,
 )
 def enable_tls(run: Run, close_http: bool = False) -> None:
-    """Change a running cluster from plain http to TLS.
+    """Switch a running cluster from plain HTTP to TLS.
 
-        inv enable-tls                 # clients can use http or https
-        # change all clients to https
-        inv enable-tls --close-http    # clients can use only https
+        inv enable-tls                 # clients can use HTTP or HTTPS
+        # switch all clients to HTTPS
+        inv enable-tls --close-http    # clients can use only HTTPS
 
-    Members restart one at a time. If a run was killed, run the same command again.
-    To go back, run inv disable-tls --close-https.
+    Members restart one at a time. If the run is interrupted, run the same command
+    again. To revert, run inv disable-tls --close-https.
     """
     from etcdops.tasks.certificates.switch_tls import enable_tls
 
@@ -67,19 +65,19 @@ def enable_tls(run: Run, close_http: bool = False) -> None:
     "yes",
     help={
         "close_https": (
-            "Refuse clients that use https. Do this when all clients use plain http."
+            "Stop accepting HTTPS. Use this once all clients use plain HTTP."
         )
     },
     canary=True,
 )
 def disable_tls(run: Run, close_https: bool = False) -> None:
-    """Change a running cluster from TLS to plain http.
+    """Switch a running cluster from TLS to plain HTTP.
 
-        inv disable-tls                  # clients can use http or https
-        # change all clients to http
-        inv disable-tls --close-https    # clients can use only http
+        inv disable-tls                  # clients can use HTTP or HTTPS
+        # switch all clients to HTTP
+        inv disable-tls --close-https    # clients can use only HTTP
 
-    Members restart one at a time. The certificates stay on the hosts.
+    Members restart one at a time. The certificates remain on the hosts.
     """
     from etcdops.tasks.certificates.switch_tls import disable_tls
 

@@ -13,10 +13,15 @@ from etcdops.recovery.project_dir.policy import Sync
 @task(
     "json",
     help={
-        "file": "Also write it to this new file, or into this folder",
-        "follow": "Run the WAL archiver: archive new writes until Ctrl-C.",
-        "new_store": "Go on although backups or WAL are no longer in the store.",
-        "new_timeline": "From now on back up the running cluster, not the stored one.",
+        "file": "Also write the backup to this new file, or into this directory.",
+        "follow": "Run the WAL archiver, which archives new writes until Ctrl-C.",
+        "new_store": (
+            "Continue even though backups or WAL files are missing from the store."
+        ),
+        "new_timeline": (
+            "Back up the running cluster from now on, even though the store is"
+            " following a different timeline."
+        ),
     },
 )
 def backup(
@@ -26,14 +31,14 @@ def backup(
     follow: bool = False,
     new_timeline: bool = False,
 ) -> None:
-    """Make a backup of the cluster, and verify it.
+    """Back up the cluster and verify the backup.
 
         inv backup
 
-    Takes a snapshot from a healthy member, verifies it, and stores it in
-    backup.dir, or in the store that config.yaml names. Then it deletes the old
-    backups that backup.keep does not keep. Asks nothing, so cron can run it.
-    With a file, it also writes the backup there, even if the store is down.
+    Takes a snapshot from a healthy member, verifies it, and saves it in backup.dir
+    or in the store configured in config.yaml. Then deletes the old backups that
+    backup.keep does not retain. Never prompts, so it can run from cron. If you pass
+    a file, the backup is also written there, even if the store is down.
 
     To fetch a stored backup as a plain file, decrypted and decompressed:
 
@@ -41,8 +46,9 @@ def backup(
     """
     if file and not re.search(r"[/.]", file):
         raise UsageError(
-            f"unknown word '{file}'",
-            hint=did_you_mean.hint_for_task(f"backup {file}") or f"a file is ./{file}",
+            f"unexpected argument '{file}'",
+            hint=did_you_mean.hint_for_task(f"backup {file}")
+            or f"if it is a file name, pass ./{file}",
         )
     if not follow:
         from etcdops.tasks.backup.backup import backup
@@ -54,8 +60,8 @@ def backup(
                 raise NeedsAttention(message, hint=stale.hint)
     elif file or new_store or new_timeline or run.json:
         raise UsageError(
-            "--follow takes neither a file nor another flag",
-            hint="leave that out",
+            "--follow cannot be combined with a file or another flag",
+            hint="pass --follow on its own",
         )
     else:
         from etcdops.tasks.backup.archiver import follow as archiver

@@ -12,10 +12,10 @@ def gen_ca(run: Run) -> None:
 
         inv gen-ca
 
-    One signs the certificates of servers and clients (ca.pem), one those that
-    members show each other (peer-ca.pem). Both are in pki.dir. Existing ones are
-    kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
-    host is touched.
+    Creates two CAs in pki.dir: ca.pem signs server and client certificates, and
+    peer-ca.pem signs the certificates that members present to each other. Existing
+    CAs are kept. To use your own CA, put its ca.pem and ca-key.pem there first.
+    Does not touch any host.
     """
     from etcdops.tasks.certificates.generate import gen_ca
 
@@ -25,17 +25,20 @@ def gen_ca(run: Run) -> None:
 @task(
     "dry_run",
     help={
-        "requests": "Write signing requests instead, for a CA whose key is not here."
+        "requests": (
+            "Write certificate signing requests instead, for a CA whose key is kept"
+            " elsewhere."
+        )
     },
 )
 def gen_server_cert(run: Run, requests: bool = False) -> None:
-    """Create the certificates of the members.
+    """Create the members' certificates.
 
         inv gen-server-cert
 
-    In pki.dir: certificates for each member, and a client certificate for you.
-    Valid ones are kept, and those that expire soon are renewed. No host is
-    touched.
+    Writes certificates for each member, and a client certificate for you, to
+    pki.dir. Valid certificates are kept unless they expire soon. Does not touch any
+    host.
     """
     from etcdops.tasks.certificates.generate import gen_server_cert
 
@@ -44,14 +47,14 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
 
 @task("dry_run", "without", "yes", sync=Sync.NEVER_BLOCKED)
 def rotate_certs(run: Run) -> None:
-    """Replace the certificates of all members, without a restart.
+    """Replace all members' certificates without a restart.
 
         inv rotate-certs
 
-    Every member gets new certificates, and so do you, even if the old ones have
-    expired. Applications have inv client.renew. Then it checks on both ports of
-    every member that the new ones are in use. If a run was killed, run the same
-    command again.
+    Issues new certificates for every member and for you, even if the old ones have
+    expired. Then checks that both ports of every member serve the new certificates.
+    If the run is interrupted, run the same command again. For the certificates of
+    applications, use inv client.renew.
     """
     from etcdops.tasks.certificates.rotate_certs import rotate_certs
 
@@ -65,23 +68,25 @@ def rotate_certs(run: Run) -> None:
     canary=True,
     sync=Sync.DEPLOYS | Sync.NEW_CAS,
     help={
-        "ca_cert": "The file with a CA of your own, for clients [etcdops makes one]",
-        "ca_key": "The file with the key of that CA",
+        "ca_cert": (
+            "The certificate file of your own CA for clients (default: generate a CA)."
+        ),
+        "ca_key": "The private key file of that CA.",
     },
 )
 def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
-    """Replace the CAs while clients go on writing.
+    """Replace the CAs while clients keep writing.
 
         inv rotate-ca
         inv rotate-ca --ca-cert=company-ca.pem --ca-key=company-ca-key.pem
 
-    1. Every member trusts the old and the new CAs.
-    2. Every member gets certificates of the new CAs.
+    1. Every member trusts both the old and the new CAs.
+    2. Every member gets certificates signed by the new CAs.
     3. Every member trusts only the new CAs.
 
-    Members restart one at a time. The command asks before a step that locks out
-    clients without a new CA or certificate. If a run was killed, run the same
-    command again; inv status shows the stage that it has reached.
+    Members restart one at a time. You are asked to confirm any step that locks out
+    clients that do not have the new CA or a new certificate yet. If the run is
+    interrupted, run the same command again; inv status shows the current stage.
     """
     from etcdops.tasks.certificates.rotate_ca import rotate_ca
 
@@ -90,17 +95,17 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
 
 @task(
     "dry_run",
-    help={"source": "The file with the certificate of the CA, or a member that has it"},
+    help={"source": "The CA's certificate file, or a member that already has the CA."},
 )
 def trust_ca(run: Run, source: str) -> None:
-    """Let in the clients of a second CA.
+    """Accept clients with certificates from an additional CA.
 
         inv trust-ca company-ca.pem
         inv trust-ca etcd01
 
-    Copies the CA to pki.dir/trusted; inv deploy then brings it to the members.
-    With the name of a member, it takes the CAs that somebody has added on that
-    host. Everybody who has a certificate of the CA can connect.
+    Copies the CA certificate to pki.dir/trusted. The next inv deploy distributes it
+    to the members. Given a member name, imports the CAs that were added by hand on
+    that host. Anyone with a certificate from the CA can then connect.
     """
     from etcdops.tasks.certificates.trust_ca import trust_ca
 
@@ -110,17 +115,19 @@ def trust_ca(run: Run, source: str) -> None:
 @task(
     "json",
     read_only=True,
-    help={"days": "Only those that end within so many days [all]"},
+    help={
+        "days": "Only certificates that expire within this many days (default: all)."
+    },
 )
 def certs(run: Run, days: int = 0) -> None:
-    """Show until when each certificate is valid.
+    """Show when each certificate expires.
 
         inv certs
         inv certs --days=30
 
-    Those in pki.dir: of the CAs, the members, the applications and yours; and those
-    with which API servers on the members' hosts log in. inv doctor also looks at the
-    others on the hosts.
+    Lists the certificates in pki.dir (CAs, members, applications and your own), and
+    the client certificates of Kubernetes API servers on the members' hosts. To
+    check the other certificates on the hosts, run inv doctor.
     """
     from etcdops.tasks.certificates.certs import certs
 

@@ -10,17 +10,21 @@ PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik
 @task(
     "dry_run",
     help={
-        "name": "The name of the application; its user in etcd is called the same",
-        "prefix": "How its keys begin, such as /app/ [as usual for the program]",
+        "name": "The name of the application, which is also its etcd user name.",
+        "prefix": (
+            "The prefix of its keys, such as /app/ (default: the program's usual"
+            " prefix)."
+        ),
         "for": (
-            f"Write the configuration for this program: {PROGRAMS} [NAME, if it is one"
-            " of these]"
+            f"Write the configuration for this program: {PROGRAMS} (default: NAME, if"
+            " it is one of these)."
         ),
         "csr": (
-            "Sign this request of the application, so that its key stays where it is"
+            "Sign this certificate signing request, so that the application's private"
+            " key never leaves its host."
         ),
-        "read_only": "It may only read its keys.",
-        "read_write": "It may also write again.",
+        "read_only": "Grant only read access to its keys.",
+        "read_write": "Grant write access again after --read-only.",
     },
 )
 def add(
@@ -37,9 +41,9 @@ def add(
         inv client.add shop /shop/
         inv client.add patroni
 
-    Makes a certificate, and a user and a role in etcd that are limited to the
-    prefix. Everything that the application needs is then in pki/clients/NAME: copy
-    it to the application's host. Run it again to change something.
+    Creates a certificate, and an etcd user and role that are limited to the prefix.
+    Everything that the application needs is written to pki/clients/NAME; copy that
+    directory to the application's host. Run the task again to change the settings.
     """
     from etcdops.tasks.clients.add import add
 
@@ -53,7 +57,7 @@ def list_(run: Run) -> None:
 
         inv client.list
 
-    inv client.add gives access, and inv client.revoke ends it.
+    Grant access with inv client.add, and revoke it with inv client.revoke.
     """
     from etcdops.tasks.clients.list import list_
 
@@ -63,19 +67,19 @@ def list_(run: Run) -> None:
 @task(
     "dry_run",
     help={
-        "name": "The application [all whose certificate expires soon]",
-        "password": "Make a new password instead, for Patroni or APISIX.",
+        "name": "The application (default: all whose certificate expires soon).",
+        "password": "Generate a new password instead, for Patroni or APISIX.",
     },
 )
 def renew(run: Run, name: str = "", password: bool = False) -> None:
-    """Renew the certificates of applications, or a password.
+    """Renew application certificates, or replace a password.
 
         inv client.renew
         inv client.renew patroni
 
-    Without a name, those that expire soon or are from an old CA. Then copy the files
-    to the application's host. The old certificate works until it expires. An old
-    password stops working at once.
+    Without a name, renews the certificates that expire soon or were signed by an
+    old CA. Afterward, copy the files to the application's host. The old certificate
+    works until it expires, but an old password stops working immediately.
     """
     from etcdops.tasks.clients.certificate import renew
     from etcdops.tasks.clients.password import renew_password
@@ -83,15 +87,15 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
     (renew_password if password else renew)(run, name)
 
 
-@task("dry_run", "yes", "without", help={"name": "The application"})
+@task("dry_run", "yes", "without", help={"name": "The application."})
 def revoke(run: Run, name: str) -> None:
-    """Shut an application out for good.
+    """Permanently revoke an application's access.
 
         inv client.revoke shop
 
-    Deletes its user and role, and puts its certificates on a revocation list on
-    every member. Members that have no such list yet restart for it, one at a time.
-    Then it tests that every member refuses the certificate.
+    Deletes the application's user and role, and adds its certificates to the
+    revocation list on every member. Members that have no revocation list yet are
+    restarted, one at a time. Then checks that every member rejects the certificate.
     """
     from etcdops.tasks.clients.revoke import revoke
 

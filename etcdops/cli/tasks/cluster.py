@@ -20,14 +20,20 @@ if TYPE_CHECKING:
     creates_config=True,
     help={
         "hosts": (
-            "Addresses of the members, such as 10.0.0.11,10.0.0.12,10.0.0.13, or with"
-            " the user for SSH: ops@10.0.0.11 [examples to replace]"
+            "The members' addresses, such as 10.0.0.11,10.0.0.12,10.0.0.13,"
+            " optionally with an SSH user, as in ops@10.0.0.11 (default: example"
+            " addresses to replace)."
         ),
-        "name": "The name of the cluster [asked for; without a terminal etcd-cluster]",
-        "yes": "Do not ask for the name, or before --from replaces your changes.",
-        "from": "The store of a cluster: a folder, sftp://... or s3://...",
-        "identity": "With --from: the file with the secret key of age",
-        "of_cluster": "With --from: write a folder for a copy of this cluster",
+        "name": (
+            "The name of the cluster (default: prompt, or etcd-cluster without a"
+            " terminal)."
+        ),
+        "yes": "Do not prompt for the name, or before --from replaces your changes.",
+        "from": "The store of an existing cluster: a directory, sftp://... or s3://...",
+        "identity": "With --from: the file that contains the age secret key.",
+        "of_cluster": (
+            "With --from: create a project directory for a copy of this cluster."
+        ),
     },
 )
 def init(
@@ -39,22 +45,23 @@ def init(
     identity: str = "",
     of_cluster: str = "",
 ) -> None:
-    """Write a new config.yaml to start from.
+    """Create a config.yaml to start from.
 
         inv init 10.0.0.11 10.0.0.12 10.0.0.13
         inv init --from=s3://backups/prod --identity=age.txt
 
-    It has comments that say what to fill in. Beside it comes a small script named
-    'inv', which runs the tasks for this cluster. Files that are there already are not
-    changed, and neither is any host. If the hosts answer and run firewalld or ufw, the
-    file lets deploy open etcd's ports.
+    Comments in the file explain what to fill in. A small script named 'inv', which
+    runs the tasks for this cluster, is written next to it. Existing files and the
+    hosts are left unchanged. If the hosts are reachable and run firewalld or ufw,
+    the new config.yaml allows deploy to open etcd's ports.
 
-    With --from, it writes config.yaml and pki/ as the store has them, or merges the
-    store's changes with yours. Addresses replace those of the members. What it replaces
-    is set aside.
+    With --from, restores config.yaml and pki/ from the store, or merges the store's
+    changes with yours. Any addresses that you pass replace the members' addresses.
+    Replaced files are set aside.
 
-    With --of-cluster and another --name, the folder is for a copy on other hosts, which
-    only reads that store: docs/rehearse.md.
+    With --of-cluster and a different --name, creates a project directory for a copy
+    of the cluster on other hosts. The copy only reads from the original's store.
+    See docs/rehearse.md.
     """
     from etcdops.tasks.init.detect_firewall import add_firewall
     from etcdops.tasks.init.new_config import write_new
@@ -91,9 +98,9 @@ def init(
     positional="value",
     positionals_optional=True,
     help={
-        "key": "Which setting or section, such as backup.dir [list all]",
-        "value": "Its new value [show the present one]",
-        "unset": "Remove the setting or the section, so that its default applies.",
+        "key": "The setting or section, such as backup.dir (default: list all).",
+        "value": "The new value (default: show the current value).",
+        "unset": "Remove the setting or section so that its default applies.",
         "dry_run": FLAGS["dry_run"],
     },
 )
@@ -113,14 +120,15 @@ def config(
         inv config backup.s3 '{bucket: backups, prefix: prod}'
         inv config --unset backup.s3
 
-    Alone, it lists every setting with the value in force, and hides secrets. With a
-    setting, it shows that value. Any other word searches the settings:
+    Without arguments, lists every setting with its effective value, hiding secrets.
+    Given a setting, shows its value. Any other word searches the settings:
 
         inv config retention
 
-    A change leaves the rest of config.yaml as it is, with its comments, and also works
-    while the file has other mistakes. No host is touched. A new store replaces the old
-    one, whose backups stay behind. docs/config.md explains all settings.
+    A change preserves the rest of config.yaml, including comments, and works even
+    if the file has other errors. It does not touch any host. Configuring a new
+    store replaces the old one, but does not move the existing backups. All settings
+    are described in docs/config.md.
     """
     from etcdops.tasks.config import get_set
     from etcdops.tasks.config.suggestions import InvalidSetting
@@ -167,10 +175,10 @@ def install(run: Run) -> None:
 
         inv install
 
-    Downloads the archive of cluster.version (or uses release.archive), checks its
-    SHA-256, unpacks it to /opt/etcd/VERSION, and links it in /usr/local/bin.
-    Starts and restarts nothing: a running member keeps its release until it is
-    restarted.
+    Downloads the release archive for cluster.version (or uses release.archive),
+    checks its SHA-256, unpacks it to /opt/etcd/VERSION, and links the binaries into
+    /usr/local/bin. Does not start or restart anything: a running member keeps its
+    current release until it is restarted.
     """
     from etcdops.remote.hosts import desired
     from etcdops.tasks.deploy import deploy
@@ -185,8 +193,8 @@ def distribute(run: Run) -> None:
         inv distribute
 
     Each host gets its own certificates and keys, and the CA certificates. Missing
-    or expired certificates are made first. Running members use the new ones at
-    once, without a restart.
+    or expired certificates are generated first. Running members use the new
+    certificates immediately, without a restart.
     """
     from etcdops.remote.hosts import desired
     from etcdops.tasks.deploy import deploy
@@ -212,7 +220,7 @@ def configure(run: Run) -> None:
     "dry_run",
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
-    help={"member": "Only this member, or these [all]"},
+    help={"member": "Only these members (default: all)."},
 )
 def start(run: Run, member: str = "") -> None:
     """Start etcd on every host, now and at every boot.
@@ -220,7 +228,8 @@ def start(run: Run, member: str = "") -> None:
         inv start
         inv start etcd02
 
-    Starts all members that do not run, then waits until the cluster is healthy.
+    Starts the members that are not running, then waits until the cluster is
+    healthy.
     """
     from etcdops.tasks.deploy.start_stop_restart import start
 
@@ -232,15 +241,15 @@ def start(run: Run, member: str = "") -> None:
     "yes",
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
-    help={"member": "Only this member, or these [all]"},
+    help={"member": "Only these members (default: all)."},
 )
 def stop(run: Run, member: str = "") -> None:
     """Stop etcd on every host, or on one.
 
         inv stop etcd02
 
-    Without a name, the cluster is down then. One member is stopped only if the others
-    have a quorum without it.
+    Without a member name, this takes the whole cluster down. A single member is
+    stopped only if the others keep quorum without it.
     """
     from etcdops.tasks.deploy.start_stop_restart import stop
 
@@ -254,7 +263,7 @@ def stop(run: Run, member: str = "") -> None:
     variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
-    help={"member": "Only this member, or these [all]"},
+    help={"member": "Only these members (default: all)."},
 )
 def restart(run: Run, member: str = "") -> None:
     """Restart the members one at a time, the leader last.
@@ -262,8 +271,8 @@ def restart(run: Run, member: str = "") -> None:
         inv restart
         inv restart etcd02
 
-    A member is restarted only if the others have a quorum without it. Before the
-    leader is restarted, another member becomes the leader.
+    A member is restarted only if the others keep quorum without it. Leadership
+    moves to another member before the leader restarts.
     """
     from etcdops.tasks.deploy.start_stop_restart import restart
 
@@ -277,20 +286,23 @@ def restart(run: Run, member: str = "") -> None:
     canary=False,
     sync=Sync.NEVER_BLOCKED,
     help={
-        "member": "Only the host of this member, or of these [all]",
-        "if_needed": "Only hosts that ask for it, for example after a kernel update.",
-        "before": "Run this command on each host first, such as 'apt-get -y upgrade'",
+        "member": "Only the hosts of these members (default: all).",
+        "if_needed": (
+            "Only hosts that need a reboot, for example after a kernel update."
+        ),
+        "before": "Run this command on each host first, such as 'apt-get -y upgrade'.",
     },
 )
 def reboot(
     run: Run, member: str = "", if_needed: bool = False, before: str = ""
 ) -> None:
-    """Reboot the hosts one after another, the leader last.
+    """Reboot the hosts one at a time, the leader last.
 
         inv reboot --if-needed --before='apt-get update && apt-get -y upgrade'
 
-    The next host follows only when the whole cluster is healthy again, so clients go
-    on writing. If a run was killed, run the same command again: it continues.
+    Waits for the whole cluster to be healthy before moving to the next host, so
+    clients can keep writing. If the run is interrupted, run the same command again
+    to resume.
     """
     from etcdops.tasks.deploy.reboot import reboot
 
@@ -305,22 +317,20 @@ def reboot(
     canary=False,
     sync=Sync.DEPLOYS,
     help={
-        "details": "Show every change, not only how many there are.",
-        "from_kubeadm": (
-            "Move etcd out of the static pods of kubeadm, one member at a time."
-        ),
+        "details": "List every change instead of only counting them.",
+        "from_kubeadm": "Move etcd out of kubeadm's static pods, one member at a time.",
     },
 )
 def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
-    """Set up the cluster, or apply changes of config.yaml.
+    """Set up the cluster, or apply changes made to config.yaml.
 
         inv deploy --dry-run
         inv deploy
 
-    Does the same as gen-ca, gen-server-cert, install, distribute, configure and
-    start. Checks every host first, and changes nothing if anything is unsafe.
-    Changes only what differs from config.yaml, so you can repeat it at any time.
-    Members that need a restart are restarted one at a time, the leader last.
+    Combines gen-ca, gen-server-cert, install, distribute, configure and start.
+    Checks every host first, and changes nothing if anything is unsafe. Changes only
+    what differs from config.yaml, so you can repeat it at any time. Members that
+    need a restart are restarted one at a time, the leader last.
     """
     from etcdops.tasks.deploy.deploy import deploy
 
@@ -365,10 +375,10 @@ def _confirm_empty_cluster(run: Run) -> None:
     creates_config=True,
     help={
         "hosts": (
-            "Addresses of its hosts, one or all, such as 10.0.0.11,10.0.0.12 [those in"
-            " config.yaml]"
+            "The addresses of one or all of its hosts, such as 10.0.0.11,10.0.0.12"
+            " (default: those in config.yaml)."
         ),
-        "name": "The name of the cluster in config.yaml [its token]",
+        "name": "The cluster name for config.yaml (default: the cluster's token).",
     },
 )
 def adopt(run: Run, hosts: str = "", name: str = "") -> None:
@@ -376,10 +386,10 @@ def adopt(run: Run, hosts: str = "", name: str = "") -> None:
 
         inv adopt 10.0.0.11
 
-    Reads how the cluster runs, writes config.yaml, copies its CAs and keys to
-    pki.dir if they can be found, and leaves a small record on each host. Restarts
-    nothing and changes no settings: the first deploy does that, one member at a
-    time. Says what that deploy will change.
+    Inspects the running cluster, writes config.yaml, copies the CAs and their keys
+    to pki.dir if it can find them, and leaves a small record on each host. Does not
+    restart anything or change any settings. The first deploy does that, one member
+    at a time, and adopt reports what it will change.
     """
     from etcdops.tasks.adopt.adopt import adopt
 

@@ -11,8 +11,7 @@ def health(run: Run) -> None:
 
         inv health
 
-    The exit code is 5 if a member is not healthy, and 4 if a host cannot be
-    reached.
+    The exit code is 5 if a member is unhealthy, and 4 if a host is unreachable.
     """
     from etcdops.tasks.status.health import health
 
@@ -25,9 +24,9 @@ def status(run: Run) -> None:
 
         inv status
 
-    For each member: role, health, version, size of the database, entries that it
-    is behind, alarms, and days until its certificate expires. Changes nothing, and
-    works even if hosts are down.
+    Shows each member's role, health, version, database size, lag in raft entries,
+    alarms, and days until its certificate expires. Changes nothing, and works even
+    if hosts are down.
     """
     from etcdops.tasks.status.status import status
 
@@ -36,26 +35,26 @@ def status(run: Run) -> None:
 
 @task("json", read_only=True)
 def members(run: Run) -> None:
-    """Show etcd's own list of members.
+    """Show the member list as etcd reports it.
 
         inv members
 
-    inv status also shows how they are.
+    To also see each member's health, run inv status.
     """
     from etcdops.tasks.status.members import members
 
     members(run)
 
 
-@task("json", read_only=True, help={"all": "Also list the checks that passed"})
+@task("json", read_only=True, help={"all": "Also list the checks that passed."})
 def doctor(run: Run, all_: bool = False) -> None:
-    """Find problems in the cluster, and say what to do.
+    """Find problems in the cluster and suggest fixes.
 
         inv doctor
 
     Checks members, settings, versions, alarms, free space, disks, network, clocks,
-    certificates and backups. Changes nothing, and works even if hosts are down.
-    The exit code is 5 if something needs care.
+    certificates and backups. Changes nothing, and works even if hosts are down. The
+    exit code is 5 if something needs attention.
     """
     from etcdops.tasks.doctor.doctor import doctor
 
@@ -64,13 +63,13 @@ def doctor(run: Run, all_: bool = False) -> None:
 
 @task(words=True)
 def ssh(run: Run) -> None:
-    """Log in to the host of a member: inv ssh etcd02.
+    """Log in to a member's host: inv ssh etcd02.
 
         inv ssh etcd02
         inv ssh all df -h
 
-    With the user, the key and the jump host of config.yaml. With all, the command runs
-    on all hosts at once, as root.
+    Uses the SSH user, key and jump host from config.yaml. With "all", runs the
+    command as root on all hosts in parallel.
     """
     from etcdops.tasks.status.ssh_task import log_in
 
@@ -81,11 +80,11 @@ def ssh(run: Run) -> None:
     variadic=True,
     read_only=True,
     help={
-        "member": "Only this member, or these [all]",
-        "lines": "How many lines of each member [100]",
-        "since": "All lines from this time on: 14:00, or 1h for an hour ago",
+        "member": "Only these members (default: all).",
+        "lines": "The number of lines per member (default: 100).",
+        "since": "Show all lines since this time: 14:00, or 1h for an hour ago.",
         "errors": "Only warnings and errors.",
-        "follow": "Keep printing new lines, until Ctrl-C.",
+        "follow": "Keep printing new lines until Ctrl-C.",
     },
 )
 def logs(
@@ -96,13 +95,14 @@ def logs(
     errors: bool = False,
     follow: bool = False,
 ) -> None:
-    """Show what etcd has logged on its hosts.
+    """Show etcd's logs from the hosts.
 
         inv logs etcd02
         inv logs --errors --since=1d
         inv logs --follow
 
-    The newest lines from the journal of each host, in the order of time (UTC).
+    Prints the most recent lines from each host's journal, merged in chronological
+    order. Times are in UTC.
     """
     from etcdops.tasks.status.logs import logs
 
@@ -114,8 +114,8 @@ def logs(
     "json",
     read_only=True,
     help={
-        "prefix": "Only keys that begin with this text [all]",
-        "since": "From this time on: 14:00, or 10m for ten minutes ago [1h]",
+        "prefix": "Only keys with this prefix (default: all).",
+        "since": "Start at this time: 14:00, or 10m for ten minutes ago (default: 1h).",
         "hex": "Read and print keys in hexadecimal.",
     },
 )
@@ -125,9 +125,9 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
         inv who
         inv who /school/ --since=10m
 
-    Use it when the cluster is busy and nobody knows why. A client has the name of
-    its certificate or user. Requests that take more than 300 ms have only the
-    client's address. Changes nothing.
+    Use this when the cluster is unexpectedly busy. Clients are identified by their
+    certificate or user name. For slow requests (over 300 ms), only the client's
+    address is known. Changes nothing.
     """
     from etcdops.tasks.status.who import who
 
@@ -140,10 +140,9 @@ def check(run: Run) -> None:
 
         inv check
 
-    Checks everything that deploy would refuse; also the speed of the disks, and
-    whether the hosts reach each other. For the disks, it writes a test file of
-    half a megabyte on each host and deletes it again. The exit code is 5 if
-    something needs care.
+    Runs all of deploy's preflight checks, measures disk speed, and tests whether
+    the hosts can reach each other. The disk test writes a temporary file of half a
+    megabyte on each host. The exit code is 5 if something needs attention.
     """
     from etcdops.tasks.doctor.check_hosts import check
 
@@ -152,12 +151,12 @@ def check(run: Run) -> None:
 
 @task("json", read_only=True)
 def alarms(run: Run) -> None:
-    """Show the alarms of etcd: NOSPACE and CORRUPT.
+    """Show etcd's alarms: NOSPACE and CORRUPT.
 
         inv alarms
 
-    inv space ends NOSPACE, and inv check-data says what to do about CORRUPT.
-    The exit code is 5 if there is an alarm.
+    To clear NOSPACE, run inv space. For advice on CORRUPT, run inv check-data. The
+    exit code is 5 if there is an alarm.
     """
     from etcdops.tasks.space.alarms import alarms
 
@@ -179,14 +178,14 @@ def check_data(run: Run) -> None:
 
 @task(words=True, read_only=True)
 def verify(run: Run) -> None:
-    """Test files, ports and TLS of every host.
+    """Test the files, ports and TLS setup of every host.
 
         inv verify
 
-    Checks files, modes, owners, the systemd unit and the certificates on each
-    host, and that clients without a certificate are refused. Changes nothing. Uses
-    pytest-testinfra, and gives it the words after --. Needs sudo without a
-    password unless the user is root.
+    Checks files, modes, owners, the systemd unit and the certificates on each host,
+    and that clients without a certificate are rejected. Changes nothing. Uses
+    pytest-testinfra, and passes it any arguments after --. Requires passwordless
+    sudo unless the SSH user is root.
     """
     from etcdops.tasks.doctor.start_verify import verify
 
@@ -197,21 +196,24 @@ def verify(run: Run) -> None:
     "json",
     read_only=True,
     help={
-        "which": "The id of a run, or a part of it, or latest [a table of all runs]",
-        "limit": "How many runs the table shows; 0 shows all [20]",
-        "calls": "Show each remote call in a line of its own.",
-        "since": "All runs from this time on: 14:00, yesterday, or 30d for 30 days ago",
+        "which": "A run ID, part of one, or latest (default: list the runs).",
+        "limit": "The number of runs to list, or 0 for all (default: 20).",
+        "calls": "Show each remote call on its own line.",
+        "since": (
+            "List all runs since this time: 14:00, yesterday, or 30d for 30 days ago."
+        ),
     },
 )
 def history(
     run: Run, which: str = "", limit: int = 20, calls: bool = False, since: str = ""
 ) -> None:
-    """Show the runs on this machine of tasks that change something.
+    """Show past runs of tasks that make changes, from this machine.
 
-        inv history            # a table of the runs
-        inv history latest     # what the newest run saw and did
+        inv history            # list the runs
+        inv history latest     # what the latest run found and did
 
-    Reads the records in .etcdops/runs beside config.yaml, and asks no host.
+    Reads the run records in .etcdops/runs, next to config.yaml. Does not contact
+    any host.
     """
     from etcdops.remote.runs import time_args
     from etcdops.tasks.status.history import history

@@ -5,12 +5,19 @@ from __future__ import annotations
 from etcdops.cli.task import FLAGS, Run, exit_on_failure, task
 from etcdops.errors import UsageError
 
-HEX = "Read and print keys in hexadecimal; with --json also values."
+HEX = "Read and print keys in hexadecimal, and with --json, values too."
 NEEDS_SNAPSHOT = "needs --snapshot=FILE or --snapshot=latest"
 FROM_SNAPSHOT = {
-    "snapshot": "Read a file, a backup by its name, or latest [the cluster]",
-    "encryption_config": "With --snapshot: the API server's file with its keys",
-    "allow_damage": "With --snapshot: read what is readable in a damaged file.",
+    "snapshot": (
+        "Read from a snapshot file, a named backup, or latest (default: the running"
+        " cluster)."
+    ),
+    "encryption_config": (
+        "With --snapshot: the Kubernetes API server's encryption configuration file."
+    ),
+    "allow_damage": (
+        "With --snapshot: read whatever is still readable in a damaged file."
+    ),
 }
 
 
@@ -25,13 +32,13 @@ def _refuse_flags(reason: str, **flags: object) -> None:
     "json",
     read_only=True,
     help={
-        "prefix": "Only keys that begin with this text [all]",
-        "limit": "How many keys to list; 0 lists all [100]",
-        "after": "Begin after this key, to get the next page",
-        "count": "Print only how many there are.",
+        "prefix": "Only keys with this prefix (default: all).",
+        "limit": "The number of keys to list, or 0 for all (default: 100).",
+        "after": "Start after this key, to get the next page.",
+        "count": "Print only the number of keys.",
         **FROM_SNAPSHOT,
-        "revision": "With --snapshot: as they were right after this revision",
-        "namespace": "With --snapshot: list Kubernetes' objects in this namespace",
+        "revision": "With --snapshot: list the keys as of this revision.",
+        "namespace": "With --snapshot: list the Kubernetes objects in this namespace.",
         "hex": HEX,
     },
 )
@@ -48,11 +55,11 @@ def keys(
     encryption_config: str | None = None,
     allow_damage: bool = False,
 ) -> None:
-    """List the names of keys.
+    """List key names.
 
         inv keys /school/
 
-    A snapshot file needs no cluster and no config.yaml:
+    Reading a snapshot file requires neither a cluster nor a config.yaml:
 
         inv keys --snapshot=FILE --namespace=shop
     """
@@ -85,13 +92,18 @@ def keys(
     "json",
     read_only=True,
     help={
-        "key": "The key",
-        "prefix": "Print all keys that begin with KEY, and their values.",
-        "revision": "As it was right after this revision [now]",
-        "at": "As it was at this time: 14:31, or 10m for ten minutes ago",
+        "key": "The key.",
+        "prefix": "Print all keys that start with KEY, and their values.",
+        "revision": "Read the key as of this revision (default: the current one).",
+        "at": "Read the key as of this time: 14:31, or 10m for ten minutes ago.",
         **FROM_SNAPSHOT,
-        "object": "With --snapshot, in the place of KEY: print YAML of KIND/NAME",
-        "namespace": "The namespace of --object; alone: print all of its objects",
+        "object": (
+            "With --snapshot, instead of KEY: print this Kubernetes object as YAML."
+        ),
+        "namespace": (
+            "The namespace of --object. On its own, prints all objects in the"
+            " namespace."
+        ),
         "hex": HEX,
     },
 )
@@ -113,8 +125,8 @@ def get(
         inv get /school/class/name
         inv get /school/ --prefix
 
-    A snapshot file needs no cluster and no config.yaml. This prints an object of
-    Kubernetes for kubectl apply:
+    Reading a snapshot file requires neither a cluster nor a config.yaml. For
+    example, to print a Kubernetes object for kubectl apply:
 
         inv get --snapshot=FILE --namespace=shop --object=secret/db
     """
@@ -158,9 +170,11 @@ def get(
     "json",
     positional="value",
     help={
-        "key": "The key",
-        "value": "The value; - reads it from standard input, and so does < FILE",
-        "ttl": "Let etcd delete the key after this time, such as 15m or 1h",
+        "key": "The key.",
+        "value": (
+            "The value. To read it from standard input, pass - or redirect with < FILE."
+        ),
+        "ttl": "Have etcd delete the key after this duration, such as 15m or 1h.",
         "yes": FLAGS["yes"],
         "hex": HEX,
     },
@@ -179,7 +193,7 @@ def put(
         inv put /school/plan - < plan.json
         inv put /school/notice closed --ttl=1h
 
-    A key or a value that begins with a dash stands after --.
+    If a key or value starts with a dash, put it after --.
     """
     from etcdops.tasks.keys.key_tasks import put
 
@@ -190,9 +204,10 @@ def put(
 @task(
     "json",
     help={
-        "key": "The key",
+        "key": "The key.",
         "prefix": (
-            "Delete all keys that begin with KEY. Shows how many, and asks you first."
+            "Delete all keys that start with KEY, after showing their number and"
+            " asking for confirmation."
         ),
         "dry_run": FLAGS["dry_run"],
         "yes": FLAGS["yes"],
@@ -212,7 +227,7 @@ def del_(
         inv del /school/class/name
         inv del /school/ --prefix
 
-    inv restore-keys brings deleted keys back.
+    To restore deleted keys, use inv restore-keys.
     """
     from etcdops.tasks.keys.key_tasks import delete
 
@@ -222,13 +237,14 @@ def del_(
     delete(run, key, prefix=prefix, in_hex=hex)
 
 
-@task(read_only=True, help={"prefix": "Only keys that begin with this text [all]"})
+@task(read_only=True, help={"prefix": "Only keys with this prefix (default: all)."})
 def watch(run: Run, prefix: str = "") -> None:
-    """Show each change of the keys as it happens: inv watch /school/.
+    """Show changes to keys as they happen: inv watch /school/.
 
         inv watch /school/
 
-    Until Ctrl-C. Prints what etcdctl does: PUT or DELETE, the key, the value.
+    Runs until Ctrl-C. The output is the same as etcdctl's: PUT or DELETE, the key,
+    and the value.
     """
     from etcdops.tasks.keys.etcdctl_task import watch
 
@@ -241,17 +257,17 @@ def etcdctl(run: Run) -> None:
 
         inv etcdctl member list
 
-    Runs it on the first host that answers, with the endpoints of all members and
-    the certificates. The output and the exit code are those of etcdctl.
+    Runs etcdctl on the first host that responds, with the certificates and the
+    endpoints of all members. Its output and exit code are passed through.
 
-    To use an etcdctl of your own, give it the certificates in the cluster's folder,
-    and an address that inv members shows:
+    To use your own etcdctl, give it the certificates from the project directory and
+    an address from inv members:
 
         etcdctl --cacert=pki/ca.pem --cert=pki/client.pem --key=pki/client-key.pem \
             --endpoints=https://10.0.0.11:2379 member list
 
-    Another machine gets its own certificate, and the variables for etcdctl in
-    pki/clients/laptop/etcd.env:
+    For another machine, create a separate certificate. This also writes etcdctl's
+    environment variables to pki/clients/laptop/etcd.env:
 
         inv client.add laptop /school/ --for=env
     """

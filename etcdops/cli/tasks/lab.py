@@ -5,21 +5,22 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 
 ENGINE = (
-    "What runs the hosts of a new lab: nspawn, podman or docker [the first of these"
-    " that you can use]"
+    "The container engine for a new lab: nspawn, podman or docker (default: the first"
+    " of these that you can use)."
 )
 
 
 @task(
     help={
-        "hosts": "How many hosts, 1 to 99 [3]",
+        "hosts": "The number of hosts, from 1 to 99 (default: 3).",
         "release": (
-            "Debian release of new hosts, or several in turn: bullseye,bookworm,trixie"
-            " [bookworm; with nspawn on Debian, that of this machine]"
+            "The Debian release for new hosts, or a list to cycle through, such as"
+            " bullseye,bookworm,trixie (default: bookworm, or this machine's release"
+            " with nspawn on Debian)."
         ),
         "plain": (
-            "With nspawn: new hosts as Debian installs them, instead of also a hardened"
-            " and a lived-in one"
+            "With nspawn: make every new host a stock Debian install, instead of"
+            " including hardened and lived-in (customized) hosts."
         ),
         "engine": ENGINE,
     }
@@ -32,10 +33,12 @@ def up(
         inv lab.up
         inv lab.up --hosts=5
 
-    They are Debian containers with systemd and sshd: etcd01, etcd02 and so on.
-    Podman or Docker runs them. For root on Debian or Ubuntu, systemd-nspawn does,
-    which is installed with apt. Writes lab/config.yaml. Then you can run
-    inv -f lab/config.yaml deploy.
+    The hosts are Debian containers with systemd and sshd, named etcd01, etcd02 and
+    so on. They run under Podman or Docker. For root on Debian or Ubuntu, they run
+    under systemd-nspawn, which is installed with apt. Writes lab/config.yaml, so
+    that you can then run:
+
+        inv -f lab/config.yaml deploy
     """
     from etcdops.tasks.lab.lab_tasks import up
 
@@ -48,7 +51,7 @@ def down(run: Run) -> None:
 
         inv lab.down
 
-    inv lab.up makes new ones.
+    To create new hosts, run inv lab.up.
     """
     from etcdops.tasks.lab.lab_tasks import down
 
@@ -57,11 +60,11 @@ def down(run: Run) -> None:
 
 @task("json", read_only=True)
 def status(run: Run) -> None:
-    """Show which lab hosts are on, off or without network.
+    """Show which lab hosts are on, off or disconnected.
 
         inv lab.status
 
-    For the cluster on them: inv -f lab/config.yaml status
+    For the status of the cluster on them, run inv -f lab/config.yaml status.
     """
     from etcdops.tasks.lab.lab_tasks import status
 
@@ -74,27 +77,27 @@ def demo(run: Run, engine: str = "") -> None:
 
         inv lab.demo
 
-    inv lab.down deletes the hosts again.
+    To delete the hosts afterward, run inv lab.down.
     """
     from etcdops.tasks.lab.lab_tasks import demo
 
     demo(run, engine)
 
 
-@task(help={"name": "The host, such as etcd02"})
+@task(help={"name": "The host, such as etcd02."})
 def off(run: Run, name: str) -> None:
-    """Cut the power of a lab host.
+    """Power off a lab host abruptly.
 
         inv lab.off etcd02
 
-    inv lab.on starts it again.
+    To start it again, run inv lab.on.
     """
     from etcdops.tasks.lab.lab_tasks import off
 
     off(run, name)
 
 
-@task(help={"name": "The host, such as etcd02"})
+@task(help={"name": "The host, such as etcd02."})
 def on(run: Run, name: str) -> None:
     """Power on a lab host.
 
@@ -107,22 +110,22 @@ def on(run: Run, name: str) -> None:
     on(run, name)
 
 
-@task(help={"name": "The host, such as etcd02"})
+@task(help={"name": "The host, such as etcd02."})
 def cut(run: Run, name: str) -> None:
     """Disconnect a lab host from the network.
 
         inv lab.cut etcd02
 
-    inv lab.heal connects it again.
+    To reconnect it, run inv lab.heal.
     """
     from etcdops.tasks.lab.lab_tasks import cut
 
     cut(run, name)
 
 
-@task(help={"name": "The host, such as etcd02"})
+@task(help={"name": "The host, such as etcd02."})
 def heal(run: Run, name: str) -> None:
-    """Connect a lab host to the network again.
+    """Reconnect a lab host to the network.
 
         inv lab.heal etcd02
 
@@ -139,9 +142,9 @@ def box(run: Run) -> None:
 
         inv lab.box
 
-    It has Debian 12, and is written to etcd-lab.box beside the Vagrantfile, which
-    then uses it. The build needs Debian or Ubuntu on x86_64, and installs its
-    tools with apt.
+    Writes a Debian 12 box to etcd-lab.box next to the Vagrantfile, which then uses
+    it. The build requires Debian or Ubuntu on x86_64, and installs its tools with
+    apt.
     """
     from etcdops.tasks.lab.box import box
 

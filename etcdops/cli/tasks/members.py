@@ -10,15 +10,17 @@ from etcdops.recovery.project_dir.policy import Sync
 @task(
     "dry_run",
     sync=Sync.NEVER_BLOCKED,
-    help={"to": "The new leader [the voter with the most recent data]"},
+    help={
+        "to": ("The new leader (default: the voting member with the most recent data).")
+    },
 )
 def move_leader(run: Run, to: str = "") -> None:
-    """Make another member the leader.
+    """Transfer leadership to another member.
 
         inv move-leader
         inv move-leader etcd02
 
-    Without a name, it takes the voter with the most recent data.
+    Without a name, picks the voting member with the most recent data.
     """
     from etcdops.tasks.members.move_leader import move_leader
 
@@ -29,12 +31,15 @@ def move_leader(run: Run, to: str = "") -> None:
     "dry_run",
     "yes",
     help={
-        "name": "The name of the new member; with only its address, the next free name",
-        "address": (
-            "The IP address of its host [that in config.yaml, if the member is there"
-            " already]"
+        "name": (
+            "The name of the new member. If you pass an address instead, the next"
+            " free name is used."
         ),
-        "ssh": "HOST or HOST:PORT for SSH, if the IP address does not work for that",
+        "address": (
+            "The IP address of its host (default: its address in config.yaml, if it"
+            " is already listed)."
+        ),
+        "ssh": "HOST or HOST:PORT for SSH, if SSH cannot use the IP address.",
     },
 )
 def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
@@ -43,10 +48,10 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
         inv add-member 10.0.0.14
         inv add-member etcd04 10.0.0.14
 
-    Checks and prepares the host, adds the member as a learner, and makes it a
-    voter when it has all data. Then it adds the member to config.yaml. If
-    something fails before that, or you press Ctrl-C, the changes are undone. If a
-    run was killed, run the same command again.
+    Checks and prepares the host, adds the member as a learner, and promotes it to a
+    voting member once it has caught up. Then adds the member to config.yaml. If
+    anything fails before that, or you press Ctrl-C, the changes are rolled back. If
+    the run is killed, run the same command again.
     """
     from etcdops.config.types import is_ip_address
     from etcdops.tasks.members.add import add_member, next_name
@@ -57,7 +62,7 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
         name = run.config.name_of(address)
         if name == address:
             name = next_name(run.config.names)
-            run.ui.line(f"the new member is called {name}")
+            run.ui.line(f"the new member is named {name}")
     add_member(run, name, address, ssh)
 
 
@@ -65,17 +70,17 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
     "dry_run",
     "yes",
     sync=Sync.NEVER_BLOCKED,
-    help={"name": "The name, id or address of the member"},
+    help={"name": "The name, ID or address of the member."},
 )
 def remove_member(run: Run, name: str) -> None:
-    """Remove a member from the cluster for good.
+    """Permanently remove a member from the cluster.
 
         inv remove-member etcd03
 
-    Refuses if the other members would have no quorum. Removes the member from the
-    cluster, stops etcd on its host, and removes it from config.yaml. Its data is
-    renamed on the host, not deleted. Works if the host is dead. If a run was
-    killed, run the same command again.
+    Removes the member from the cluster, stops etcd on its host, and removes it from
+    config.yaml. Its data is set aside on the host, not deleted. Refuses if the
+    remaining members would have no quorum. Works even if the host is dead. If the
+    run is interrupted, run the same command again.
     """
     from etcdops.tasks.members.remove import remove_member
 
@@ -88,31 +93,33 @@ def remove_member(run: Run, name: str) -> None:
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={
-        "old": "The name of the lost member",
-        "with": "The name of the new member [the same]",
-        "address": "The IP address of the new host [the same]",
-        "ssh": "HOST or HOST:PORT for SSH, if the IP address does not work for that",
+        "old": "The name of the member to replace.",
+        "with": "The name of the new member (default: unchanged).",
+        "address": "The IP address of the new host (default: unchanged).",
+        "ssh": "HOST or HOST:PORT for SSH, if SSH cannot use the IP address.",
     },
 )
 def replace_member(
     run: Run, old: str, address: str = "", with_: str = "", ssh: str = ""
 ) -> None:
-    """Replace a member by a new one: a lost host, or a new machine.
+    """Replace a member after a failure, or with a new machine.
 
         inv replace-member etcd02
         inv replace-member etcd02 10.0.0.14
         inv replace-member etcd02 etcd04 10.0.0.14
 
-    For a dead host, a dead disk or lost data, and for another machine. Checks the
-    new host first. Then it removes the old member, adds the new one as a learner,
-    and makes it a voter when it has all data. If a run was killed, run the same command
-    again.
+    Use this for a dead host, a failed disk or lost data, or to move to a different
+    machine. Checks the new host first. Then removes the old member, adds the new
+    one as a learner, and promotes it once it has caught up. If the run is
+    interrupted, run the same command again.
     """
     from etcdops.tasks.members.replace import replace_member
 
     new, _, address = address.rpartition(",")
     if new and with_:
-        raise UsageError(f"--with={with_} and {new}: write one name")
+        raise UsageError(
+            f"both --with={with_} and {new} were given; pass only one new name"
+        )
     try:
         run.config.require_address(address)
     except UsageError as error:  # probably a new name without an address
@@ -127,17 +134,17 @@ def replace_member(
     "dry_run",
     "yes",
     help={
-        "name": "The name of the member",
-        "address": "The new IP address of its host, if it is not in config.yaml yet",
+        "name": "The name of the member.",
+        "address": "The new IP address of its host, if it is not in config.yaml yet.",
     },
 )
 def move_member(run: Run, name: str, address: str = "") -> None:
-    """Tell the cluster the new address of a member.
+    """Update a member's address after its IP has changed.
 
         inv move-member etcd02 10.0.0.22
 
-    For a host that has a new IP address and still has its data. A new machine
-    needs inv replace-member. Changes the member list, the certificates,
+    Use this for a host that has a new IP address but still has its data. For a new
+    machine, use inv replace-member. Updates the member list, the certificates,
     etcd.conf and config.yaml, and restarts the member.
     """
     from etcdops.tasks.members.move import move_member
@@ -150,20 +157,22 @@ def move_member(run: Run, name: str, address: str = "") -> None:
     "yes",
     help={
         "delete_data": (
-            "Also delete the data on the hosts, with old data and scheduled backups."
+            "Also delete the data on the hosts, including set-aside data and"
+            " scheduled backups."
         ),
     },
 )
 def destroy(run: Run, delete_data: bool = False) -> None:
-    """Remove the whole cluster from its hosts, after a last backup.
+    """Take a final backup and remove the cluster from its hosts.
 
         inv destroy --dry-run
         inv destroy
 
-    Shows the plan and the connected clients, and asks for the name of the cluster.
-    Then it removes etcd, its timers and its firewall rules. The data is renamed on
-    the hosts, not deleted. This directory and the store stay, so inv restore latest
-    brings back every write. If a run was killed, run the same command again.
+    Shows the plan and the connected clients, and asks you to type the cluster's
+    name. Then removes etcd, its timers and its firewall rules. The data is set
+    aside on the hosts, not deleted. The project directory and the store are kept,
+    so inv restore latest recovers every write. If the run is interrupted, run the
+    same command again.
     """
     from etcdops.tasks.destroy.destroy import destroy
 

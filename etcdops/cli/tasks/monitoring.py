@@ -6,33 +6,35 @@ from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
 
-@task(sync=Sync.DEFAULT, help={"dir": "The folder to write [monitoring]"})
+@task(sync=Sync.DEFAULT, help={"dir": "The output directory (default: monitoring)."})
 def monitoring(run: Run, dir: str = "") -> None:
-    """Write alerts and a dashboard for Prometheus.
+    """Generate Prometheus alerts and a Grafana dashboard.
 
         inv monitoring
 
-    The folder has the members as targets, alert rules with their tests, a
-    dashboard, and a README that says where each file goes. With TLS, Prometheus
-    gets a client certificate of its own. Run it again after a change of members.
-    No host is touched.
+    Writes a directory with the members as scrape targets, alert rules and their
+    tests, a dashboard, and a README that explains where each file goes. With TLS,
+    Prometheus gets its own client certificate. Run the task again after the
+    membership changes. Does not touch any host.
 
-    For messages by mail or in a chat without Prometheus: inv upkeep.schedule --help
+    For email or chat notifications without Prometheus, see inv upkeep.schedule
+    --help.
     """
     from etcdops.tasks.monitoring.prometheus_files import write_monitoring
 
     write_monitoring(run, dir)
 
 
-@task("dry_run", help={"remove": "Remove it from every host again."})
+@task("dry_run", help={"remove": "Remove the metrics timer from every host."})
 def export_metrics(run: Run, remove: bool = False) -> None:
-    """Let the members export what etcd does not know.
+    """Export extra metrics that etcd itself does not provide.
 
         inv export-metrics
 
-    A timer on each host writes a file for node-exporter every minute: when
-    certificates expire, backups, alarms, and whether etcd can start. The alerts of
-    inv monitoring use it. Needs node-exporter on the hosts.
+    Installs a timer on each host that writes a file for node-exporter every minute.
+    It covers certificate expiry, backups, alarms, and whether etcd can start. The
+    alerts from inv monitoring use these metrics. Requires node-exporter on the
+    hosts.
     """
     from etcdops.tasks.monitoring import export_metrics
 

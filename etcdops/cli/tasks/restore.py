@@ -7,7 +7,7 @@ from etcdops.cli.tasks.snapshot import RAW
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir.policy import Sync
 
-TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded."
+TRUST_WAL = "Continue even if the replayed WAL contradicts what the cluster recorded."
 
 
 @task(
@@ -17,25 +17,31 @@ TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded
     sync=Sync.NEVER_BLOCKED,
     help={
         "snapshot": (
-            "A file, the name of a backup, latest, or a time such as 14:31; with --at"
-            " or --revision it may be left out"
+            "A file, a backup name, latest, or a time such as 14:31. Optional with"
+            " --at or --revision."
         ),
         "at": (
-            "As the cluster was at this time: 14:31, '2026-12-20 14:31 UTC', or 10m for"
-            " ten minutes ago"
+            "Restore the cluster as of this time: 14:31, '2026-12-20 14:31 UTC', or"
+            " 10m for ten minutes ago."
         ),
-        "revision": "As the cluster was right after this revision",
+        "revision": "Restore the cluster as of this revision.",
         "raw": RAW,
         "of_cluster": (
-            "Make this cluster a copy of the one with this name, whose store is only"
-            " read"
+            "Make this cluster a copy of the named cluster, without writing to that"
+            " cluster's store."
         ),
-        "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
-        "timeline": "The id of the timeline to restore [the chosen one]",
+        "as_it_is": (
+            "Restore Patroni's keys too. Use this only while Patroni is stopped on"
+            " all nodes."
+        ),
+        "timeline": (
+            "The ID of the timeline to restore (default: the chosen one, which is"
+            " being backed up)."
+        ),
         "trust_wal": TRUST_WAL,
         "take_over": (
-            "Replace the stored cluster of this name, even if it still runs on other"
-            " hosts."
+            "Replace the cluster of the same name in the store, even if it is still"
+            " running on other hosts."
         ),
     },
 )
@@ -51,15 +57,16 @@ def restore(
     trust_wal: bool = False,
     take_over: bool = False,
 ) -> None:
-    """Restore a backup, or the data of an earlier point in time.
+    """Restore the cluster from a backup or to a point in time.
 
         inv restore latest
         inv restore --at=14:31
 
-    Everything that was written since the backup is lost. Verifies the backup, asks
-    you, and saves the present data before it stops the cluster. If anything fails,
-    the old cluster is started again with its old data. Works on new hosts, too. If
-    a run was killed, run the same command again, or inv restore-undo.
+    All writes after the backup or point in time are lost. Verifies the backup, asks
+    for confirmation, and saves the current data before stopping the cluster. If
+    anything fails, the old cluster is restarted with its old data. Also works on
+    new hosts. If the run is killed, run the same command again, or run
+    inv restore-undo.
     """
     if {snapshot, at, revision} == {None}:
         raise UsageError(
@@ -87,30 +94,31 @@ def restore(
     "yes",
     sync=Sync.NEVER_BLOCKED,
     help={
-        "prefix": "How the names of the keys begin, such as /school/",
+        "prefix": "The prefix of the keys to restore, such as /school/.",
         "snapshot": (
-            "A file, the name of a backup, or latest; or FILE.json, which inv get"
-            " PREFIX --prefix --json has written [latest]"
+            "A file, a backup name, latest, or a FILE.json written by inv get PREFIX"
+            " --prefix --json (default: latest)."
         ),
         "at": (
-            "As they were at this time: 14:31, '2026-12-20 14:31 UTC', or 10m for ten"
-            " minutes ago"
+            "Restore the keys as of this time: 14:31, '2026-12-20 14:31 UTC', or 10m"
+            " for ten minutes ago."
         ),
         "revision": (
-            "As they were right after this revision; without --snapshot, from the"
-            " cluster's own history"
+            "Restore the keys as of this revision. Without --snapshot, they come from"
+            " the cluster's own history."
         ),
         "to": (
-            "Write them beside the present ones, with this instead of the prefix, such"
-            " as /old/"
+            "Write the keys under this prefix instead of the original one, such as"
+            " /old/."
         ),
-        "namespace": "Instead of a prefix: a deleted namespace of Kubernetes",
+        "namespace": "Instead of a prefix: a deleted Kubernetes namespace.",
         "object": (
-            "Instead of a prefix: a deleted object of Kubernetes with what it owned,"
-            " such as deployment/web with --namespace, or crd/widgets.example.com"
+            "Instead of a prefix: a deleted Kubernetes object and everything it"
+            " owned, such as deployment/web with --namespace, or"
+            " crd/widgets.example.com."
         ),
-        "exact": "Only the key with this name, not all with this prefix",
-        "overwrite": "Also restore keys that exist, but have another value now.",
+        "exact": "Restore only this exact key, not every key with this prefix.",
+        "overwrite": "Also restore keys that currently exist with a different value.",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
     },
@@ -129,21 +137,22 @@ def restore_keys(
     namespace: str | None = None,
     object: str | None = None,
 ) -> None:
-    """Bring back deleted keys, while the cluster serves.
+    """Restore deleted keys without stopping the cluster.
 
         inv restore-keys /school/
         inv restore-keys /school/ --at=14:31 --to=/old/
         inv restore-keys --namespace=shop
 
-    Takes the keys with this prefix from the newest backup, and writes those that
-    are missing now. All other keys stay as they are. Shows how many there are, and
-    asks you first. For --namespace and --object, it finds the time before the
-    deletion by itself.
+    Reads the keys with this prefix from the latest backup, and writes those that
+    are missing from the cluster. All other keys are left unchanged. Shows the
+    number of keys and asks for confirmation first. With --namespace or --object,
+    the point just before the deletion is found automatically.
     """
     if {namespace, object} != {None}:
         if prefix or to is not None or exact or hex:
             raise UsageError(
-                "--namespace and --object go without a prefix, --to, --exact and --hex",
+                "--namespace and --object cannot be combined with a prefix, --to,"
+                " --exact or --hex",
                 hint="`inv restore-keys --help`",
             )
         from etcdops.formats.kubernetes.object_selector import parse_selector
@@ -178,12 +187,12 @@ def restore_keys(
 
 @task("dry_run", "yes", sync=Sync.NEVER_BLOCKED)
 def restore_undo(run: Run) -> None:
-    """Put the old data back after a restore was interrupted.
+    """Roll back an interrupted restore.
 
         inv restore-undo
 
-    Does this on every host, and starts the members. To undo a restore that has
-    succeeded, restore the backup whose name ends in -rescue.
+    Puts the old data back on every host and starts the members. To undo a restore
+    that succeeded, restore the backup whose name ends in -rescue.
     """
     from etcdops.tasks.restore.restore import undo
 
@@ -192,14 +201,15 @@ def restore_undo(run: Run) -> None:
 
 @task("dry_run", "yes", sync=Sync.NEVER_BLOCKED, help={"trust_wal": TRUST_WAL})
 def recover(run: Run, trust_wal: bool = False) -> None:
-    """Make a new cluster if most members are lost for good.
+    """Rebuild the cluster after most members are permanently lost.
 
         inv recover --dry-run
         inv recover
 
-    Only if the lost hosts will never come back with their data. Needs no backup:
-    it saves the data of the members that are left, and makes a new cluster from
-    the newest. Refuses if there is a quorum, or if starting etcd would be enough.
+    Use this only if the lost hosts will never come back with their data. No backup
+    is needed: the task saves the data of the surviving members, and creates a new
+    cluster from the most recent copy. Refuses if the cluster has a quorum, or if
+    starting etcd would be enough.
     """
     from etcdops.tasks.restore.recover import recover
 

@@ -8,7 +8,7 @@ from etcdops.cli.did_you_mean import INTERVALS
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
-RAW = "The file is member/snap/db from the disk of a dead member, not a backup."
+RAW = "Treat the file as member/snap/db from a dead member's disk, not as a backup."
 
 
 def _is_key_prefix(word: str) -> bool:
@@ -27,9 +27,7 @@ def _is_key_prefix(word: str) -> bool:
     "json",
     read_only=True,
     help={
-        "set_aside": (
-            "List the old data that was set aside on the hosts, instead of backups."
-        )
+        "set_aside": "List the old data set aside on the hosts instead of the backups."
     },
 )
 def list_(run: Run, set_aside: bool = False) -> None:
@@ -53,19 +51,26 @@ def list_(run: Run, set_aside: bool = False) -> None:
     read_only=True,
     help={
         "snapshot": (
-            "A file, a data folder, the name of a backup, or latest [the running"
-            " cluster]"
+            "A file, a data directory, a backup name, or latest (default: the running"
+            " cluster)."
         ),
-        "prefix": "Only keys that begin with this text [all]",
+        "prefix": "Only keys with this prefix (default: all).",
         "since": (
-            "Only what happened from then on: a time such as 14:00, 10m for ten minutes"
-            " ago, or a revision"
+            "Only changes since this point: a time such as 14:00, 10m for ten minutes"
+            " ago, or a revision."
         ),
-        "noise": "Also show Kubernetes' routine: leases, events, replaced pods.",
+        "noise": (
+            "Also show routine Kubernetes activity: leases, events and replaced pods."
+        ),
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
-        "base": "With a data folder: an earlier snapshot, from which its WAL leads on",
-        "etcd": "With a data folder: the etcd program, if one has to replay the WAL",
+        "base": (
+            "With a data directory: an earlier snapshot that its WAL continues from."
+        ),
+        "etcd": (
+            "With a data directory: the etcd binary, in case one is needed to replay"
+            " the WAL."
+        ),
     },
 )
 def changes(
@@ -79,14 +84,14 @@ def changes(
     base: str | None = None,
     etcd: str | None = None,
 ) -> None:
-    """Show what happened to the keys, and how to go back to before it.
+    """Show what happened to the keys, and how to undo it.
 
         inv snapshot.changes
         inv snapshot.changes /school/ --since=1h
 
-    Use it when somebody has deleted or changed the wrong keys. A backup holds every
-    change since the last compaction. Shows the largest ones, the newest first, and
-    then the commands that undo one of them, preferring deletions.
+    Use this when the wrong keys were deleted or changed. A backup contains every
+    change since the last compaction. Shows the largest changes, newest first, and
+    then the commands to undo one of them, preferring a deletion.
     """
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
@@ -112,10 +117,10 @@ def changes(
     read_only=True,
     unless=("drill", "to"),
     help={
-        "snapshot": "A file, the name of a backup, or latest [latest]",
+        "snapshot": "A file, a backup name, or latest (default: latest).",
         "drill": "Also run a test restore into a temporary etcd, and compare the data.",
         "raw": RAW,
-        "to": "Also write it to this new file, neither encrypted nor compressed",
+        "to": "Also write the snapshot to this new file, decrypted and decompressed.",
     },
 )
 def verify(
@@ -125,14 +130,14 @@ def verify(
     raw: bool = False,
     to: str | None = None,
 ) -> None:
-    """Check that a backup is undamaged; --drill also restores it.
+    """Check that a backup is intact; --drill also test-restores it.
 
         inv snapshot.verify latest
         inv snapshot.verify latest --to=snapshot.db
 
-    Checks the SHA-256, every page of the database, and whether the backup fits its
+    Checks the SHA-256, every page of the database, and that the backup matches its
     manifest. Changes nothing in the cluster or the store. Use --to to fetch or
-    download a backup as a plain file, which etcdutl can restore.
+    download a backup as a plain file that etcdutl can restore.
     """
     from etcdops.tasks.backup.verify_backup import verify
 
@@ -143,9 +148,9 @@ def verify(
     "json",
     read_only=True,
     help={
-        "snapshot": "A file, the name of a backup, or latest [latest]",
-        "prefix": "Only keys that begin with this text [all]",
-        "by": "Count Kubernetes' objects by namespace or by kind",
+        "snapshot": "A file, a backup name, or latest (default: latest).",
+        "prefix": "Only keys with this prefix (default: all).",
+        "by": "Group Kubernetes objects by namespace or by kind.",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
     },
@@ -158,12 +163,12 @@ def sizes(
     raw: bool = False,
     by: str | None = None,
 ) -> None:
-    """Show which keys take the space in a backup.
+    """Show which keys use the most space in a backup.
 
         inv snapshot.sizes latest
 
-    Use it when the database is too large. With --prefix it looks into one of the
-    groups that it has shown.
+    Use this when the database is too large. To break down one of the listed groups,
+    pass it as --prefix.
     """
     from etcdops.tasks.backup.sizes import sizes
 
@@ -172,11 +177,13 @@ def sizes(
 
 @task(
     help={
-        "data": "etcd's data directory, a part of it, or a tar or zip file of it",
-        "to": "The new snapshot file",
-        "base": "A snapshot to start from, if the directory's database is damaged",
-        "revision": "Stop right after this revision [the end of the WAL]",
-        "etcd": "An etcd binary or release archive [from the PATH, or downloaded]",
+        "data": "etcd's data directory, part of it, or a tar or zip archive of it.",
+        "to": "The snapshot file to create.",
+        "base": "A snapshot to start from if the directory's database is damaged.",
+        "revision": "Stop right after this revision (default: the end of the WAL).",
+        "etcd": (
+            "An etcd binary or release archive (default: from the PATH, or downloaded)."
+        ),
         "allow_damage": "If no exact result is possible, write an incomplete one.",
     },
 )
@@ -189,13 +196,14 @@ def rebuild(
     etcd: str | None = None,
     allow_damage: bool = False,
 ) -> None:
-    """Make a snapshot from the data folder of a dead etcd.
+    """Rebuild a snapshot from a dead member's data directory.
 
         inv snapshot.rebuild --data=/var/lib/etcd --to=rebuilt.db
 
-    Use it when the only member no longer starts, or to undo a mistake with --revision.
-    Replays the WAL, and reports whether the result is confirmed, unconfirmed or
-    incomplete. Needs no config.yaml and no host, and does not change the directory.
+    Use this when the only member does not start, or with --revision to undo an
+    unwanted change. Replays the WAL, and reports whether the result is confirmed,
+    unconfirmed or incomplete. Needs no config.yaml or hosts, and does not modify
+    the directory.
     """
     from etcdops.recovery.data_dir.source import DataDirFlags
     from etcdops.tasks.backup.rebuild_snapshot import rebuild_snapshot
@@ -207,16 +215,18 @@ def rebuild(
 @task(
     "dry_run",
     sync=Sync.LOCAL,
-    help={"keep": "How many of the newest to keep [as backup.keep says]"},
+    help={
+        "keep": "Keep this many of the newest backups (default: follow backup.keep)."
+    },
 )
 def prune(run: Run, keep: int = 0) -> None:
-    """Delete the backups that backup.keep does not keep.
+    """Delete the backups that backup.keep does not retain.
 
         inv snapshot.prune --dry-run
         inv snapshot.prune --keep=7
 
-    Never deletes the newest backup, backups of other clusters, incomplete ones, or
-    files that are no backups.
+    Never deletes the newest backup, backups of other clusters, incomplete backups,
+    or files that are not backups.
     """
     from etcdops.tasks.backup.prune import prune
 
@@ -227,15 +237,15 @@ def prune(run: Run, keep: int = 0) -> None:
     "dry_run",
     "yes",
     sync=Sync.NEVER_BLOCKED,
-    help={"name": "The name that snapshot.list --set-aside shows"},
+    help={"name": "A name shown by snapshot.list --set-aside."},
 )
 def drop(run: Run, name: str) -> None:
     """Delete old data that was set aside on the hosts.
 
         inv snapshot.drop 20261122T211001Z-1f3c9a02
 
-    Deletes this data on every host. The names are shown by
-    inv snapshot.list --set-aside.
+    Deletes the named data on every host. To list the names, run inv snapshot.list
+    --set-aside.
     """
     from etcdops.tasks.restore.set_aside import drop
 
@@ -245,22 +255,22 @@ def drop(run: Run, name: str) -> None:
 @task(
     "dry_run",
     help={
-        "at": "At which time of the day in UTC, such as 02:30",
-        "every": "How often, such as 6h or 1d; with --at, once a day",
-        "keep": "How many each host keeps",
+        "at": "The time of day in UTC, such as 02:30.",
+        "every": "The interval, such as 6h or 1d (default with --at: once a day).",
+        "keep": "The number of backups that each host keeps.",
     },
 )
 def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
-    """Let the members make backups by themselves.
+    """Schedule backups that run on the members' hosts.
 
         inv snapshot.schedule
         inv snapshot.schedule 02:30
 
-    Installs a systemd timer on every host, with the settings of backup.schedule in
-    config.yaml. The flags change these settings there. The members take turns, and new
-    members take part by themselves. inv status shows the newest backup.
+    Installs a systemd timer on every host, using the backup.schedule settings in
+    config.yaml. The flags update those settings. The members take turns, and new
+    members are included automatically. To see the latest backup, run inv status.
 
-    For a message by mail or in a chat when one fails: inv upkeep.schedule --help
+    For email or chat notifications of failures, see inv upkeep.schedule --help.
     """
     from etcdops.tasks.backup.schedule import schedule
 
@@ -272,12 +282,13 @@ def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
 
 @task("dry_run")
 def unschedule(run: Run) -> None:
-    """Stop the backups that the members make by themselves.
+    """Stop the scheduled backups on the members' hosts.
 
         inv snapshot.unschedule
 
-    Removes the timer and its script from every host. The backups stay there.
-    Upkeep and the WAL archiver go on: inv upkeep.unschedule stops these.
+    Removes the timer and its script from every host, but keeps the existing
+    backups. Upkeep and the WAL archiver keep running; to stop them, run
+    inv upkeep.unschedule.
     """
     from etcdops.tasks.backup.schedule import unschedule
 

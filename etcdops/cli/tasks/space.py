@@ -12,20 +12,20 @@ from etcdops.recovery.project_dir.policy import Sync
     "dry_run",
     sync=Sync.NEVER_BLOCKED,
     help={
-        "member": "Only this member [all]",
-        "force": "Do it even if there is little to free.",
+        "member": "Only this member (default: all).",
+        "force": "Defragment even if there is little space to reclaim.",
     },
 )
 def defrag(run: Run, member: str = "", force: bool = False) -> None:
-    """Make the database files smaller, one member at a time.
+    """Shrink the database files, one member at a time.
 
         inv defrag
         inv defrag etcd02
 
-    A member does not answer while its file is rewritten, so this is only done if
-    less than half of the file is in use and more than 100 MiB can be freed, or if
-    the quota is nearly full. The leader comes last, after another member has taken
-    the lead.
+    A member cannot respond while it is being defragmented. It is therefore
+    defragmented only if less than half of its file is in use and more than 100 MiB
+    can be freed, or if the quota is nearly full. The leader goes last, after
+    leadership has moved to another member.
     """
     from etcdops.tasks.space.defrag import defrag
 
@@ -35,15 +35,15 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
 @task(
     "dry_run",
     sync=Sync.NEVER_BLOCKED,
-    help={"keep": "How many of the newest revisions to keep [1000]"},
+    help={"keep": "The number of recent revisions to keep (default: 1000)."},
 )
 def compact(run: Run, keep: int = 1000) -> None:
-    """Delete old revisions of the keys; current values stay.
+    """Delete old revisions of the keys, keeping current values.
 
         inv compact --keep=1000
 
-    A watcher that is further behind has to read everything again. The database
-    files do not get smaller: run inv defrag for that.
+    A watcher that is behind the compacted revision has to read everything again.
+    The database files do not shrink until you run inv defrag.
     """
     from etcdops.tasks.space.compact import compact
 
@@ -57,10 +57,11 @@ def space(run: Run) -> None:
         inv space --dry-run
         inv space
 
-    If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
-    a backup, deletes all old revisions (current values stay), and defragments every
-    member. On a terminal it asks first, unless the alarm is raised. If there is enough
-    space then, it ends the alarm and tests that every member accepts writes.
+    If more than 80 % of the quota is used or the NOSPACE alarm is raised, takes a
+    backup, compacts all old revisions (keeping current values), and defragments
+    every member. On a terminal, asks for confirmation first unless the alarm is
+    raised. If that frees enough space, clears the alarm and checks that every
+    member accepts writes.
     """
     from etcdops.tasks.space.space import space
 

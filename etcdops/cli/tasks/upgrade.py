@@ -5,28 +5,29 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 
 VERSION_HELP = {
-    "to": "The etcd version, such as 3.6.16",
+    "to": "The etcd version, such as 3.6.16.",
     "plan": (
-        "Show the versions in between, what changes, and how to go back. Change"
-        " nothing."
+        "Show the intermediate versions, what will change, and how to roll back,"
+        " without changing anything."
     ),
 }
 
 
 @task("dry_run", "json", help=VERSION_HELP, canary=True)
 def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
-    """Change to a newer etcd version, one member at a time.
+    """Upgrade etcd, one member at a time.
 
         inv upgrade
         inv upgrade 3.7.4 --plan
         inv upgrade 3.7.4
 
-    Without a version, to that of config.yaml, or else to the newest patch release;
-    inv upgrade --plan also names the other releases that are possible.
+    Without a version, upgrades to the version in config.yaml if a member has an
+    older one, and otherwise to the newest patch release. To see the other possible
+    releases, run inv upgrade --plan.
 
-    Makes a backup first. Goes through each minor version in between, and translates
-    the settings in config.yaml. If a member does not start with the new version, it
-    gets the old one back, and the run stops there.
+    Takes a backup first. Steps through each intermediate minor version, and
+    migrates the settings in config.yaml. If a member does not start with the new
+    version, it is rolled back to the old one and the run stops.
     """
     from etcdops.tasks.upgrade.upgrade import upgrade
 
@@ -35,13 +36,14 @@ def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
 
 @task("dry_run", "json", help=VERSION_HELP, canary=True)
 def downgrade(run: Run, to: str = "", plan: bool = False) -> None:
-    """Change to an older etcd version, one member at a time.
+    """Downgrade etcd, one member at a time.
 
         inv downgrade 3.6.16 --plan
         inv downgrade 3.6.16
 
-    To an older patch version, from 3.7 to 3.6, or from 3.6 to 3.5. Works like
-    upgrade. Not from 3.5 to 3.4: restore a backup from before instead.
+    Works like upgrade. You can downgrade to an older patch release, from 3.7 to
+    3.6, or from 3.6 to 3.5. To go from 3.5 to 3.4, restore a backup from before the
+    upgrade instead.
     """
     from etcdops.tasks.upgrade.upgrade import downgrade
 

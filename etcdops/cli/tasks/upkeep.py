@@ -8,17 +8,19 @@ from etcdops.recovery.project_dir.policy import Sync
 
 @task("dry_run", "json", sync=Sync.REPORTS_STALE | Sync.OBSERVES)
 def upkeep(run: Run) -> None:
-    """Do what is due: certificates, backups, database space.
+    """Run due maintenance: certificates, backups, database space.
 
         inv upkeep --dry-run
         inv upkeep
 
-    Renews the members' certificates and reminds you of the others, makes or collects
-    backups and tests one now and then, archives the WAL of continuous backups,
-    deletes old backups and old data as config.yaml says, compacts a full database,
-    and defragments. Restarts no member, and asks nothing. Safe at any time.
-    inv upkeep.schedule lets it run by itself, and its --help says how to hear of
-    failures.
+    Renews the members' certificates and reminds you about the others, takes or
+    collects backups and periodically tests one, archives the WAL for continuous
+    backups, deletes old backups and old data as configured in config.yaml, compacts
+    a full database, and defragments. Never restarts a member or prompts, and is
+    safe to run at any time.
+
+    To run it automatically, use inv upkeep.schedule, whose --help also explains
+    failure notifications.
     """
     from etcdops.tasks.upkeep.upkeep import upkeep
 
@@ -27,22 +29,24 @@ def upkeep(run: Run) -> None:
 
 @task("dry_run")
 def schedule(run: Run) -> None:
-    r"""Run upkeep and the WAL archiver on this machine.
+    r"""Schedule upkeep and the WAL archiver on this machine.
 
         inv upkeep.schedule
 
-    Installs a systemd timer, for root or for you, whoever calls it, with upkeep.every
-    of config.yaml. With backup.continuous, it also installs the WAL archiver as a
-    service. On a machine without systemd, it prints the line for cron.
+    Installs a systemd timer for the calling user (root or you), with the interval
+    from upkeep.every in config.yaml. With backup.continuous, also installs the WAL
+    archiver as a service. On a machine without systemd, prints a crontab line
+    instead.
 
-    To post each failure to a chat such as Slack or Mattermost, put the address of its
-    webhook in the place of URL. This needs jq and curl: here, and for
-    inv snapshot.schedule also on the hosts.
+    To post failures to a chat service such as Slack or Mattermost, run the command
+    below with URL replaced by your webhook. It requires jq and curl on this
+    machine, and also on the hosts if you use inv snapshot.schedule.
 
         inv config notify.command "jq -Rs '{text: .}' | \
             curl -fsS -H 'Content-Type: application/json' -d @- URL"
 
-    For mail, and for a service that notices missing runs: docs/upkeep.md#notifications
+    For email, and for a service that detects missed runs, see
+    docs/upkeep.md#notifications.
     """
     from etcdops.tasks.upkeep.schedule import schedule
 
@@ -55,7 +59,7 @@ def unschedule(run: Run) -> None:
 
         inv upkeep.unschedule
 
-    The members continue with their own backups until inv snapshot.unschedule.
+    Scheduled backups on the hosts continue until you run inv snapshot.unschedule.
     """
     from etcdops.tasks.upkeep.schedule import unschedule
 
