@@ -29,6 +29,7 @@ MIN_ADVICE_WIDTH = 32  # sentences are hard to read in a narrower column
 ADVICE = {
     "cluster",
     "errors",
+    "reason",
     "result; what to do",
     "what to do",
     "why not",
