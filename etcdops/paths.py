@@ -114,7 +114,7 @@ METRICS_PORT = 2381  # on loopback
 
 
 def script(name: str) -> Path:
-    """Return the path of a shell file such as 'apply.sh'.
+    """Return the path of a script such as 'apply.sh'.
 
     File names are unique across the subdirectories of files/.
     """

@@ -1,8 +1,8 @@
 """Suggest what the user meant by an unknown task, flag or argument.
 
-People under pressure run whatever the program suggests. A fuzzy match therefore never
-suggests a destructive task unless the user typed its name with at most a one-letter
-typo or with its words reordered.
+People under pressure run whatever the program suggests. ``similar`` therefore never
+suggests a destructive task unless the user typed its name with a small typo (see
+``is_typo``) or with its words reordered.
 
 Do not extend the word lists in this module, because no list can cover everything that
 people try. If a first attempt commonly fails, explain the right command in that task's

@@ -56,8 +56,8 @@ FLAGS = {
         " inv deploy to update them when they are back."
     ),
     "max_gap": (
-        "Stop before the next member if writes stalled for longer than this many"
-        " seconds (default: 5)."
+        "Stop before the next member if the canary's writes stalled for longer than"
+        " this many seconds (default: 5). Has no effect if the canary is off."
     ),
 }
 MAX_GAP = 5.0  # seconds

@@ -104,8 +104,9 @@ def trust_ca(run: Run, source: str) -> None:
         inv trust-ca etcd01
 
     Copies the CA certificate to pki.dir/trusted. The next inv deploy distributes it
-    to the members. Given a member name, imports the CAs that were added by hand on
-    that host. Anyone with a certificate from the CA can then connect.
+    and restarts the members, one at a time. Given a member name, imports the CAs
+    that were added by hand on that host. Anyone with a certificate from the CA can
+    then connect.
     """
     from etcdops.tasks.certificates.trust_ca import trust_ca
 

@@ -101,8 +101,8 @@ def logs(
         inv logs --errors --since=1d
         inv logs --follow
 
-    Prints the most recent lines from each host's journal, merged in chronological
-    order. Times are in UTC.
+    Prints the most recent lines from each host's journal or pod log, merged in
+    chronological order. Times are in UTC.
     """
     from etcdops.tasks.status.logs import logs
 
@@ -140,9 +140,10 @@ def check(run: Run) -> None:
 
         inv check
 
-    Runs all of deploy's preflight checks, measures disk speed, and tests whether
-    the hosts can reach each other. The disk test writes a temporary file of half a
-    megabyte on each host. The exit code is 5 if something needs attention.
+    Looks for host problems that would make deploy refuse, measures disk speed, and
+    tests whether the hosts can reach each other. The disk test writes a temporary
+    file of half a megabyte on each host. The exit code is 5 if something needs
+    attention.
     """
     from etcdops.tasks.doctor.check_hosts import check
 

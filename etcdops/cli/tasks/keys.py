@@ -101,8 +101,8 @@ def keys(
             "With --snapshot, instead of KEY: print this Kubernetes object as YAML."
         ),
         "namespace": (
-            "The namespace of --object. On its own, prints all objects in the"
-            " namespace."
+            "With --snapshot: the namespace of --object. Without --object, prints all"
+            " objects in the namespace."
         ),
         "hex": HEX,
     },

@@ -11,7 +11,7 @@ from etcdops.recovery.project_dir.policy import Sync
     "dry_run",
     sync=Sync.NEVER_BLOCKED,
     help={
-        "to": ("The new leader (default: the voting member with the most recent data).")
+        "to": "The new leader (default: the other voting member with the newest data)."
     },
 )
 def move_leader(run: Run, to: str = "") -> None:
@@ -20,7 +20,7 @@ def move_leader(run: Run, to: str = "") -> None:
         inv move-leader
         inv move-leader etcd02
 
-    Without a name, picks the voting member with the most recent data.
+    Without a name, picks the other voting member with the most recent data.
     """
     from etcdops.tasks.members.move_leader import move_leader
 
@@ -50,8 +50,8 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
 
     Checks and prepares the host, adds the member as a learner, and promotes it to a
     voting member once it has caught up. Then adds the member to config.yaml. If
-    anything fails before that, or you press Ctrl-C, the changes are rolled back. If
-    the run is killed, run the same command again.
+    anything fails or you press Ctrl-C before the promotion, the new member is
+    removed. If the run stops later, or is killed, run the same command again.
     """
     from etcdops.config.types import is_ip_address
     from etcdops.tasks.members.add import add_member, next_name
@@ -169,10 +169,10 @@ def destroy(run: Run, delete_data: bool = False) -> None:
         inv destroy
 
     Shows the plan and the connected clients, and asks you to type the cluster's
-    name. Then removes etcd, its timers and its firewall rules. The data is set
-    aside on the hosts, not deleted. The project directory and the store are kept,
-    so inv restore latest recovers every write. If the run is interrupted, run the
-    same command again.
+    name. Then removes etcd, its timers and its firewall rules. Unless you pass
+    --delete-data, the data is set aside on the hosts. The project directory and the
+    store are kept, so inv restore latest recovers every write. If the run is
+    interrupted, run the same command again.
     """
     from etcdops.tasks.destroy.destroy import destroy
 

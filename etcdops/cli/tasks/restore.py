@@ -105,7 +105,7 @@ def restore(
         ),
         "revision": (
             "Restore the keys as of this revision. Without --snapshot, they come from"
-            " the cluster's own history."
+            " the cluster's own history if that still has the revision."
         ),
         "to": (
             "Write the keys under this prefix instead of the original one, such as"
@@ -144,9 +144,11 @@ def restore_keys(
         inv restore-keys --namespace=shop
 
     Reads the keys with this prefix from the latest backup, and writes those that
-    are missing from the cluster. All other keys are left unchanged. Shows the
-    number of keys and asks for confirmation first. With --namespace or --object,
-    the point just before the deletion is found automatically.
+    are missing from the cluster. Without --snapshot, --at, --revision or --to, it
+    prefers the state just before the deletion if the cluster's history still has
+    it. Other keys are left unchanged unless you pass --overwrite. Shows the number
+    of keys and asks for confirmation first. With --namespace or --object, the point
+    just before the deletion is found automatically.
     """
     if {namespace, object} != {None}:
         if prefix or to is not None or exact or hex:

@@ -16,8 +16,8 @@ def upkeep(run: Run) -> None:
     Renews the members' certificates and reminds you about the others, takes or
     collects backups and periodically tests one, archives the WAL for continuous
     backups, deletes old backups and old data as configured in config.yaml, compacts
-    a full database, and defragments. Never restarts a member or prompts, and is
-    safe to run at any time.
+    a full database, and defragments. Never restarts a member or asks for
+    confirmation, and is safe to run at any time.
 
     To run it automatically, use inv upkeep.schedule, whose --help also explains
     failure notifications.
@@ -34,9 +34,9 @@ def schedule(run: Run) -> None:
         inv upkeep.schedule
 
     Installs a systemd timer for the calling user (root or you), with the interval
-    from upkeep.every in config.yaml. With backup.continuous, also installs the WAL
-    archiver as a service. On a machine without systemd, prints a crontab line
-    instead.
+    from upkeep.every in config.yaml. If backup.continuous has a shorter interval,
+    also installs the WAL archiver as a service. On a machine without systemd,
+    prints a crontab line instead.
 
     To post failures to a chat service such as Slack or Mattermost, run the command
     below with URL replaced by your webhook. It requires jq and curl on this
