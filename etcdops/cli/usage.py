@@ -148,7 +148,8 @@ class _Explainer:
         harmful = [name for name in names if is_destructive(self._collection[name])]
         matches = matches or did_you_mean.similar(word, names, harmful)
         if not matches:
-            texts = {name: self._collection[name].__doc__ or "" for name in names}
+            harmless = [name for name in names if name not in harmful]
+            texts = {name: self._collection[name].__doc__ or "" for name in harmless}
             matches = did_you_mean.tasks_mentioning(word, texts)
         if not matches:
             return ""

@@ -179,7 +179,7 @@ def test_server_is_down_and_the_hint_names_the_section(ground: Ground) -> None:
     sshd.stop()
     error = refused(store_on(ground, sshd).manifests)
     assert error.message == f"127.0.0.1:{sshd.port}: connection refused"
-    assert error.hint.count("backup.sftp in config.yaml") == 1
+    assert error.hint.count("backup.sftp") == 1
 
 
 def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from etcdops.formats.etcd_files.damaged_database import (
     Suspect,
     find_readable,
 )
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.verify import SnapshotInfo, seal
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.formats.etcd_state.keys import MvccRecord
@@ -55,9 +56,9 @@ def copy_commit(database: Path, commit: Meta, copy: Path) -> SnapshotInfo:
         with Database(copy) as db:
             db.check()
         return seal(copy)
-    except DamagedData as damage:
+    except DamagedFile as damage:
         copy.unlink(missing_ok=True)
-        raise DamagedData(damage.message.replace(f"{copy}:", "it")) from None
+        raise DamagedData(damage.describe("it")) from None
 
 
 def require_readable(database: Path, commit: Meta) -> None:

@@ -9,8 +9,9 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from etcdops.errors import DamagedData, OpsError, Refused, UsageError
+from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd_files.damaged_database import is_database
+from etcdops.formats.etcd_files.file_damage import DamagedFile
 from etcdops.formats.etcd_files.verify import refuse_other_files
 from etcdops.recovery.plan.member_wal import FILE_NAME
 from etcdops.recovery.snapshots.snapshot_file import require_unchanged
@@ -112,8 +113,8 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
     if path.is_file():
         try:
             refuse_other_files(path)
-        except DamagedData as other:
-            is_compressed = "is compressed" in other.message
+        except DamagedFile as other:
+            is_compressed = other.problem.startswith("is compressed")
             raise UsageError(
                 other.message, hint=other.hint if is_compressed else hint
             ) from None

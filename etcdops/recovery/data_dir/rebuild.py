@@ -286,7 +286,7 @@ def _rewind(revision: int, source: DataDirSource, start: StartPoint) -> RebuildR
     )
     if leased:
         ui.warn(
-            f"the leases of {leased:,} keys had expired or been revoked, and were"
+            f"the leases of {count(leased, 'key')} had expired or been revoked, and were"
             f" recreated with a TTL of {LEASE_SECONDS} s"
         )
     return RebuildResult(saved, start, revision, findings=findings)

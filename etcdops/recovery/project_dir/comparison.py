@@ -6,7 +6,6 @@ possible states and what a task does in each.
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Self
@@ -33,7 +32,7 @@ from etcdops.recovery.project_dir.three_way import (
     entries_of,
 )
 from etcdops.recovery.project_dir.update import Update
-from etcdops.recovery.store.address import store_address
+from etcdops.recovery.store.address import init_command, store_address
 from etcdops.recovery.store.store import Store
 
 USE_NEWEST_HINT = "use the newest copy: docs/certificates.md#several-copies-of-pki"
@@ -401,13 +400,3 @@ def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]
     except (OpsError, OSError) as error:
         unknown = Reason(f"could not compare this directory with the store: {error}")
         return "", unknown if config.backup.include_folder else None
-
-
-def init_command(config: Config, address: str = "") -> str:
-    """Return the ``init --from`` command for the store, without the program name."""
-    command = f"init --from={shlex.quote(address or store_address(config))}"
-    age = config.backup.age
-    identity = config.display_path(age.identity) if age and age.identity else "FILE"
-    if identity.startswith("~"):  # the shell would not expand "~" after "="
-        identity = str(config.resolve(identity))
-    return f"{command} --identity={shlex.quote(identity)}" if age else command

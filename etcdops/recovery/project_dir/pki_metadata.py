@@ -90,10 +90,10 @@ class PkiMetadata(BaseModel):
 
     def describe_outdated(self, stored: PkiMetadata, subject: str) -> str:
         """Return a clause that lists what ``subject`` is missing, or '' if nothing."""
-        parts = " and ".join(self.outdated_parts(stored))
+        parts = " and ".join(self._outdated_parts(stored))
         return f"{subject} {parts}" if parts else ""
 
-    def outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
+    def _outdated_parts(self, stored: PkiMetadata) -> Iterator[str]:
         """Yield a verb phrase, such as "is missing ...", for each outdated part."""
         if self.is_missing_cas_of(stored):
             yield "is missing the cluster's latest CAs"

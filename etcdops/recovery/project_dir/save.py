@@ -12,14 +12,14 @@ from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.errors import OpsError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
-from etcdops.recovery.project_dir.comparison import StoreComparison, init_command
+from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import Origin, store_settings
 from etcdops.recovery.project_dir.history import NO_PKI_METADATA, History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import ProjectRecord, digest_of, digests
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.read_trust import read_trust
-from etcdops.recovery.store.address import store_address
+from etcdops.recovery.store.address import init_command, store_address
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import FILE_NAME
 from etcdops.recovery.store.store import Store

@@ -11,11 +11,9 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from ruamel.yaml.error import YAMLError
-
 from etcdops import file_encoding
-from etcdops.config import edit_config, yaml_edit
-from etcdops.config.load import ConfigError, parse_config, parse_values
+from etcdops.config import edit_config
+from etcdops.config.load import parse_values
 from etcdops.config.settings import PLAIN_UNIT_KEYS
 from etcdops.config.values import Values, is_within
 from etcdops.recovery.project_dir.records import CONFIG
@@ -76,19 +74,11 @@ def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> byt
     }
     if RECIPIENTS not in entries:
         entries.pop(IDENTITY, None)
-    text = file_encoding.decode(template)
-    try:
-        text = yaml_edit.rewrite(text, parse_values(text, path), _nest(entries))
-        parse_config(text, path)
-    except ConfigError as error:
-        reason = error.problems[0].text
-    except (LookupError, ValueError, YAMLError):
-        reason = edit_config.UNSUPPORTED_SYNTAX
-    else:
-        if dict(_flatten(parse_values(text, path))) == entries:
-            return file_encoding.encode(text, template)
-        reason = edit_config.SIDE_EFFECT
-    raise edit_config.edit_error(path, "add the settings from the store", reason)
+    action = "add the settings from the store"
+    draft = edit_config.Draft(path, _nest(entries), template)
+    if draft.problems:
+        raise edit_config.edit_error(path, action, draft.problems[0].text)
+    return draft.render(action)
 
 
 def _is_per_machine_key(key: Key) -> bool:

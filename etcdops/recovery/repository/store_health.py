@@ -300,7 +300,7 @@ class StoreHealth:
         unreadable = undecryptable_backups(self.catalog) | in_cold_storage(self.catalog)
         damage = self.damage.without(unreadable)
         if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
-            more = f" (and {len(damaged) - 1} more files)" if damaged[1:] else ""
+            more = f" (and {len(damaged) - 1} more)" if damaged[1:] else ""
             denial = self.catalog.listing.denial
             hint = (
                 denial.hint if denial and denial.message == damaged[0] else REPAIR_HINT

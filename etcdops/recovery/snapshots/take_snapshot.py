@@ -77,7 +77,7 @@ def take(
 def save_stopped_member(
     host: Host,
     cluster: str,
-    program_folder: str,
+    bin_dir: str,
     target: Path,
     log: wal.Wal,
     log_end: int,
@@ -91,7 +91,7 @@ def save_stopped_member(
     WAL. In that case, the snapshot includes only committed entries.
 
     Args:
-        program_folder: The directory on the host that contains the etcd binary.
+        bin_dir: The directory on the host that contains the etcd binary.
         log: The summary of the member's WAL.
         log_end: The offset at which the complete records in the last WAL file end.
     """
@@ -108,7 +108,7 @@ def save_stopped_member(
         str(seconds),
         str(log_end),
         record,
-        program_folder,
+        bin_dir,
     )
     script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
     report, info = fetch(host, script, target, progress, silent_seconds=seconds)

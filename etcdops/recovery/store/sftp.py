@@ -159,7 +159,7 @@ class SftpStore(Store):
         except HostError as error:
             if error.host:
                 raise
-            hint = "check backup.sftp in config.yaml: host, port, user and path"
+            hint = "check the host, port, user and path in backup.sftp or --from"
             if error.hint:
                 hint = f"{error.hint}; {hint}"
             raise type(error)(error.message, hint=hint, host=section.host) from None

@@ -353,8 +353,8 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     """Refuse data that deploy cannot move into its own data directory by renaming."""
     old = member.data_dir
     new = paths.DATA_DIR
-    source = member.data_folders[old]
-    target_dir = member.data_folders[new]
+    source = member.data_dirs[old]
+    target_dir = member.data_dirs[new]
     if not source.has_data:
         yield Refused(
             f"{old} contains no member data",

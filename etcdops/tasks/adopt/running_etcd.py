@@ -202,7 +202,7 @@ class RunningMember(EtcdProcess):
     view: View
     etcdctl: str = ""
     files: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    data_folders: Mapping[str, DirectoryInfo] = field(default_factory=dict)
+    data_dirs: Mapping[str, DirectoryInfo] = field(default_factory=dict)
     links: Mapping[str, str] = field(default_factory=dict)
     keys: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     # Addresses that deploy will not use, because they are not in the certificate.
@@ -292,9 +292,9 @@ class RunningMember(EtcdProcess):
     def _differ(self, what: Literal["device", "inode"], *directories: str) -> bool:
         """Return whether the directories are known to differ in device or inode."""
         known = {
-            getattr(self.data_folders[directory], what)
+            getattr(self.data_dirs[directory], what)
             for directory in directories
-            if directory in self.data_folders
+            if directory in self.data_dirs
         }
         return len(known) > 1
 
@@ -388,7 +388,7 @@ def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMemb
         view=parse_view(report.texts("answer"), report.texts("complaint")),
         etcdctl=host.etcdctl,
         files=_contents(report, "file"),
-        data_folders=directories,
+        data_dirs=directories,
         links=dict(report.of_kind("link")),
         keys=host.keys,
     )

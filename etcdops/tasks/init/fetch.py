@@ -157,12 +157,11 @@ def report(run: Run, source: StoredProject) -> None:
             ),
         )
     local_pki = PkiMetadata.of(run.keystore)
-    outdated = " and ".join(
-        local_pki.outdated_parts(source.history.facts_for(local_pki))
-    )
+    stored_pki = source.history.facts_for(local_pki)
+    outdated = local_pki.describe_outdated(stored_pki, "that copy")
     if outdated and local_pki.cas:
         raise NeedsAttention(
-            f"wrote {what}, but that copy {outdated}",
+            f"wrote {what}, but {outdated}",
             hint=(
                 "run the same command in the directory where that change was made; if"
                 " that directory and the cluster are lost, along with any writes that"

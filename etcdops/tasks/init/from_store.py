@@ -97,7 +97,6 @@ def read_source(
             try:
                 backups = store.manifests()
             except OpsError as error:
-                error.hint = _reword_hint(error.hint)
                 failure = error
                 continue
             names = {backup.cluster for backup in backups}
@@ -110,15 +109,6 @@ def read_source(
                     run, store, keys, name, own, StoredProject(settings, key_file)
                 )
     raise failure
-
-
-def _reword_hint(hint: str) -> str:
-    """Reword a hint about settings, because there is no config.yaml yet."""
-    hint = hint.replace("backup.sftp in config.yaml", "--from")
-    return hint.replace(
-        "check ssh.user and ssh.key in config.yaml",
-        "if your SSH key has a custom name, load it first: ssh-add FILE",
-    )
 
 
 def _keys(identity: Path | None) -> AgeKeys:

@@ -128,7 +128,7 @@ def running(
     settings, and own fields (``more``)."""
     known = {
         key: more.pop(key)
-        for key in ("view", "files", "data_folders", "links", "keys", "host", "etcdctl")
+        for key in ("view", "files", "data_dirs", "links", "keys", "host", "etcdctl")
         if key in more
     }
     said = view(name, status=status(name, version=VERSION))
@@ -148,6 +148,6 @@ def running(
         view=said,
         etcdctl="/usr/bin/etcdctl",
         files=FILES,
-        data_folders=directories(),
+        data_dirs=directories(),
     )
     return replace(usual, **known)

@@ -254,20 +254,20 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         "/x is not a PEM certificate",
     ),
     "no data": (
-        running(data_folders=directories(**{DATA: EMPTY})),
+        running(data_dirs=directories(**{DATA: EMPTY})),
         f"{DATA} has no member's data",
     ),
     "its log elsewhere": (
         running(
             wal_dir="/wal",
-            data_folders=directories(**{"/wal": DirectoryInfo(False, "8:9", "8")}),
+            data_dirs=directories(**{"/wal": DirectoryInfo(False, "8:9", "8")}),
         ),
         "",
     ),
     "its log in the folder that moves": (
         running(
             wal_dir=f"{DATA}/member/log",
-            data_folders=directories(
+            data_dirs=directories(
                 **{f"{DATA}/member/log": DirectoryInfo(False, "8:9", "8")}
             ),
         ),
@@ -277,28 +277,28 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
     "its log mounted": (
         running(
             wal_dir="/wal",
-            data_folders=directories(**{"/wal": DirectoryInfo(False, "8:2", "8")}),
+            data_dirs=directories(**{"/wal": DirectoryInfo(False, "8:2", "8")}),
         ),
         "",
     ),
     "data elsewhere": (
         running(
             data_dir="/data/etcd",
-            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
+            data_dirs=directories(**ELSEWHERE, **{DATA: EMPTY}),
         ),
         "",
     ),
     "data on another disk": (
         running(
             data_dir="/data/etcd",
-            data_folders={**ELSEWHERE, "/data/etcd": OTHER, DATA: EMPTY},
+            data_dirs={**ELSEWHERE, "/data/etcd": OTHER, DATA: EMPTY},
         ),
         "",
     ),
     "data mounted": (
         running(
             data_dir="/data/etcd",
-            data_folders={**ELSEWHERE, "/data/etcd": OTHER, DATA: OTHER},
+            data_dirs={**ELSEWHERE, "/data/etcd": OTHER, DATA: OTHER},
         ),
         "",
     ),
@@ -321,12 +321,12 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         running(
             data_dir="/data/etcd",
             links={"/data/etcd": "/d"},
-            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
+            data_dirs=directories(**ELSEWHERE, **{DATA: EMPTY}),
         ),
         "",
     ),
     "data in both": (
-        running(data_dir="/data/etcd", data_folders=directories(**ELSEWHERE)),
+        running(data_dir="/data/etcd", data_dirs=directories(**ELSEWHERE)),
         f"its data is in /data/etcd, but {DATA} has data, too",
     ),
     "a vendor's drop-in": (
@@ -767,13 +767,13 @@ def test_the_disk_that_has_the_data_keeps_it() -> None:
     assert (
         running(
             data_dir="/data/etcd",
-            data_folders=directories(**ELSEWHERE, **{DATA: EMPTY}),
+            data_dirs=directories(**ELSEWHERE, **{DATA: EMPTY}),
         ).data_path
         == paths.STATE_DIR
     )
     there = running(
         data_dir="/data/etcd",
-        data_folders={**ELSEWHERE, "/data/etcd": OTHER, DATA: EMPTY},
+        data_dirs={**ELSEWHERE, "/data/etcd": OTHER, DATA: EMPTY},
     )
     assert there.data_path == "/data/etcd"
     configured = [
@@ -798,7 +798,7 @@ def test_the_disk_that_has_the_log_keeps_it(
 ) -> None:
     assert (
         running(
-            wal_dir="/wal", data_folders=directories(**{"/wal": directory})
+            wal_dir="/wal", data_dirs=directories(**{"/wal": directory})
         ).wal_path
         == kept
     )
@@ -1101,7 +1101,7 @@ def test_parse_reports() -> None:
     said = parse_member(
         host, one, f"data\t/d\tmember\t8:1\nmember\t/d\t9\nfile\t/f\t{b64('x')}\n"
     )
-    assert said.data_folders == {"/d": DirectoryInfo(True, "8:1", "9")}
+    assert said.data_dirs == {"/d": DirectoryInfo(True, "8:1", "9")}
     assert said.files == {"/f": b"x"}
     assert said.name == "h"
 
