@@ -87,9 +87,9 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
     facts = inspect_cluster(run)
     rotation.check(facts)
-    by_hand = host_changes.find_unmanaged_files(run, facts)
-    host_changes.warn_of_drift(run, {}, by_hand)
-    host_changes.confirm_lockout(run, by_hand)
+    unmanaged = host_changes.find_unmanaged_files(run, facts)
+    host_changes.warn_of_drift(run, {}, unmanaged)
+    host_changes.confirm_lockout(run, unmanaged)
     seconds = execute_plan(
         run,
         rotation.steps(facts),

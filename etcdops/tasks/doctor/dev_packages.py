@@ -59,14 +59,14 @@ def _preserving_ownership(venv: Path) -> Iterator[None]:
     """If root installs in somebody's .venv, the new files become theirs, so that they
     can replace them later. For a new .venv, ./inv has the same step."""
     owner = venv.stat()
-    is_for_other = os.geteuid() == 0 and owner.st_uid != 0
-    if is_for_other:
+    is_foreign_venv = os.geteuid() == 0 and owner.st_uid != 0
+    if is_foreign_venv:
         # with hard links, they would own the files in the cache of root, too
         os.environ["UV_LINK_MODE"] = "copy"
     try:
         yield
     finally:
-        if is_for_other:
+        if is_foreign_venv:
             subprocess.run(["chown", "-hR", f"{owner.st_uid}:{owner.st_gid}", venv])
 
 

@@ -62,7 +62,7 @@ def verify(run: Run) -> int:
     checks = str(Path(__file__).parent / "verify")
     # No configuration of pytest's but this: the current folder may be that of another
     # project.
-    words = [
+    arguments = [
         "-c",
         os.devnull,
         "--rootdir",
@@ -80,7 +80,7 @@ def verify(run: Run) -> int:
     # A child process rather than exec(): more tasks may follow on the command line.
     with spinner.paused():
         code = subprocess.call(
-            [*python, "-m", "pytest", *words, *run.words],
+            [*python, "-m", "pytest", *arguments, *run.words],
             env={**os.environ, "ETCDOPS_VERIFY": str(run.config.path)},
         )
     return code if code >= 0 else 128 - code

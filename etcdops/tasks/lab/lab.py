@@ -55,7 +55,7 @@ class Lab:
         self, directory: Path, report: ProgressReporter, engine: Engine
     ) -> None:
         self.engine = engine
-        self._folder = directory
+        self._directory = directory
         self._key = directory / "id_ed25519"  # every account of every host accepts it
         self._known_hosts = directory / "known_hosts"
         self._report = report
@@ -81,7 +81,7 @@ class Lab:
             self.engine.prepare(self._report)
             existing = {host.number for host in self.status()}
             if not existing:
-                self.engine.owner_file.write_text(f"{self._folder.absolute()}\n")
+                self.engine.owner_file.write_text(f"{self._directory.absolute()}\n")
             for index in range(hosts):
                 if index + 1 not in existing:
                     release = releases[index % len(releases)]
@@ -112,7 +112,7 @@ class Lab:
         if not self.status() or not self.engine.owner_file.exists():
             return None
         owner = Path(self.engine.owner_file.read_text().strip())
-        return owner if owner != self._folder.absolute() else None
+        return owner if owner != self._directory.absolute() else None
 
     @property
     def login(self) -> str:
@@ -162,7 +162,7 @@ class Lab:
 
     def _public_key(self) -> str:
         """The project's public key. If there is no key yet, it is made."""
-        self._folder.mkdir(parents=True, exist_ok=True)
+        self._directory.mkdir(parents=True, exist_ok=True)
         public = self._key.with_suffix(".pub")
         if not (self._key.exists() and public.exists()):
             private_text, public_text = new_ssh_key("etcdops-lab")

@@ -159,10 +159,10 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
         return
     if rotation := cluster.ca_rotation:
         yield Finding("warning", f"not finished: {rotation}", hint=rotation.hint)
-    if began := cluster.leaf_rotation_started:
+    if started := cluster.leaf_rotation_started:
         yield Finding(
             "warning",
-            f"a rotation of all certificates, begun on {began:%Y-%m-%d %H:%M} UTC, is"
+            f"a rotation of all certificates, begun on {started:%Y-%m-%d %H:%M} UTC, is"
             " not finished",
             hint="to finish it: `inv rotate-certs`",
         )

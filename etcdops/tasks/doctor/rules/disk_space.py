@@ -50,9 +50,9 @@ def room(cluster: Inspection) -> FindingsAndSummary:
         if directory in space:
             free_bytes.append(space[directory])
     if free_bytes:
-        is_above = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
-        named = paths.STATE_DIR if is_above else paths.DATA_DIR
-        yield f"{format_size(min(free_bytes))} or more free for {named}"
+        uses_state_dir = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
+        shown_dir = paths.STATE_DIR if uses_state_dir else paths.DATA_DIR
+        yield f"{format_size(min(free_bytes))} or more free for {shown_dir}"
 
 
 def database(cluster: Inspection) -> FindingsAndSummary:

@@ -179,12 +179,12 @@ def config(cluster: Inspection) -> FindingsAndSummary:
             (drop_in_reason(path, name) for path in fact.unit.drop_ins), level="warning"
         )
     # single settings are notes, below
-    by_hand = [
+    unmanaged = [
         file for file in cluster.by_hand if file.path not in (paths.CONF, paths.UNIT)
     ]
-    yield from findings(unmanaged_files.reasons(by_hand), level="warning")
+    yield from findings(unmanaged_files.reasons(unmanaged), level="warning")
     for name, host_state in cluster.desired.items():
-        explained = {file.path for file in by_hand if file.reason.host == name}
+        explained = {file.path for file in unmanaged if file.reason.host == name}
         changes = [
             str(change).replace("; ", ", ")
             for change in diff(desired.resources(host_state), host_state.facts)

@@ -76,10 +76,10 @@ def release(cluster: Inspection) -> FindingsAndSummary:
     )
     for etcd_version in sorted(running or {wanted.version}, key=parse_version):
         bugs = known_bugs(etcd_version, wanted.settings)
-        lesser = minor_bugs(etcd_version)
+        less_serious = minor_bugs(etcd_version)
         if data_loss := data_loss_bug(etcd_version):
             bugs = ()
-            lesser = []
+            less_serious = []
             if running:
                 advice = f"to the newest release of {minor(etcd_version)}"
                 yield Finding(
@@ -88,7 +88,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
                     hint=f"{advice}: `inv upgrade --to=RELEASE`",
                 )
         # one release that has none of them
-        fixes = [bug.fixed_in for bug in (*bugs, *lesser)]
+        fixes = [bug.fixed_in for bug in (*bugs, *less_serious)]
         fixed_in = max(fixes, key=parse_version, default="")
         task = "upgrade" if running else "config cluster.version"
         hint = (
@@ -96,9 +96,9 @@ def release(cluster: Inspection) -> FindingsAndSummary:
         )
         if manager := cluster.runtime.manager:
             hint = f"let {manager} run {fixed_in}, or newer"
-        for bug in (*bugs, *lesser):
+        for bug in (*bugs, *less_serious):
             yield Finding(
-                "note" if bug in lesser else "warning",
+                "note" if bug in less_serious else "warning",
                 f"etcd {etcd_version} {bug.what}",
                 hint=hint,
             )
