@@ -1,2 +1,1 @@
-"""The tasks for the certificates of a cluster: make, list and replace them; turn TLS on
-and off."""
+"""Tasks that generate, list and rotate certificates, and that turn TLS on or off."""

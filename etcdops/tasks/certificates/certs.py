@@ -1,4 +1,4 @@
-"""certs: until when each certificate in pki.dir is valid, and that of API servers."""
+"""The certs task: list when the certificates in pki.dir and of API servers expire."""
 
 from __future__ import annotations
 
@@ -22,16 +22,15 @@ from etcdops.tasks.applications import api_server
 from etcdops.tasks.clients import application
 
 KUBEADM_CA = "etcd-ca"  # Kubespray gives its CA the same name
-PEM_MARKER = (
-    b"BEGIN CERTIFICATE-"  # also in a file with a key, but not in a revocation list
-)
+# Matches combined certificate and key files too, but not revocation lists.
+PEM_MARKER = b"BEGIN CERTIFICATE-"
 
 
 def certs(run: Run, days: int = 0) -> None:
-    """Show each certificate once, the first to expire at the top.
+    """List each distinct certificate, sorted by expiry date.
 
     Args:
-        days: Only show those that expire within this many days; 0 for all.
+        days: Only list those that expire within this many days; 0 lists all.
     """
     certificates.require_tls(run)
     revoked = revocation.read(run.keystore.directory)
@@ -70,7 +69,7 @@ def _show(run: Run, rows: Sequence[Mapping[str, Any]]) -> None:
 
 
 def _pki_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
-    """Each file as the table names it, its path, and its content."""
+    """Yield the display name, path and content of each certificate file in pki.dir."""
     directory = run.keystore.directory
     for path in sorted(directory.rglob("*.pem")):
         file = path.relative_to(directory)
@@ -80,8 +79,11 @@ def _pki_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
 
 
 def _api_server_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
-    """Those with which API servers on the members' hosts log in. Other clusters are
-    not asked, so that this task needs no host there."""
+    """Yield the etcd client certificates of API servers on the members' hosts.
+
+    The hosts are only contacted if Kubernetes appears to use the cluster, so for other
+    clusters the task works offline.
+    """
     ca = run.keystore.read(run.keystore.certificate(CLIENT_CA)) or b""
     is_from_kubernetes = PEM_MARKER in ca and inspect(ca).common_name == KUBEADM_CA
     programs = [client.program for client in application.read_all(run.keystore)]

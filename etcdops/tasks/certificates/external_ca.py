@@ -1,4 +1,4 @@
-"""A company's CA that rotate-ca is given as the new CA for clients."""
+"""Load and validate an external CA that rotate-ca should use as the new client CA."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from etcdops.remote.runs.run import Run
 
 
 def read(run: Run, certificate: str, key: str) -> CA | None:
-    """The CA in these two files; None if neither is named. ``UsageError`` unless it can
-    issue all certificates for the client ports."""
+    """Load the CA from a certificate and a key file, or return None if both are ''.
+
+    Raise ``UsageError`` unless the CA can issue every server and client certificate.
+    """
     if not certificate and not key:
         return None
     if not certificate or not key:

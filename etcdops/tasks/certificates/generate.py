@@ -1,5 +1,7 @@
-"""gen-ca and gen-server-cert: make the CAs and the certificates. They write to pki.dir
-on the control machine, and to no host."""
+"""The gen-ca and gen-server-cert tasks, which generate the CAs and certificates.
+
+Both write only to pki.dir on the control machine, and never to a host.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from etcdops.remote.runs.run import Run
 
 
 def gen_ca(run: Run) -> None:
-    """Make a CA for clients and one for peers, unless there are valid ones."""
+    """Generate the client CA and the peer CA, unless valid ones exist."""
     require_tls(run)
     _show_results(run, _generate_cas(run))
 
@@ -25,8 +27,10 @@ def _generate_cas(run: Run) -> list[FileAction]:
 
 
 def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
-    """Make a server and a peer certificate for each member, and the operator's client
-    certificate."""
+    """Generate each member's certificates and the operator's client certificate.
+
+    With ``only_requests``, write signing requests for an external CA instead.
+    """
     keystore = run.keystore
     require_tls(run)
     if only_requests:
@@ -59,8 +63,7 @@ def _require_external_ca(run: Run) -> None:
 
 
 def _write_requests(run: Run, *, signs_for_members: bool) -> None:
-    """Write signing requests for the certificates that are due and that no CA here can
-    sign."""
+    """Write signing requests for the due certificates that no local CA can sign."""
     wanted = {}
     for stem, request in run.keystore.requests(run.config.members).items():
         ca = run.keystore.issuer(request).ca

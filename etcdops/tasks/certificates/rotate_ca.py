@@ -1,5 +1,11 @@
-"""rotate-ca: replace both CAs in three stages, while clients write. Each stage ends
-with a test of every port."""
+"""The rotate-ca task: replace the client and peer CAs while the cluster keeps serving.
+
+A rotation has three stages. In "trust", the members trust both the old and the new CAs.
+In "leaves", they get certificates issued by the new CAs. In "retire", they stop
+trusting the old CAs. Each stage ends with a test of every port.
+
+The files in pki.dir determine the current stage, so a later run can resume from it.
+"""
 
 from __future__ import annotations
 
@@ -57,13 +63,13 @@ STAGE_GOALS: Mapping[RolloverStage, str] = {
     "leaves": "every member gets certificates of the new CAs",
     "retire": "every member trusts only the new CAs",
 }
-# what changes in pki.dir when a stage begins
+# The plan line for the change to pki.dir at the start of each stage.
 LOCAL_CHANGES: Mapping[RolloverStage, str] = {
     "trust": "make {pki}/next/{stem}.pem, and add it to {stem}.pem, beside the old one",
     "leaves": "issue all certificates in {pki} with the new CAs",
     "retire": "take the old CA out of {pki}/{stem}.pem",
 }
-# what clients need from then on
+# What clients must have once each stage starts.
 CLIENT_REQUIREMENTS: Mapping[RolloverStage, str] = {
     "leaves": (
         "from now on every client must trust both CAs: give it {pki}/ca.pem, which has"
@@ -81,8 +87,11 @@ RESTART = "systemctl restart etcd"
 
 
 def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
-    """Replace the CA for clients and the one for peers in pki.dir by new ones; the
-    first by that in the files ``ca_cert`` and ``ca_key``, if they are named."""
+    """Replace the client CA and the peer CA.
+
+    Both are newly generated, unless ``ca_cert`` and ``ca_key`` give the files of an
+    external CA to use as the client CA.
+    """
     certificates.require_tls(run)
     rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
     facts = inspect_cluster(run)
@@ -127,24 +136,28 @@ def _warn_of_external_ca(run: Run) -> None:
 
 @dataclass
 class Rotation:
-    """``done``: the stages that this run has finished, for --json.
+    """The checks, plan and progress of one rotate-ca run.
 
-    ``expired``: the old CAs have expired, so that members and clients refuse each
-    other. ``check`` finds out.
+    Attributes:
+        external: The new client CA, or None to generate one.
+        done: The stages that this run has completed, for ``--json``.
+        expired: Whether the old CAs have expired, so that members and clients reject
+            each other. Set by ``check``.
+        retired: The directory that holds the old CAs once the rotation is complete.
     """
 
     run: Run
-    external: CA | None = None  # for clients, instead of one that is made here
+    external: CA | None = None
     done: list[dict[str, Any]] = field(default_factory=list)
     expired: bool = False
-    retired: Path = Path()  # where the old CAs are kept in the end
+    retired: Path = Path()
 
     @cached_property
     def files(self) -> CaRollover:
         return CaRollover(self.run.keystore)
 
     def check(self, facts: Facts) -> None:
-        """``Refused`` with every reason not to change anything."""
+        """Run the preflight checks, and raise ``Refused`` if the rotation is unsafe."""
         run = self.run
         if self.external:
             preflight.refuse(
@@ -162,8 +175,8 @@ class Rotation:
             return
         deploy.require_matching_pki_dir(host_changes.desired_states(run, facts))
         if not any(fact.is_running for fact in facts.values()):
-            # This is so after inv stop, which a cluster of two members needs for a
-            # restart: one member alone has no quorum.
+            # A stopped cluster is allowed. A two-member cluster has to be stopped
+            # first, because it loses quorum when either member restarts.
             return
         verdict = check_health(run.config.names, views_of(facts))
         if not verdict:
@@ -175,10 +188,10 @@ class Rotation:
         require_third_member(run, views_of(facts), run.names)
 
     def _is_expired(self, facts: Facts) -> bool:
-        """Whether the old CAs have expired while members still need them.
+        """Return whether the old CAs have expired while members still need them.
 
-        In stage 2 they may expire without harm, if every member has its certificates of
-        the new CAs.
+        Expiry is harmless in stage 3, and in stage 2 once every member has its
+        certificates from the new CAs.
         """
         stage = self.files.stage
         if stage == "retire" or not self.files.old_ca_expired(self.run.now()):
@@ -189,6 +202,7 @@ class Rotation:
         return find_pending(host_changes.desired_states(self.run, facts))
 
     def ask(self) -> None:
+        """Ask for confirmation before starting a rotation or replacing expired CAs."""
         run = self.run
         cluster = run.config.cluster.name
         if self.expired:
@@ -205,7 +219,7 @@ class Rotation:
             )
 
     def steps(self, facts: Facts) -> list[Step]:
-        """Every stage that is not finished yet."""
+        """Return the steps for the unfinished stages and the final cleanup."""
         pki = self.run.config.pki.dir
         current_stage = self.files.stage
         steps = []
@@ -221,7 +235,7 @@ class Rotation:
             if stage != current_stage:
                 change = f"here  {LOCAL_CHANGES[stage]}"
                 per_ca = (change.format(pki=pki, stem=stem) for stem in CA_STEMS)
-                lines += dict.fromkeys(per_ca)  # some have one line for both CAs
+                lines += dict.fromkeys(per_ca)  # drops lines that both CAs share
                 if self.external and stage == "trust":
                     lines[-1] = (
                         f"here  copy your CA to {pki}/next, and add it to ca.pem"
@@ -234,7 +248,7 @@ class Rotation:
         return [*steps, Step([f"here  set the old CAs aside in {pki}"], self._retire)]
 
     def _run_stage(self, stage: RolloverStage) -> None:
-        """Do one stage while a canary writes; without a canary if no member runs."""
+        """Run one stage, with a canary client writing to the cluster if it is up."""
         run = self.run
         if stage != "trust" and self.files.stage != stage:
             self._start_stage(stage)
@@ -258,7 +272,7 @@ class Rotation:
         )
 
     def _start_stage(self, stage: RolloverStage) -> None:
-        """Ask first, because clients that are not ready for it are locked out."""
+        """Ask for confirmation, then update pki.dir for ``stage``."""
         pki = shlex.quote(str(self.run.keystore.directory))
         need = CLIENT_REQUIREMENTS[stage].format(pki=pki, renew=RENEW_HINT)
         self._confirm_stage(
@@ -275,7 +289,7 @@ class Rotation:
         self.retired = self.files.retire_old_cas(self.run.now())
 
     def _confirm_stage(self, stage: RolloverStage, what: str) -> None:
-        """Ask before a stage that locks out clients which are not ready for it."""
+        """Ask before starting a stage, because it locks out unprepared clients."""
         run = self.run
         if run.yes:
             run.ui.line(f"clients: {what}")
@@ -287,11 +301,11 @@ class Rotation:
             ),
             hint=INTERACTIVE_HINT,
         )
-        # The answer may have taken hours, in which the hosts may have changed.
+        # The prompt may have been open for hours, so check the hosts again.
         self._require_stage_complete()
 
     def _require_stage_complete(self) -> None:
-        """``HostError`` if a member still lacks something that this stage brings."""
+        """Raise ``HostError`` if a member has not completed the current stage."""
         if missing := self._find_pending(self.run.fleet.all(read_facts)):
             raise HostError(
                 "; ".join(f"{name}: {what}" for name, what in missing.items()),
@@ -299,8 +313,10 @@ class Rotation:
             )
 
     def _replace_expired_cas(self) -> None:
-        """Restart all members together with new CAs: the old ones have expired, so no
-        member accepts another."""
+        """Replace expired CAs, and restart all members at once.
+
+        A rolling restart is impossible, because the members reject each other.
+        """
         run = self.run
         run.ui.step(
             f"Make new CAs for {', '.join(run.names)}, because the old ones have"
@@ -335,10 +351,10 @@ class Rotation:
         compare_data.require_same_data(self.run, health_gate.wait_healthy(self.run))
 
     def _restart_with_new_files(self, what: str) -> None:
-        """Send the CA files of pki.dir, then restart the members: etcd reads them only
-        when it starts.
+        """Send the CA files and restart the members, since etcd reads CAs at startup.
 
-        One by one, unless they do not accept each other any more.
+        Running members restart one at a time, unless the old CAs have expired. Stopped
+        members are started together. ``what`` is the restart reason to display.
         """
         run = self.run
         facts, missing, changes = self._refresh_changes()
@@ -356,9 +372,9 @@ class Rotation:
         self._require_stage_complete()
 
     def _refresh_changes(self) -> tuple[Facts, dict[str, str], Changes]:
-        """Issue what is due.
+        """Read the host facts again, and issue any certificates that are due.
 
-        Returns the facts of the hosts, what each lacks, and the changes that bring it.
+        Return the facts, the result of ``find_pending``, and the changes to send.
         """
         facts = self.run.fleet.all(read_facts)
         certificates.issue(self.run, facts)
@@ -369,8 +385,12 @@ class Rotation:
 
 @dataclass(frozen=True)
 class CaRotation:
-    """``missing``: what each member still lacks in this stage. If none lacks anything,
-    the stage can be tested."""
+    """The status of an unfinished CA rotation.
+
+    Attributes:
+        missing: What each member still needs in the current stage. If this is empty,
+            the stage is ready to be tested.
+    """
 
     stage: RolloverStage
     missing: Mapping[str, str]
@@ -396,8 +416,11 @@ def describe_stage(stage: RolloverStage) -> str:
 
 
 def find_pending(wanted: Mapping[str, desired.DesiredHost]) -> dict[str, str]:
-    """For each host that lacks certificates of pki.dir, or whose member has not read
-    them yet: what is missing."""
+    """Return what each host is missing, omitting hosts that are up to date.
+
+    A host is behind if its certificate files differ from pki.dir, or if its member has
+    not been restarted to load the CAs.
+    """
     return {
         name: missing
         for name, host_state in wanted.items()

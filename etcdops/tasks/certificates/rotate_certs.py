@@ -1,4 +1,4 @@
-"""rotate-certs: replace every certificate, whatever its age, without a restart."""
+"""The rotate-certs task: replace certificates regardless of age, without a restart."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ from etcdops.tasks.deploy import deploy, trust_changes
 
 
 def rotate_certs(run: Run) -> None:
-    """Issue new certificates for each member and for the operator, then wait until
-    every port shows the new one.
+    """Issue new certificates for the members and the operator, and install them.
 
-    Until then a file in pki.dir says that a rotation is unfinished. The next run
-    continues it, and issues no certificate twice.
+    A marker file stays in pki.dir until every port serves its new certificate. If the
+    run is interrupted, the next one continues without issuing any certificate twice.
     """
     started = time.monotonic()
     facts = inspect_cluster(run)
@@ -58,7 +57,7 @@ def rotate_certs(run: Run) -> None:
 
 
 def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
-    """A directory that may be stale replaces certificates, but not the trusted CAs."""
+    """Plan the changes, leaving the trusted CAs alone if pki.dir may be stale."""
     plan = deploy.plan_deploy(run, facts, desired.distribute)
     may_be_stale = run.sync.stale or (run.sync.is_unverified and not run.can_confirm)
     hosts = trust_changes.affected_hosts(plan.changes, facts) if may_be_stale else []
@@ -68,8 +67,11 @@ def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
 
 
 def inspect_cluster(run: Run) -> Facts:
-    """The facts of every host; ``Refused`` if there is no cluster whose certificates
-    and CAs can be replaced."""
+    """Return the facts of every host.
+
+    Raise ``Refused`` unless there is a cluster whose certificates and CAs can be
+    replaced.
+    """
     certificates.require_tls(run)
     facts = deploy.inspect_and_check(run)
     if not any(fact.has_data for fact in facts.values()):
@@ -83,11 +85,11 @@ def inspect_cluster(run: Run) -> Facts:
 
 
 def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
-    """Send each member its certificates, and wait until its ports show them.
+    """Send each member its certificates, and wait until its ports serve them.
 
-    In a healthy cluster one member after the other, and the cluster must be healthy
-    after each. In an unhealthy one all members at once: expired certificates may be the
-    reason, and then no single member can become healthy alone.
+    Update a healthy cluster one member at a time, with a health gate after each. Update
+    an unhealthy cluster all at once: if expired certificates are the cause, no member
+    can recover on its own.
     """
     groups = [[name] for name in changes]
     views = views_of(facts).map(View.without_nospace)

@@ -1,8 +1,11 @@
-"""enable-tls and disable-tls: change a running cluster from plain http to TLS, or back.
+"""The enable-tls and disable-tls tasks: switch a running cluster to or from TLS.
 
-In between, the client port serves both http and https for as long as the operator needs
-to change all clients. The plan follows from what the members run with now, so that it
-also continues a change that was interrupted.
+The members move through the stages in ``TlsStage`` with rolling restarts. In the
+intermediate stages, the client port serves both HTTP and HTTPS for as long as the
+operator needs to migrate the clients.
+
+The plan is based on the members' current stages, so running the task again continues an
+interrupted switch.
 """
 
 from __future__ import annotations
@@ -52,8 +55,7 @@ from etcdops.tasks.members import member_list
 
 
 def enable_tls(run: Run, *, close_http: bool) -> None:
-    """Turn on TLS between members, and https for clients; with ``close_http`` no longer
-    serve http."""
+    """Enable TLS for peers and clients. With ``close_http``, also stop serving HTTP."""
     change = plan(run, TlsStage.TLS if close_http else TlsStage.PEERS)
     if close_http and change.is_due:
         is_plain = TlsStage.PLAIN in change.stages.values()
@@ -68,8 +70,10 @@ def enable_tls(run: Run, *, close_http: bool) -> None:
 
 
 def disable_tls(run: Run, *, close_https: bool) -> None:
-    """Turn off TLS between members, and serve http to clients; with ``close_https`` no
-    longer serve https."""
+    """Disable TLS for peers, and serve HTTP to clients.
+
+    With ``close_https``, also stop serving HTTPS.
+    """
     change = plan(run, TlsStage.PLAIN if close_https else TlsStage.BOTH)
     if auth_state.is_on(run):
         preflight.refuse(lockout_checks.lockouts_without_tls(run, change.facts))
@@ -91,7 +95,7 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
 
 
 def plan(run: Run, goal: TlsStage) -> TlsChange:
-    """Look at every host; ``Refused`` with every reason against the change."""
+    """Inspect the hosts and plan the switch. Raise ``Refused`` if it is unsafe."""
     run.announce_inspection()
     facts = run.fleet.all(read_facts)
     preflight.refuse(preflight.for_tls_change(run.config, facts))
@@ -99,7 +103,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
     preflight.refuse(_refusals(change))
     host_changes.warn_of_drift(run, facts)
     if run.config.cluster.tls != change.tls:
-        # not written yet: it raises now if it cannot be written later
+        # Prepare the edit without writing it, to fail early if it is impossible.
         edit_config.change_settings(run.config, {"cluster.tls": change.tls})
     if len(run.names) == 2 and change.is_due:
         raise Refused(
@@ -114,10 +118,10 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
 
 
 def _find_failed_member(run: Run, facts: HostResults[HostFacts]) -> dict[str, TlsStage]:
-    """The member that an interrupted change has left down, if there is one, with the
-    stage that it had before.
+    """Return the member that an interrupted switch left down, and its previous stage.
 
-    ``Refused`` if a member is down for another reason, or more than one is down.
+    The result is empty if the cluster is healthy. Raise ``Refused`` if the cluster is
+    unhealthy for any other reason, or if several members are down.
     """
     views = facts.map(lambda fact: fact.view.without_nospace())
     verdict = check_health(run.config.names, views)
@@ -160,7 +164,7 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
     host_states = [
         change.desired_host(name, stage) for name, stage in change.stages.items()
     ]
-    # a restart must bring nothing else, because that could not be taken back
+    # The restarts must not apply other changes, which a rollback could not undo.
     for host_state in host_states:
         if not host_state.facts.is_running:
             continue
@@ -171,7 +175,7 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
                 kind="other-changes",
             )
     for host_state in host_states:
-        # unused certificates on members without TLS are replaced
+        # Skip members without TLS, whose unused certificates are simply replaced.
         if change.tls and host_state.stage and host_state.pki:
             yield from preflight.trusted_cas.pki_mismatch(
                 host_state.facts, host_state.pki
@@ -179,7 +183,7 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
 
 
 def _apply_change(change: TlsChange) -> None:
-    """Make all changes, and say what clients need now."""
+    """Execute the plan, and report what clients need from now on."""
     is_done = change.is_done
     effects = [ClientImpact.RESTARTS] if change.is_due else []
     seconds = execute_plan(change.run, change.steps(), effects=effects)
@@ -223,10 +227,12 @@ def _apply_change(change: TlsChange) -> None:
 
 @dataclass
 class TlsChange:
-    """The plan, which gets new ``facts`` after each step.
+    """A planned switch of all members to the TLS stage ``goal``.
 
-    ``failed``: a member that is down since an interrupted change, and the old stage to
-    which it must go back first.
+    Attributes:
+        facts: The host facts, which are refreshed as the steps run.
+        failed: The member that an interrupted switch left down, if any, mapped to the
+            stage that it must be rolled back to first.
     """
 
     run: Run
@@ -238,7 +244,7 @@ class TlsChange:
 
     @property
     def tls(self) -> bool:
-        """The value that cluster.tls in config.yaml gets."""
+        """The new value of cluster.tls in config.yaml."""
         return self.goal >= TlsStage.PEERS
 
     @property
@@ -248,7 +254,7 @@ class TlsChange:
 
     @property
     def is_due(self) -> bool:
-        """Whether a member has to restart."""
+        """Whether any member has to restart."""
         return bool(tls_stage.passes(self.stages, self.goal))
 
     @property
@@ -256,7 +262,7 @@ class TlsChange:
         return not self.is_due and self.run.config.cluster.tls == self.tls
 
     def due(self, stage: TlsStage) -> list[str]:
-        """The members to restart with ``stage``, the leader last."""
+        """Return the members that must restart into ``stage``, with the leader last."""
         names = tls_stage.passes(self.stages, self.goal).get(stage, [])
         return leader_last(names, views_of(self.facts))
 
@@ -271,7 +277,7 @@ class TlsChange:
         return diff(desired.configure(self.desired_host(name, stage)), self.facts[name])
 
     def certificate_changes(self) -> Changes:
-        """The certificates that each host needs before its member can serve https."""
+        """Return the changes that install the certificates needed for HTTPS."""
         return {
             name: diff(desired.distribute(self.desired_host(name, TlsStage.BOTH)), fact)
             for name, fact in self.facts.items()
@@ -295,7 +301,7 @@ class TlsChange:
                 certificates.step(
                     host_changes.with_tls(run),
                     self.facts,
-                    # another CA would separate members that use certificates already
+                    # A new CA would cut off members that already use certificates.
                     is_new=not any(self.stages.values()),
                 ),
                 member_list.change_hosts(
@@ -309,8 +315,11 @@ class TlsChange:
         ]
 
     def _restarts(self) -> list[Step]:
-        """All members change to serving both schemes, then clients, then all members to
-        the goal."""
+        """Return the steps that restart the members and switch config.yaml.
+
+        First, every member serves both schemes. Then our own clients switch to the new
+        scheme, and finally the members move to the goal.
+        """
         current_stages = self.stages
         steps = []
         for stage in dict.fromkeys((TlsStage.BOTH, self.goal)):
@@ -334,8 +343,7 @@ class TlsChange:
         self.facts = self.run.fleet.all(read_facts)
 
     def _restore_failed(self, name: str, old: TlsStage) -> None:
-        """Start a member that an interrupted change has left down, with the stage that
-        it had before."""
+        """Roll back and start a member that an interrupted switch left down."""
         self.run.ui.step(
             f"{name} is down since an interrupted change: return it to {old}"
         )
@@ -343,12 +351,14 @@ class TlsChange:
         self._refresh_facts()
 
     def _repair_interrupted(self) -> Step:
-        """Where a change ended before a restart, correct the peer URL and etcd.conf to
-        what the member runs with."""
+        """Return a step that undoes the preparations for an interrupted restart.
+
+        It resets each member's peer URL and etcd.conf to match the running process.
+        """
         stages = self.stages
         urls = {
             name: stages[name]
-            # one that has failed gets its old URL before this
+            # An earlier step resets the URL of a failed member.
             for name, fact in self.facts.without(self.failed).items()
             if tls_stage.corrected_peer_urls(fact)
         }
@@ -379,7 +389,7 @@ class TlsChange:
             compare_data.require_same_data(run, health_gate.wait_healthy(run))
 
     def _restart_all(self, stage: TlsStage) -> None:
-        """Restart the members that are due, one by one, and test their ports."""
+        """Restart the members that are due, one at a time, and test the ports."""
         self._refresh_facts()
         order = self.due(stage)
         for name, rest in one_by_one(self.run, order, f"changed to {stage}"):
@@ -390,8 +400,10 @@ class TlsChange:
         self.restarts += len(order)
 
     def _switch_clients(self) -> Step:
-        """All members serve both schemes: config.yaml and the canary change to the new
-        one."""
+        """Return the step that switches config.yaml and the canary to the new scheme.
+
+        It runs while all members serve both schemes.
+        """
         run = self.run
         tls = self.tls
         value = f"cluster.tls: {str(tls).lower()}"
@@ -408,9 +420,9 @@ class TlsChange:
         return Step([] if is_set else [f"here  {run.path.name}: {value}"], switch)
 
     def _restart(self, name: str, stage: TlsStage, rest: Sequence[str]) -> None:
-        """Restart one member with ``stage``.
+        """Restart one member into ``stage``.
 
-        If it does not come back, it gets its old stage, and the run ends.
+        If the member fails to come back, roll it back and abort the run.
         """
         old = self.stages[name]
         changes = self.config_changes(name, stage)
@@ -429,7 +441,7 @@ class TlsChange:
         restart_member(self.run, name, rest, prepare, rollback)
 
     def _can_commit(self, name: str, stage: TlsStage) -> bool:
-        """Whether the member runs with ``stage`` and has a quorum."""
+        """Return whether the member is running in ``stage`` and has a quorum."""
         fact = self.run.fleet.try_all(read_facts, [name]).get(name)
         return bool(fact and fact.view.can_commit and tls_stage.of_host(fact) is stage)
 
@@ -440,13 +452,13 @@ class TlsChange:
             self._set_peer_url(name, stage)
         self.facts = HostResults({**self.facts, name: run.fleet.on(name, read_facts)})
         host_changes.push(run, {name: self.config_changes(name, stage)})
-        if not self._can_commit(name, stage):  # if it can, it was not restarted yet
+        if not self._can_commit(name, stage):  # if it can, it was never restarted
             restart_and_wait(run, name)
-        if alone:  # a single member can change its own URL only once it runs
+        if alone:  # a sole member must be running to change its own URL
             self._set_peer_url(name, stage)
 
     def _set_peer_url(self, name: str, stage: TlsStage) -> None:
-        """Tell the other members by which scheme to reach ``name``."""
+        """Set the member's peer URL in the member list to the scheme of ``stage``."""
         others = [other for other in self.run.names if other != name] or [name]
         id_ = int(self.facts[name].identity["member_id"], 16)
         url = self.peer_url(name, stage)
@@ -454,7 +466,7 @@ class TlsChange:
 
 
 def _test_ports(run: Run, stages: Mapping[str, TlsStage]) -> None:
-    """Test that each port lets in the right clients and no others."""
+    """Test that each port accepts the expected clients and rejects all others."""
     run.ui.step("Test every port with a certificate, without one, and with plain http")
     tested = list(run.names)
     for reason in tls_checks.hosts_without_forwarding(run):

@@ -1,4 +1,4 @@
-"""trust-ca: take a further CA into pki.dir, from a file or from a member's host."""
+"""The trust-ca task: add an extra CA to pki.dir from a file or a member's host."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 
-# by the folder in pki.dir
+# CA certificates, keyed by their subdirectory in pki.dir.
 CasByDirectory = dict[str, list[x509.Certificate]]
 
 
@@ -74,8 +74,10 @@ def _cas_from_file(path: Path) -> CasByDirectory:
 
 
 def _cas_from_member(run: Run, name: str) -> CasByDirectory:
-    """The CAs in its files, and those that its etcd has read before they were
-    replaced."""
+    """Return the CAs that a member trusts, except those replaced by a rotation.
+
+    This includes CAs that the running etcd loaded before its files were overwritten.
+    """
     facts = run.fleet.on(name, read_facts)
     pki = run.keystore.member_files(run.config.member(name), run.now())
     preflight.refuse(preflight.trusted_cas.pki_mismatch(facts, pki))

@@ -1,4 +1,7 @@
-"""check: whether hosts are fit for etcd, before there is a cluster on them."""
+"""The check task: test whether hosts are suitable for etcd before deploying to them.
+
+The rules and JSON fields that ``doctor`` shares with this task are also defined here.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from etcdops.tasks.doctor.rules import (
     releases,
 )
 
-# In the order in which they are shown: first what the others depend on.
+# The order affects the output, so rules that others depend on come first.
 HOST_RULES = rules_by_name(
     hosts.hosts,
     hosts.machine,
@@ -39,8 +42,7 @@ CHECK_RULES = {
 
 
 def check(run: Run) -> None:
-    """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
-    care."""
+    """Check the hosts, and raise an error if any rule reports an error or a warning."""
     cluster = inspection.with_release_errors(
         run, inspection.collect(run, WRITE_SECONDS)
     )
@@ -70,7 +72,7 @@ def _host_row(member: Member, cluster: Inspection) -> Row:
 
 
 def _row_with_disk(member: Member, cluster: Inspection) -> Row:
-    """Only check measures the disk; doctor has the rest of the row, too."""
+    """Return the host's JSON row plus its write latency, which only check measures."""
     row = _host_row(member, cluster)
     host = cluster.hosts.get(member.name)
     if host and (seconds := WRITE_SECONDS.of(host.view)):

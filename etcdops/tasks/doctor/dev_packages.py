@@ -1,5 +1,7 @@
-"""Install the packages of requirements-dev.lock in a checkout, for `inv verify` and for
-the tools in dev/."""
+"""Install the packages in requirements-dev.lock into a checkout's virtual environment.
+
+The verify task and the tools in dev/ need them.
+"""
 
 from __future__ import annotations
 
@@ -23,21 +25,20 @@ if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
 DEV_LOCK = ROOT / "requirements-dev.lock"
-# --no-deps: the lock files have every package
+# --no-deps is safe because the lock files list every package.
 LOCKED_INSTALL_FLAGS = ("--quiet", "--no-deps", "--require-hashes", "-r")
 UV = (sys.executable, "-m", "uv", "pip")
 
 
 def install(run: Run) -> None:
-    """Install the packages of requirements-dev.lock in this environment, unless it has
-    them."""
+    """Install the development packages unless they are already up to date."""
     if sys.prefix == sys.base_prefix:
         raise UsageError(
             "the test tools are only installed in .venv",
             hint="run the clone's ./inv script instead, which creates it",
         )
     venv = Path(sys.prefix)
-    # a copy of the lock file, written when all its packages are installed
+    # The stamp is a copy of the lock file, written after a successful installation.
     stamp = venv / DEV_LOCK.name
     wanted = DEV_LOCK.read_bytes()
     if stamp.exists() and stamp.read_bytes() == wanted:
@@ -56,12 +57,15 @@ def install(run: Run) -> None:
 
 @contextmanager
 def _preserving_ownership(venv: Path) -> Iterator[None]:
-    """If root installs in somebody's .venv, the new files become theirs, so that they
-    can replace them later. For a new .venv, ./inv has the same step."""
+    """Give the new files to the owner of ``venv`` if root is installing into it.
+
+    Otherwise, the owner could not replace them later. ./inv does the same when it
+    creates a .venv.
+    """
     owner = venv.stat()
     is_foreign_venv = os.geteuid() == 0 and owner.st_uid != 0
     if is_foreign_venv:
-        # with hard links, they would own the files in the cache of root, too
+        # With hard links, chown would also affect the files in root's uv cache.
         os.environ["UV_LINK_MODE"] = "copy"
     try:
         yield
@@ -71,13 +75,13 @@ def _preserving_ownership(venv: Path) -> Iterator[None]:
 
 
 def _install(lock: str) -> None:
-    """Install all packages of a lock file. pip only installs uv, which takes two
-    seconds instead of nearly a minute.
+    """Install all packages in the lock file, whose text is ``lock``.
 
-    If uv does not find the packages, pip installs them all: uv does not read the
-    settings of pip.
+    pip installs uv, and uv installs the rest, which takes two seconds instead of nearly
+    a minute. If uv fails, fall back to pip: the packages may only be reachable with
+    pip's configuration, which uv does not read.
     """
-    if importlib.util.find_spec("pip") is None:  # uv has made .venv, without pip
+    if importlib.util.find_spec("pip") is None:  # uv creates .venv without pip
         call([sys.executable, "-m", "ensurepip"])
     pip = [
         sys.executable,
@@ -111,7 +115,7 @@ def _install(lock: str) -> None:
 
 @spinner.paused()
 def call(argv: Sequence[str], stdout: TextIO | None = sys.stderr) -> None:
-    """Run a tool, and show its output. ``OpsError`` if it fails."""
+    """Run a command without capturing its output, and raise ``OpsError`` on failure."""
     code = subprocess.run(argv, cwd=ROOT, stdout=stdout, check=False).returncode
     if code:
         name = " ".join(word for word in argv[:4] if word not in {sys.executable, "-m"})

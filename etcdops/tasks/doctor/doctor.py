@@ -1,7 +1,7 @@
-"""doctor checks a cluster like an expert would.
+"""The doctor task: diagnose problems in a cluster.
 
-Each host is asked in one round trip, all at the same time. Then the rules judge the
-answers.
+The task inspects all hosts in parallel, reads the applications' keys and the backup
+store, and then applies the rules to the results.
 """
 
 from __future__ import annotations
@@ -67,12 +67,13 @@ DOCTOR_RULES = HOST_RULES | rules_by_name(
     backups.folder,
     backups.upkeep,
 )
-# They compare a host with what deploy would make of it.
+# These rules compare a host with what deploy would set up, so they do not apply when
+# another tool runs the members.
 DEPLOY_ONLY_RULES = {"machine", "boot", "config", "trust", "pki"}
 
 
 def doctor(run: Run, *, show_all: bool = False) -> None:
-    """Check everything about the cluster; ``Unhealthy`` when something needs care."""
+    """Check the cluster, and raise an error if any rule reports an error or warning."""
     cluster = inspection.collect(
         run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, API_SERVER, CONNECTED
     )
@@ -89,7 +90,7 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
 
 
 def _member_row(member: Member, cluster: Inspection) -> Row:
-    """The row of the host, and what is known of the member on it."""
+    """Return the host's JSON row, extended with the state of its member."""
     row = _host_row(member, cluster)
     host = cluster.hosts.get(member.name)
     if host is None:
@@ -118,7 +119,7 @@ def _member_row(member: Member, cluster: Inspection) -> Row:
                 metrics.p99.get("round trip to its peers")
             ),
         }
-    # the fields have these names whatever the ports are
+    # The field names always use the default ports, even if others are configured.
     for port, path in ((2379, paths.SERVER), (2380, paths.PEER)):
         on_disk = host.certificates.get(path, "")
         served = host.served.get(path, HandshakeResult()).certificate

@@ -1,4 +1,4 @@
-"""What doctor reads from etcd's metrics, such as how long its disk and peers take."""
+"""Parse the etcd metrics that doctor uses, such as disk and peer latency."""
 
 from __future__ import annotations
 
@@ -8,21 +8,24 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 SAMPLE = re.compile(r"(?m)^(\w+)(?:\{([^}]*)\})? (\S+)$")
-# How long etcd takes for what doctor judges
+# The latency histograms that doctor checks, keyed by the label used in messages.
 HISTOGRAMS = {
     "wal fsync": "etcd_disk_wal_fsync_duration_seconds",
     "backend commit": "etcd_disk_backend_commit_duration_seconds",
     "round trip to its peers": "etcd_network_peer_round_trip_time_seconds",
 }
-MIN_SAMPLES = 100  # events; with fewer there is no slowest in a hundred
+MIN_SAMPLES = 100  # a 99th percentile needs at least 100 observations
 
 
 def percentile_99(buckets: Sequence[tuple[float, float]]) -> float | None:
-    """The seconds in which 99 of 100 events ended; None if there were too few.
+    """Return the 99th percentile of a histogram, or None if it has too few samples.
 
-    ``buckets``: how many events took at most so many seconds, in rising order; the last
-    one counts all events. As Prometheus does, assume that the events are spread evenly
-    within a bucket. Above the last limit, return that limit.
+    Like Prometheus, assume that observations are evenly distributed within a bucket,
+    and return the highest finite bound if the percentile falls in the +Inf bucket.
+
+    Args:
+        buckets: Pairs of an upper bound in seconds and a cumulative count, in ascending
+            order. The last bucket counts all observations.
     """
     total = buckets[-1][1] if buckets else 0
     if total < MIN_SAMPLES:
@@ -41,10 +44,11 @@ def percentile_99(buckets: Sequence[tuple[float, float]]) -> float | None:
 
 @dataclass(frozen=True)
 class Metrics:
-    """Of one etcd process since its start.
+    """The metrics of one etcd process. Counters and histograms cover its lifetime.
 
-    ``p99``: the seconds in which 99 of 100 events ended, by the names in
-    ``HISTOGRAMS``, without those of which there were too few.
+    Attributes:
+        p99: The 99th percentile latencies in seconds, keyed like ``HISTOGRAMS``.
+            Histograms with too few samples are omitted.
     """
 
     p99: Mapping[str, float] = field(default_factory=dict)
@@ -57,11 +61,11 @@ class Metrics:
 
 
 def parse_metrics(text: str, now: float) -> Metrics:
-    """Read /metrics, which is in Prometheus' text format.
+    """Parse a /metrics response in the Prometheus text format.
 
-    ``now`` is the host's clock, in seconds since 1970.
+    ``now`` is the current Unix time according to the host's clock.
     """
-    # samples that differ only in their labels are added up
+    # Samples that differ only in their labels are summed.
     values: dict[str, float] = defaultdict(float)
     buckets: dict[str, dict[float, float]] = defaultdict(lambda: defaultdict(float))
     for name, labels, value in SAMPLE.findall(text):

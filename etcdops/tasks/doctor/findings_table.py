@@ -1,4 +1,4 @@
-"""Apply the rules of doctor or check, and show what they find as a table or as JSON."""
+"""Apply the rules of doctor or check, and print the findings as a table or as JSON."""
 
 from __future__ import annotations
 
@@ -17,14 +17,17 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
-Row = dict[str, Any]  # of a JSON document
+Row = dict[str, Any]  # a member's entry in the JSON output
 SERIOUS_LEVELS = ("error", "warning")
-STATES = (*LEVELS, "unseen", "ok")  # in the order of the table
+STATES = (*LEVELS, "unseen", "ok")  # the sort order of the table
 
 
 def rules_by_name(*rules: Rule) -> dict[str, Rule]:
-    """The rules by the names of their functions, which the table and ``--json`` show: a
-    new name breaks scripts."""
+    """Return the rules keyed by their function names.
+
+    These are the check names in the table and in ``--json``, so renaming a rule
+    function breaks users' scripts.
+    """
     return {rule.__name__: rule for rule in rules}
 
 
@@ -36,15 +39,20 @@ def report(
     *,
     show_all: bool = True,
 ) -> None:
-    """Apply the ``rules``, and print the findings, the worst first.
+    """Apply ``rules`` and print the findings, most severe first.
+
+    Afterward, raise the errors of any hosts that could not be inspected. Otherwise,
+    raise ``Unhealthy`` if a rule reported an error, or ``NeedsAttention`` if the worst
+    finding is a warning.
 
     Args:
-        row: Returns what the JSON document has about a member.
-        show_all: Whether to list the checks without findings, or only count them.
+        row: Builds a member's entry in the JSON output.
+        show_all: Whether to list the checks that have nothing to report, instead of
+            only counting them.
     """
     results = apply(rules, cluster)
     lines = [line for result in results for line in result.lines]
-    # as in the table, where one finding on three hosts is one line
+    # Count table lines, so that the same finding on several hosts counts once.
     counts = Counter(state for state, _, _ in lines)
     problems = [
         count(counts[level], level) for level in SERIOUS_LEVELS if counts[level]
@@ -100,7 +108,7 @@ def _show(run: Run, results: Sequence[RuleResult], *, show_all: bool) -> None:
 
 @dataclass(frozen=True)
 class RuleResult:
-    """The findings of a rule; the summary only if there are none."""
+    """The outcome of one rule: its findings, or a summary if there are none."""
 
     rule: str
     findings: tuple[Finding, ...]
@@ -108,7 +116,10 @@ class RuleResult:
 
     @property
     def state(self) -> str:
-        """The worst level; without any, whether something was seen at all."""
+        """The level of the most severe finding.
+
+        Without findings, the state is "ok", or "unseen" if the check could not run.
+        """
         is_seen = self.summary and not isinstance(self.summary, NotKnownYet)
         return min(
             (finding.level for finding in self.findings),
@@ -118,12 +129,12 @@ class RuleResult:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether the check passed, or could not run and has no reason to show."""
+        """Whether the check passed, or could not run and did not report why."""
         return self.state == "ok" or not (self.findings or self.summary)
 
     @property
     def lines(self) -> list[tuple[str, str, str]]:
-        """A line for each finding, together with all hosts that have it."""
+        """The table lines for this result. Hosts with the same finding share a line."""
         if not self.findings:
             return [(self.state, self.rule, self.summary or "could not be checked")]
         return [
@@ -136,11 +147,12 @@ class RuleResult:
 
 
 def apply(rules: Mapping[str, Rule], cluster: Inspection) -> list[RuleResult]:
-    """Apply the rules in their order.
+    """Apply the rules in order and return their results.
 
-    If two rules have the same finding, only the first result shows it.
+    If two rules report the same finding, only the first result includes it.
     """
-    # In both cases, the other rules would name wrong causes.
+    # While a restore is running, or if the hosts form separate clusters, report only
+    # that. The other rules would blame the wrong causes.
     if restore := running_restore(cluster.answers):
         rules = {
             "data": lambda _: iter(

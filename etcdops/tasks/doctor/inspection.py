@@ -1,9 +1,11 @@
-"""What doctor and check look at: the hosts with what their etcd serves, pki.dir and the
-backup store.
+"""Collect the state that the rules of doctor and check evaluate.
 
-One script answers most of it for a host. Then each port of etcd is tried through the
-same SSH connection: etcd may serve another certificate than the one on the disk, and
-not every host has a program that speaks HTTP or TLS.
+An inspection covers the hosts and their members, pki.dir and the backup store.
+``collect`` creates it, and the ``with_*`` functions add the optional parts.
+
+One host script gathers most of a host's state. The metrics and the served certificates
+are then read through the same SSH connection, because not every host has an HTTP or TLS
+client. The certificate that etcd serves may differ from the one on disk.
 """
 
 from __future__ import annotations
@@ -67,29 +69,29 @@ from etcdops.tasks.deploy.unused_settings import UnusedSetting
 from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
 from etcdops.tasks.monitoring.prometheus_files import renewal_reason
 
-MAX_RESPONSE_BYTES = 16 << 20  # bytes of metrics
+MAX_RESPONSE_BYTES = 16 << 20  # limits the size of an HTTP response
 
 
 @dataclass(frozen=True)
 class HostInspection(HostFacts):
-    """The facts of a host, with what else doctor and check want to know."""
+    """The host facts, plus the additional details that doctor and check need."""
 
     hostname: str = ""
-    account: str = ""  # of etcd, as in /etc/passwd
+    account: str = ""  # the etcd user's passwd entry
     has_kubeadm: bool = False
-    has_http_client: bool = True  # it has curl or GNU wget
+    has_http_client: bool = True  # curl or GNU wget is installed
     filesystem: str = ""
     restarts: int = 0
     load: float = 0.0
     processors: int = 1
-    # on the ports, by the path that each should come from
+    # The handshake with each TLS port, keyed by the path of its expected certificate.
     served: Mapping[str, HandshakeResult] = field(default_factory=dict)
     metrics: Metrics | None = None
     metrics_error: str = ""
-    denied: Denied | None = None  # why etcd does not let us in
-    # to members' names and ports
+    denied: Denied | None = None  # set if etcd rejects our credentials
+    # Test connections to the other members, keyed by member name and port.
     connections: Mapping[tuple[str, int], Connection] = field(default_factory=dict)
-    # from which address it connects to these
+    # The source address that the host uses for each of those connections.
     sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
     firewall: Firewall | None = None
     is_firewall_unread: bool = False
@@ -100,7 +102,7 @@ class HostInspection(HostFacts):
 
 
 def _parse_write_seconds(report: Report) -> list[float]:
-    """How long each test write took to be on the disk."""
+    """Return the duration of each synced test write, in seconds."""
     return [float(seconds) for (seconds,) in report.of_kind("sync")]
 
 
@@ -108,7 +110,7 @@ WRITE_SECONDS = Probe(_parse_write_seconds, host_scripts.DISK_LATENCY)
 
 
 def inspect_host(host: Host, config: Config, also: Probes) -> HostInspection:
-    """Ask the host of a member, with the questions ``also``."""
+    """Inspect a member's host, running the extra probes ``also`` in the same script."""
     member = config.member(host.name)
     others = [other for other in config.members if other != member]
     program = host_ports.with_targets(host_scripts.CHECKUP, member, others)
@@ -130,7 +132,7 @@ def inspect_host(host: Host, config: Config, also: Probes) -> HostInspection:
 
 
 def parse(report: Report, facts: HostFacts) -> HostInspection:
-    """Read the answer of checkup.sh."""
+    """Parse the output of checkup.sh."""
     routes = host_ports.by_target(report, "route")
     return HostInspection(
         **vars(facts),
@@ -152,7 +154,10 @@ def parse(report: Report, facts: HostFacts) -> HostInspection:
 def _read_metrics(
     host: Host, facts: HostFacts, now: float
 ) -> tuple[Metrics | None, str]:
-    """The metrics, if etcd serves them without TLS; else why there are none."""
+    """Return the member's metrics and '', or None and the reason for the failure.
+
+    Only a plain HTTP metrics URL is supported.
+    """
     urls = facts.running.get("ETCD_LISTEN_METRICS_URLS", "")
     http_url = next((url for url in urls.split(",") if url.startswith("http:")), "")
     if not http_url:
@@ -168,10 +173,10 @@ def _read_metrics(
 
 
 def http_get(host: Host, url: str, path: str) -> str:
-    """The answer to a GET request without TLS that the host sends, with its head."""
+    """Send a plain HTTP GET from ``host``, and return the response with its headers."""
     endpoint = HostPort.of(url)
     response = b""
-    # for the kernel, 0.0.0.0 and :: are loopback here
+    # A wildcard address (0.0.0.0 or ::) also works: the kernel connects to loopback.
     with open_stream(host, endpoint) as stream:
         stream.sendall(f"GET {path} HTTP/1.0\r\nHost: {endpoint.host}\r\n\r\n".encode())
         while (chunk := stream.recv(65536)) and len(response) < MAX_RESPONSE_BYTES:
@@ -182,8 +187,11 @@ def http_get(host: Host, url: str, path: str) -> str:
 def _served_certificates(
     host: Host, config: Config, member: Member, facts: HostFacts
 ) -> dict[str, HandshakeResult]:
-    """What each port with TLS shows to a client with the operator's, or the member's
-    own, certificate."""
+    """Return the handshake result for each TLS port, keyed by certificate path.
+
+    Connect to the client port with the operator's certificate, and to the peer port
+    with the member's own peer certificate.
+    """
     directory = config.resolve(config.pki.dir)
     stage = tls_stage.stage_to_keep(facts, config.cluster.tls)
     served = {}
@@ -198,9 +206,9 @@ def _served_certificates(
 
 @dataclass(frozen=True)
 class Inspection:
-    """What is known of the hosts and their cluster.
+    """Everything that is known about the hosts and their cluster.
 
-    Where something could not be read, the error says why.
+    If a part could not be read, the corresponding error field holds the reason.
     """
 
     config: Config
@@ -208,41 +216,44 @@ class Inspection:
     now: datetime
     desired: Mapping[str, DesiredHost] = field(default_factory=dict)
     pki_items: Sequence[FileAction] = ()
-    # by application
+    # The pending actions for each application's certificate, by application name.
     client_items: Mapping[str, Sequence[FileAction]] = field(default_factory=dict)
-    prometheus_expiry: str = ""  # why its certificate must be renewed
-    pki_error: OpsError | None = None  # also why ``desired`` is empty
-    former_members: Sequence[str] = ()  # whose certificates still give access
+    prometheus_expiry: str = ""  # why Prometheus needs a new certificate, if it does
+    pki_error: OpsError | None = None  # if set, ``desired`` is empty
+    former_members: Sequence[str] = ()  # removed, but certificates not revoked
     leaf_rotation_started: datetime | None = None
     ca_rotation: CaRotation | None = None
-    # whether a certificate for clients also counts between members
+    # Whether the peer port also accepts certificates that were issued for clients.
     peers_accept_client_certificates: bool = False
     last_upkeep: UpkeepRecord | None = None
     newest_backup: Manifest | None = None
     store: str = ""
-    stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
-    store_health: StoreHealth | None = None  # None: the store was not read
+    stored: Mapping[str, Manifest] = field(default_factory=dict)  # the backups, by name
+    store_health: StoreHealth | None = None  # None if the store was not read
     store_error: OpsError | None = None
-    project_dir_warning: Reason | None = None  # this folder or its stored copy is old
+    # Set if the project directory or its stored copy is stale, or the comparison
+    # failed.
+    project_dir_warning: Reason | None = None
+    # Set if systemd would stop the upkeep timer when the user logs out.
     lingering: Reason | None = None
     has_upkeep_timer: bool = False
     rollback: ClusterRollback | None = None
-    diverged_members: Sequence[Reason] = ()  # those that were thrown out
+    diverged_members: Sequence[Reason] = ()  # writes that only evicted members have
     unused_settings: Sequence[UnusedSetting] = ()
     release_errors: Sequence[OpsError] = ()
-    postgres: Sequence[PostgresCluster] | None = None  # None: no member has told
+    postgres: Sequence[PostgresCluster] | None = None  # None if it could not be read
     kubernetes: Kubernetes | None = None
 
     @property
     def answers(self) -> HostResults[View]:
-        """What the members say."""
+        """Each member's response, unfiltered."""
         return self.hosts.map(lambda host: host.view)
 
     @property
     def views(self) -> HostResults[View]:
-        """What the members say, without alarms: these have a rule of their own.
+        """The members' responses, excluding alarms and members of an older cluster.
 
-        So do the members of an older cluster.
+        Separate rules report both of those.
         """
         older = preflight.member_list.hosts_in_old_cluster(self.hosts)
         return self.answers.without(older).map(View.without_alarms)
@@ -257,7 +268,7 @@ class Inspection:
 
     @property
     def by_hand(self) -> list[unmanaged_files.UnmanagedFile]:
-        """What somebody has changed in the files that etcdops writes."""
+        """The files that etcdops writes and that someone else has modified."""
         wanted = self.desired.values()
         return [
             file
@@ -271,10 +282,10 @@ class Inspection:
 
     @property
     def versions(self) -> dict[str, str]:
-        """The releases that run.
+        """The etcd version that each running member uses.
 
-        Nobody knows that of an etcd from elsewhere that does not answer, or of a trial
-        build.
+        Omits prerelease builds, and members whose version is unknown because they were
+        not installed by etcdops and do not respond.
         """
         running = {name: host.running_version for name, host in self.running.items()}
         running |= {name: status.version for name, status in self.statuses.items()}
@@ -286,7 +297,7 @@ class Inspection:
 
     @property
     def runtime(self) -> Runtime:
-        """Who runs the members; a container, as long as one of them is in it."""
+        """The members' runtime. If any member runs in a container, that one is used."""
         runtimes = [fact.runtime for fact in self.hosts.values()]
         return max(runtimes, key=attrgetter("in_container"), default=MANAGED_UNIT)
 
@@ -297,9 +308,9 @@ class Inspection:
 
     @property
     def is_new(self) -> bool:
-        """Whether no reachable host has anything of this cluster yet.
+        """Whether some hosts are reachable and none has any trace of this cluster.
 
-        A foreign etcd does not count.
+        A running etcd that this project neither deployed nor adopted does not count.
         """
         return bool(self.hosts) and not any(
             (fact.is_running and not fact.runs_foreign_etcd)
@@ -310,8 +321,10 @@ class Inspection:
 
 
 def collect(run: Run, *also: Probe[Any]) -> Inspection:
-    """Ask every host, and compare it with config.yaml and pki.dir; the hosts answer
-    ``also`` in addition."""
+    """Inspect every host, and work out its desired state from config.yaml and pki.dir.
+
+    ``also`` lists extra probes to run on each host.
+    """
     hosts = run.fleet.try_all(lambda host: inspect_host(host, run.config, also))
     state = Inspection(
         run.config, hosts, run.now(), last_upkeep=UpkeepRecord.read(run.config)
@@ -323,7 +336,7 @@ def collect(run: Run, *also: Probe[Any]) -> Inspection:
 
 
 def _with_pki(run: Run, state: Inspection) -> Inspection:
-    """Add what pki.dir has, and what should be on the hosts."""
+    """Add the state of pki.dir and the desired state of each host."""
     older = preflight.member_list.hosts_in_old_cluster(state.hosts)
     current_hosts = state.hosts.without(older)
     if not run.config.cluster.tls:
@@ -354,7 +367,7 @@ def _with_pki(run: Run, state: Inspection) -> Inspection:
 
 
 def with_applications(run: Run, state: Inspection) -> Inspection:
-    """Add what Patroni and Kubernetes record about themselves in etcd."""
+    """Add the state that Patroni and Kubernetes record in etcd."""
     serving = [name for name, view in state.views.items() if view.has_quorum]
     reading = state_keys.read_from_cluster(run.only(serving[:1])) if serving else None
     if reading is None:
@@ -367,7 +380,7 @@ def with_applications(run: Run, state: Inspection) -> Inspection:
 
 
 def with_store(repository: Repository, state: Inspection) -> Inspection:
-    """Add what the backup store has."""
+    """Add the contents and health of the backup store, or the error from reading it."""
     try:
         listing = repository.listing()
         return replace(
@@ -381,11 +394,12 @@ def with_store(repository: Repository, state: Inspection) -> Inspection:
 
 
 def with_newest_backup(run: Run, state: Inspection) -> Inspection:
-    """Add what the backup store has, and whether the cluster has lost writes that are
-    there."""
-    if preflight.split_brain.detect_split(
-        state.hosts
-    ):  # their revisions cannot be compared
+    """Add the state of the backups, any evidence of lost writes, and the upkeep timer.
+
+    Return ``state`` unchanged if the hosts form separate clusters.
+    """
+    # The revisions of separate clusters cannot be compared.
+    if preflight.split_brain.detect_split(state.hosts):
         return state
     with open_repository(run) as repository:
         state = with_store(repository, state)
@@ -411,9 +425,9 @@ def with_newest_backup(run: Run, state: Inspection) -> Inspection:
 
 
 def with_release_errors(run: Run, state: Inspection) -> Inspection:
-    """Add why the release cannot be downloaded, where a host needs it.
+    """Add an error for each release archive that a host needs but is unavailable.
 
-    Downloads nothing.
+    This only checks availability and does not download the archives.
     """
     releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
     version = run.config.cluster.version

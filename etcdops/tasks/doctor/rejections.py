@@ -1,5 +1,4 @@
-"""The connections that a member has rejected, as rejected.sh reports them from its
-log."""
+"""Parse the rejected connections that rejected.sh extracts from a member's log."""
 
 from __future__ import annotations
 
@@ -17,9 +16,13 @@ from etcdops.remote.hosts.script_report import Report
 
 @dataclass(frozen=True)
 class Rejection:
-    """So many connections from one address, with etcd's words for the reason.
+    """A group of connections from one address that etcd rejected for the same reason.
 
-    ``is_at_peer_port``: etcd tells that from 3.6 on.
+    Attributes:
+        why: etcd's error message, normalized so that repeated errors compare equal.
+        last: The time of the most recent rejection.
+        is_at_peer_port: Whether they were made to the peer port. Only etcd 3.6 and
+            later log this.
     """
 
     address: str
@@ -30,12 +33,11 @@ class Rejection:
 
 
 def parse(report: Report) -> list[Rejection] | str:
-    """The rejections, or why the log does not tell them."""
+    """Return the rejections, or the reason why the log could not be read."""
     rejections = []
     for count, line in report.of_kind("rejected"):
-        with suppress(
-            ValueError, KeyError, TypeError
-        ):  # the journal cuts very long lines
+        # Skip lines that cannot be parsed: the journal truncates very long ones.
+        with suppress(ValueError, KeyError, TypeError):
             rejections.append(_rejection(int(count), json.loads(line)))
     return report.get("log_unseen") or rejections
 

@@ -1,4 +1,4 @@
-"""verify: start pytest with the checks in the folder verify/."""
+"""The verify task: run the checks in the verify/ directory with pytest."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from etcdops.tasks.doctor import dev_packages
 
 def verify(run: Run) -> int:
     """Run the checks against the cluster, and return pytest's exit code."""
-    run.config  # noqa: B018 - report an error in it before installing anything
+    run.config  # noqa: B018 - report config errors before installing anything
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
         if paths.IS_INSTALLED or run.dry_run:
             raise missing_extra_error(
@@ -37,8 +37,8 @@ def verify(run: Run) -> int:
             kind="ca-missing",
         )
     run.ui.step(f"Verify {', '.join(run.names)}")
-    # Every check would fail on hosts that do not answer, that have no cluster, or that
-    # let the checks do nothing.
+    # Fail early with one clear error if no host responds, there is no cluster, or sudo
+    # needs a password. Otherwise, each check would fail separately.
     facts = run.fleet.try_all(read_facts)
     if not facts:
         facts.raise_errors()
@@ -60,14 +60,14 @@ def verify(run: Run) -> int:
     run.close()
     sys.stdout.flush()
     checks = str(Path(__file__).parent / "verify")
-    # No configuration of pytest's but this: the current folder may be that of another
-    # project.
+    # Ignore pytest configuration files, because the working directory may belong to
+    # another project.
     arguments = [
         "-c",
         os.devnull,
         "--rootdir",
         checks,
-        # Otherwise pytest runs each conftest.py in the directories above, such as /tmp.
+        # Keep pytest from loading a conftest.py from a parent directory, such as /tmp.
         f"--confcutdir={checks}",
         "--import-mode=importlib",
         "-p",
@@ -75,9 +75,9 @@ def verify(run: Run) -> int:
         "-q",
         checks,
     ]
-    # The single file imports nothing from the working directory or from PYTHONPATH.
+    # The single-file build must not import from the working directory or PYTHONPATH.
     python = [sys.executable, "-I"] if paths.IS_BUNDLED else [sys.executable]
-    # A child process rather than exec(): more tasks may follow on the command line.
+    # Use a child process instead of exec(), since more tasks may follow this one.
     with spinner.paused():
         code = subprocess.call(
             [*python, "-m", "pytest", *arguments, *run.words],

@@ -1,6 +1,6 @@
-"""Get packages of other Debian releases, with lists and settings of our own.
+"""Download packages from other Debian releases.
 
-The machine's apt stays as it is.
+A private apt configuration and separate package lists leave the system's apt untouched.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from etcdops.tasks.lab import debian
 from etcdops.tasks.lab.cache import CACHE
 from etcdops.tasks.lab.process import run
 
-# etcd 3.4.23, 3.5.16, and whatever comes next
+# These provide etcd 3.4.23, 3.5.16, and the version in the next Debian release.
 SUITES = ("bookworm", "trixie", "testing")
 DAY = 86400.0
 UPDATE_TIMEOUT = 120.0
 
 APT_DIR = CACHE / "apt"
-_UPDATE_STAMP = "fresh"  # this file is as old as the lists
+_UPDATE_STAMP = "fresh"  # its mtime records the last update of the package lists
 
-# Without the hooks and preferences of the machine.
+# This configuration disables the system's update hooks and pinning preferences.
 _CONF = """\
 #clear APT::Update;
 #clear APT::Default-Release;
@@ -44,9 +44,10 @@ Acquire::AllowReleaseInfoChange "true";
 
 
 def versions(package: str) -> list[str]:
-    """The versions of ``package`` in ``SUITES``.
+    """Return the versions of ``package`` that are available in ``SUITES``.
 
-    ``OpsError`` if no mirror answers or this machine is neither Debian nor Ubuntu.
+    Raise ``OpsError`` if the package lists cannot be obtained, or if this machine runs
+    neither Debian nor Ubuntu.
     """
     output = run(["apt-cache", f"--config-file={_ensure_conf()}", "madison", package])
     return [line.split("|")[1].strip() for line in output.splitlines()]
@@ -58,13 +59,13 @@ def fetch(packages: Iterable[str], folder: Path) -> None:
         download = ["apt-get", f"--config-file={_ensure_conf()}", "download", *packages]
         run(["env", f"--chdir={folder}", *download], seconds=300)
     except OpsError:
-        # the mirror may have newer packages than the lists say
+        # The package lists may be stale, so force an update next time.
         (APT_DIR / _UPDATE_STAMP).unlink(missing_ok=True)
         raise
 
 
 def _ensure_conf() -> Path:
-    """Write an apt.conf for ``SUITES``, and update the lists once a day."""
+    """Return the path of our apt.conf, updating the package lists once a day."""
     APT_DIR.mkdir(parents=True, exist_ok=True)
     conf = APT_DIR / "apt.conf"
     stamp = APT_DIR / _UPDATE_STAMP
@@ -88,5 +89,6 @@ def _update(conf: Path) -> None:
     try:
         run(["apt-get", f"--config-file={conf}", "update"], seconds=UPDATE_TIMEOUT)
     except OpsError:
+        # Tolerate a partial failure, since a mirror may not carry every suite.
         if not any((APT_DIR / "lists").glob("*_Packages*")):
-            raise  # otherwise the mirror only lacks one of the suites
+            raise

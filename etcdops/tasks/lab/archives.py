@@ -1,8 +1,7 @@
-"""Get etcd archives for the lab, also on machines that cannot reach the official
-release.
+"""Provide etcd release archives for the lab, even without access to the official ones.
 
-Debian has packages of etcd. They are packed like the official archive, so that the same
-code installs them. apt knows the addresses.
+The fallback is Debian's etcd packages. Their binaries are repackaged in the layout of
+the official archive, so that the same code can install them.
 """
 
 from __future__ import annotations
@@ -34,14 +33,14 @@ RELEASES = CACHE / "releases"
 PROBE_TIMEOUT = 3.0
 BUILD_TIMEOUT = 900.0
 
-# makes the binaries of a version in a folder, and returns where they are
+# Builds the binaries for a version in a work directory, and returns their directory.
 Build = Callable[[str, Path], Path]
 
 
 def newest(report: ProgressReporter) -> tuple[str, Path]:
-    """The newest etcd that this machine can get, and its archive.
+    """Return the newest obtainable etcd version and the path of its archive.
 
-    A 3.6 or newer that is already here is taken without asking any server.
+    If version 3.6 or later is already cached, use it without contacting any server.
     """
     cached = _cached_versions()
     if cached and parse_version(cached[-1]) >= (3, 6):
@@ -63,19 +62,21 @@ def newest(report: ProgressReporter) -> tuple[str, Path]:
 
 
 def obtain(version: str, report: ProgressReporter, build: Build | None = None) -> Path:
-    """The archive of ``version`` in ``RELEASES``. If there is none, one process makes
-    it, and the others wait.
+    """Return the cached archive for ``version``, creating it if necessary.
 
-    ``build`` is for a version that neither the official server nor Debian has.
-    ``UsageError`` if this machine has no way to get it, ``OpsError`` if the archive
-    cannot be made.
+    Concurrent callers wait for the one that creates it. ``build`` is the fallback if
+    the official server is unreachable and Debian does not have this version.
+
+    Raise ``UsageError`` if there is no source for the version, and ``OpsError`` if
+    creating the archive fails.
     """
 
     def create(work: Path) -> Path:
         archive_path = _create_archive(version, work, report, build)
         with archive_path.open("rb+") as file:
             sync_file(file)
-        # earlier releases had a list there, and whatever it lacks would be refused
+        # Earlier etcdops releases wrote a checksum file here. Remove it, because an
+        # archive that it does not list would be refused.
         (RELEASES / "SHA256SUMS").unlink(missing_ok=True)
         return archive_path
 
@@ -83,17 +84,17 @@ def obtain(version: str, report: ProgressReporter, build: Build | None = None) -
 
 
 def _cached_versions() -> list[str]:
-    """The versions that are here, the oldest first."""
+    """Return the cached versions, oldest first."""
     paths = RELEASES.glob(f"{archive_root_dir('*', local_architecture())}.tar.gz")
     versions = [path.name.split("-")[1].removeprefix("v") for path in paths]
     return sorted(versions, key=parse_version)
 
 
 def _available_versions() -> list[str]:
-    """The versions that this machine has or can download, the oldest first.
+    """Return the cached and downloadable versions, oldest first.
 
-    The first call may take 3 s: it asks the official server once in each process, and
-    the Debian mirror once a day.
+    The first call can take 3 s, because the official server is probed once per process.
+    The Debian package lists are also updated once a day.
     """
     official = LATEST_PATCHES.values() if _is_official_server_reachable() else ()
     return sorted(
@@ -102,9 +103,8 @@ def _available_versions() -> list[str]:
 
 
 def _debian_packages() -> dict[str, str]:
-    """The versions of Debian's packages by the version of etcd: {"3.5.16":
-    "3.5.16-4"}."""
-    with contextlib.suppress(OpsError):  # not Debian, or a mirror that does not answer
+    """Map etcd versions to Debian package versions, such as "3.5.16" to "3.5.16-4"."""
+    with contextlib.suppress(OpsError):  # not Debian, or the mirror is unreachable
         versions = apt.versions("etcd-server")
         return {
             match[1]: version
@@ -116,7 +116,7 @@ def _debian_packages() -> dict[str, str]:
 
 @functools.cache
 def _is_official_server_reachable() -> bool:
-    """Whether the official server answers, so that nobody has to wait for long."""
+    """Probe the official server, using a short timeout to fail fast when offline."""
     url = ReleaseSection().url.format(
         version=LATEST_PATCHES["3.7"], arch=local_architecture()
     )
@@ -127,7 +127,7 @@ def _is_official_server_reachable() -> bool:
 
 
 def local_architecture() -> str:
-    """etcd's name for this machine's processor, which the hosts have, too."""
+    """Return etcd's name for the architecture of this machine and its lab hosts."""
     arch = architecture(platform.machine())
     if arch is None:
         raise UsageError(f"etcd is not released for {platform.machine()}")
@@ -141,7 +141,7 @@ def _archive(version: str) -> Path:
 def _create_archive(
     version: str, directory: Path, report: ProgressReporter, build: Build | None
 ) -> Path:
-    """Make the archive, in ``directory`` or on the same file system."""
+    """Create the archive in ``directory``, or elsewhere on the same file system."""
     if _is_official_server_reachable():
         report(f"etcd {version}: downloading the official release")
         official = ReleaseArchives(ReleaseSection(), Path, RELEASES / "downloads")
@@ -170,13 +170,10 @@ def _unpack(package: str, directory: Path) -> Path:
 
 
 def pack(version: str, arch: str, binary_dir: Path, directory: Path) -> Path:
-    """Pack an archive like the official one.
-
-    The same binaries always give the same bytes.
-    """
+    """Create a reproducible archive with the same layout as the official one."""
     top = archive_root_dir(version, arch)
     archive_path = directory / f"{top}.tar.gz"
-    archive_path.touch()  # tar fails if a folder changes while it packs it
+    archive_path.touch()  # tar fails if a directory changes while it is being read
     run(
         [
             "tar",

@@ -1,7 +1,7 @@
-"""The task lab.box: a Vagrant box for libvirt, built from Debian's packages.
+"""The lab.box task: build a Vagrant box for libvirt from Debian packages.
 
-A box is a tar file with a disk, its description, and a Vagrantfile. It is built once
-for each version of this file, and kept in the lab's cache.
+A box is a tar file that contains a disk image, its metadata and a Vagrantfile. It is
+cached under a hash of this source file, so any edit here causes a rebuild.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.lab import debian, image, process
 from etcdops.tasks.lab.cache import CACHE, create_once
 
-FILE_NAME = "etcd-lab.box"  # the Vagrantfile looks for it in its own folder
+FILE_NAME = "etcd-lab.box"  # the Vagrantfile expects it in the same directory
 BOXES = CACHE / "boxes"
 RELEASE = "bookworm"
 BUILD_TIMEOUT = 900
-# The programs that a build needs, and their packages
+# The commands that the build needs, and the packages that provide them.
 REQUIRED_PACKAGES = {
     "mmdebstrap": "mmdebstrap",
     "mke2fs": "e2fsprogs",
@@ -35,7 +35,7 @@ REQUIRED_PACKAGES = {
 DISK_GIB = 3
 SECTOR = 512
 DISK_SECTORS = (DISK_GIB << 30) // SECTOR
-GRUB_SECTORS = 2048  # before the only partition
+GRUB_SECTORS = 2048  # reserved before the only partition
 PARTITION_SECTORS = DISK_SECTORS - GRUB_SECTORS
 
 PACKAGES = (
@@ -43,7 +43,7 @@ PACKAGES = (
     "ifupdown,isc-dhcp-client,iproute2,kmod,netbase,procps,grub-pc-bin,grub2-common"
 )
 
-# Vagrant logs in to every box with this key. Its private half is public, too.
+# Vagrant's well-known insecure key, which it uses to log in to every new box.
 VAGRANT_KEY = (
     "ssh-rsa "
     "AAAAB3NzaC1yc2EAAAABIwAAAQEA6NF8iallvQVp22WDkTkyrtvp9eWW6A8YVr+kz4TjGYe7gHzI"
@@ -53,7 +53,7 @@ VAGRANT_KEY = (
     "UGaHqHDLKLX+FIPKcF96hrucXzcWyLbIbEgE98OHlnVYCzRdK8jlqm8tehUc9c9WhQ=="
 )
 
-# On an emulated machine, the kernel's test of the timer may fail, and units are slow.
+# Under emulation, the kernel's timer check can fail and units start slowly.
 _KERNEL_FLAGS = (
     "root=LABEL=root ro net.ifnames=0 biosdevname=0 quiet"
     " no_timer_check systemd.default_timeout_start_sec=600"
@@ -125,17 +125,17 @@ rm -rf var/cache/apt/* var/lib/apt/lists/*
 """
 
 _METADATA = {"provider": "libvirt", "format": "qcow2", "virtual_size": DISK_GIB}
-# Otherwise Vagrant runs 20 commands on each machine to find out what system it has.
+# Declaring the guest saves the 20 commands that Vagrant would run to detect it.
 _VAGRANTFILE = 'Vagrant.configure("2") { |config| config.vm.guest = :debian }\n'
 
 
 def box(run: Run) -> None:
-    """Put the box into the current folder, where the Vagrantfile finds it."""
+    """Write the box to the working directory, where the Vagrantfile expects it."""
     _check_prerequisites()
     run.ui.step("Build the box")
     built = _build_once(run.ui.line)
     path = Path.cwd() / FILE_NAME
-    # for everybody to read, because Vagrant does not run as root
+    # Make the box world-readable, because Vagrant does not run as root.
     atomic_file.write([NewFile(path, built.read_bytes(), 0o644)])
     run.ui.result(
         f"wrote {path}; to start the machines: `vagrant up --provider=libvirt`"
@@ -183,14 +183,14 @@ def _build_once(report: Callable[[str], None]) -> Path:
 
 
 def _write_file_system(disk: Path, root: Path) -> None:
-    """Make a disk whose partition has a copy of ``root``. This needs no mount."""
+    """Create a disk image with a copy of ``root`` in its partition, without a mount."""
     with disk.open("wb") as file:
         file.truncate(DISK_SECTORS * SECTOR)
     options = [
         "-q",
         "-text4",
         "-Lroot",
-        "-O^orphan_file,^metadata_csum_seed",  # GRUB of Debian 12 cannot read these
+        "-O^orphan_file,^metadata_csum_seed",  # unsupported by Debian 12's GRUB
         f"-Eoffset={GRUB_SECTORS * SECTOR}",
         f"-d{root}",
     ]
@@ -199,11 +199,11 @@ def _write_file_system(disk: Path, root: Path) -> None:
 
 
 def _write_boot_loader(disk: Path, root: Path) -> None:
-    """Write the master boot record, and after it the GRUB that ``root`` has."""
+    """Write the master boot record, followed by the GRUB core image from ``root``."""
     code = (root / "usr/lib/grub/i386-pc/boot.img").read_bytes()[:440]
     active = 0x80
     linux = 0x83
-    no_cylinder = b"\xfe\xff\xff"  # only the numbers of the sectors count
+    no_cylinder = b"\xfe\xff\xff"  # placeholder CHS address; only the LBA is used
     partition = struct.pack(
         "<B3sB3sII",
         active,
@@ -218,12 +218,12 @@ def _write_boot_loader(disk: Path, root: Path) -> None:
         file.seek(446)  # the partition table
         file.write(partition)
         file.seek(SECTOR - 2)
-        file.write(b"\x55\xaa")  # a BIOS boots only from a disk with this mark
+        file.write(b"\x55\xaa")  # the boot signature that the BIOS requires
         file.write((root / "boot/grub/core.img").read_bytes())
 
 
 def _pack(disk: Path, work: Path) -> Path:
-    """Make the tar file that `vagrant box add` takes."""
+    """Create the tar file for ``vagrant box add``."""
     content = work / "content"
     content.mkdir()
     (content / "metadata.json").write_text(json.dumps(_METADATA))

@@ -1,5 +1,4 @@
-"""What the lab keeps on this machine for the next time: base images, etcd archives,
-lists of packages."""
+"""The lab's cache of base images, etcd archives and package lists."""
 
 from __future__ import annotations
 
@@ -26,9 +25,12 @@ CACHE = _cache_dir()
 
 @contextmanager
 def locked_dir(directory: Path, timeout: float, holder: str) -> Iterator[None]:
-    """Make ``directory`` for its owner alone, and lock it as ``file_lock`` does."""
+    """Create ``directory`` with mode 0700 and lock it.
+
+    ``timeout`` and ``holder`` are passed to ``file_lock``.
+    """
     directory.mkdir(parents=True, exist_ok=True)
-    # or users of this machine could run set-uid programs of an image or a host
+    # Keep other local users from running the setuid binaries in an image or a host.
     directory.chmod(0o700)
     with file_lock(directory / "lock", timeout, holder):
         yield
@@ -37,11 +39,15 @@ def locked_dir(directory: Path, timeout: float, holder: str) -> Iterator[None]:
 def create_once(
     path: Path, timeout: float, what: str, create: Callable[[Path], Path]
 ) -> Path:
-    """Return ``path``. If it does not exist, one process makes it, and the others wait
-    for up to so many ``timeout``.
+    """Return ``path``, creating it first if it does not exist.
 
-    ``create`` gets an empty folder for its work, and returns what becomes ``path``, when
-    that is complete and on the disk.
+    Only one process creates it, while the others wait.
+
+    Args:
+        timeout: How long to wait for another process, in seconds.
+        what: Describes ``path`` in the timeout error, as in "the base image".
+        create: Takes an empty work directory, and returns the file or directory to
+            rename to ``path``. The result must be complete and synced to disk.
     """
     if path.exists():
         return path

@@ -1,8 +1,8 @@
-"""The control group of a host, which has exactly its processes.
+"""Give each systemd-nspawn host a control group that holds only its processes.
 
-systemd-nspawn makes two groups, ``payload`` and ``supervisor``, in the group in which
-it is started. If two hosts were started in the same group, they would share these, and
-each systemd would end the services of the other host.
+systemd-nspawn creates the subgroups ``payload`` and ``supervisor`` in the group that it
+starts in. Two hosts started in the same group would share those subgroups, and each
+host's systemd would stop the other's services.
 """
 
 from __future__ import annotations
@@ -21,16 +21,18 @@ REMOVE_TIMEOUT = 5
 
 @dataclass(frozen=True)
 class ControlGroup:
-    """The control group with this path, such as ``etcdops-lab/etcd01``, in every
-    hierarchy."""
+    """A control group, identified by the same relative path in every hierarchy.
+
+    An example path is ``etcdops-lab/etcd01``.
+    """
 
     path: str
 
     @property
     def directory(self) -> Path:
-        """Its folder in the unified hierarchy.
+        """The group's directory in the unified hierarchy.
 
-        ``OpsError`` if this machine has no such hierarchy.
+        Raises ``OpsError`` if no such hierarchy is mounted.
         """
         unified = [
             point for point, kind in _mounted_hierarchies().items() if kind == "cgroup2"
@@ -49,7 +51,7 @@ class ControlGroup:
     def create(self) -> None:
         """Create the group.
 
-        A process joins it by writing 0 to ``folder/cgroup.procs``.
+        A process joins it by writing 0 to ``cgroup.procs`` in ``directory``.
         """
         self.directory.mkdir(parents=True, exist_ok=True)
         if not (self.directory / "cgroup.kill").exists():
@@ -59,57 +61,57 @@ class ControlGroup:
             )
 
     def is_populated(self) -> bool:
-        """Whether a process is in the group or below it."""
+        """Return whether the group exists and it or a subgroup contains a process."""
         with contextlib.suppress(FileNotFoundError):
             return "populated 1\n" in (self.directory / "cgroup.events").read_text()
         return False
 
     def init_pid(self) -> int:
-        """The process id of the host's init, 0 if there is none."""
+        """Return the PID of the host's init process, or 0 if there is none."""
         for subgroup in ("payload/init.scope", "payload"):
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError):  # the subgroup may not exist
                 pids = (self.directory / subgroup / "cgroup.procs").read_text().split()
-                # for a moment, other processes are there as well
+                # The subgroup briefly contains other processes as well.
                 if pid := next(filter(_is_init, pids), ""):
                     return int(pid)
         return 0
 
     def kill(self) -> None:
-        """Kill all processes of the host at the same moment, and wait until
-        systemd-nspawn has ended, too.
+        """Kill all of the host's processes at once, and wait for the group to empty.
 
-        That is not killed, so that it can clean up after the host.
+        As long as the payload subgroup exists, systemd-nspawn itself is spared, so that
+        it can clean up after the host.
         """
         deadline = time.monotonic() + KILL_TIMEOUT
         while self.is_populated():
             payload = self.directory / "payload"
             group = payload if payload.exists() else self.directory
-            with contextlib.suppress(OSError):  # it has ended already
+            with contextlib.suppress(OSError):  # the group is already gone
                 (group / "cgroup.kill").write_text("1")
             if time.monotonic() > deadline:
                 raise OpsError(
                     f"the processes of the control group {self.directory} do not end",
                     hint=f"systemd-cgls {self.directory}",
                 )
-            time.sleep(0.01)
+            time.sleep(0.01)  # the processes exit asynchronously
 
     def remove(self) -> None:
-        """Remove the group, and all below it, from every hierarchy.
+        """Remove the group and its subgroups from every hierarchy.
 
-        Its processes must have ended.
+        Its processes must have exited.
         """
         deadline = time.monotonic() + REMOVE_TIMEOUT
         for hierarchy in _mounted_hierarchies():
             top = hierarchy / self.path
             while top.exists():
                 try:
-                    # each one after those below it
+                    # Reverse order puts children before their parents.
                     for directory in sorted((top, *top.rglob("*/")), reverse=True):
                         directory.rmdir()
                 except FileNotFoundError:
-                    continue  # the kernel or systemd has removed it meanwhile
+                    continue  # already removed by the kernel or systemd
                 except OSError as error:
-                    # busy until the kernel has removed the last process
+                    # The group stays busy until the last process is fully gone.
                     if time.monotonic() > deadline:
                         raise OpsError(
                             f"cannot remove the control group {top}: {error.strerror}"
@@ -118,11 +120,10 @@ class ControlGroup:
 
 
 def hierarchies(mountinfo: str) -> dict[Path, str]:
-    """Every hierarchy in which systemd-nspawn makes groups, with the type of its file
-    system: ``cgroup2`` is the unified one.
+    """Map the mount point of each hierarchy that systemd-nspawn uses to its type.
 
-    If this machine uses versions 1 and 2 of control groups together, that is also the
-    one named ``systemd``.
+    The unified hierarchy has the type ``cgroup2``. On a machine that mixes cgroup v1
+    and v2, systemd-nspawn also uses the v1 hierarchy named ``systemd``.
     """
     used = {}
     for line in mountinfo.splitlines():
@@ -138,9 +139,9 @@ def _mounted_hierarchies() -> dict[Path, str]:
 
 
 def _is_init(pid: str) -> bool:
-    """Whether a process has the id 1 in its own namespace."""
-    with contextlib.suppress(OSError):
+    """Return whether the process has PID 1 in its own namespace."""
+    with contextlib.suppress(OSError):  # the process may have exited
         status = Path(f"/proc/{pid}/status").read_text()
-        # its id in each namespace, such as "NSpid:  4711  1"
+        # NSpid lists the PID in each namespace, as in "NSpid:  4711  1".
         return re.search(r"^NSpid:\s+\d+\s+1$", status, re.MULTILINE) is not None
     return False

@@ -1,5 +1,8 @@
-"""Decide which engine runs the lab: the one that has a lab already, else the one that
-the user names, else the first that works."""
+"""Choose the engine that runs the lab.
+
+If a lab already exists, its engine is used. Otherwise, the choice is the engine that
+the user requested, or else the first one that works.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from etcdops.tasks.lab.engine import Engine
 from etcdops.tasks.lab.nspawn import Nspawn
 from etcdops.tasks.lab.process import ENVIRONMENT
 
-# The command that installs Podman, for each package manager
+# The command that installs Podman, keyed by package manager.
 INSTALL_COMMANDS = {
     "apt-get": "sudo apt-get install podman",
     "dnf": "sudo dnf install podman",
@@ -23,8 +26,10 @@ INSTALL_COMMANDS = {
 
 
 def choose_engine(name: str = "") -> Engine:
-    """The engine to use. ``Refused`` if none can run hosts, with the reason of the
-    first."""
+    """Return the engine to use.
+
+    If no candidate can run hosts, raise the first candidate's ``Refused`` error.
+    """
     refusals = []
     for engine in _candidates(name):
         try:

@@ -1,5 +1,8 @@
-"""The Debian or Ubuntu on which the lab runs: the packages that the lab needs on it,
-and which Debian its hosts get from where."""
+"""Prepare a Debian or Ubuntu control machine for the lab.
+
+This module installs the packages that the lab needs, and chooses the Debian release and
+the mirror for the hosts.
+"""
 
 from __future__ import annotations
 
@@ -13,28 +16,30 @@ from pathlib import Path
 from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 
-# The programs that the lab needs, and their packages
+# The commands that the lab needs, and the packages that provide them.
 REQUIRED_PACKAGES = {
     "mmdebstrap": "mmdebstrap",
     "systemd-nspawn": "systemd-container",
     "ip": "iproute2",
     "ssh": "openssh-client",
 }
-# The releases that hosts can have, with systemd 247, 252, 257 and 262
+# The supported host releases, which have systemd 247, 252, 257 and 262, respectively.
 RELEASES = ("bullseye", "bookworm", "trixie", "forky")
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
-# Ubuntu has no Debian release and no mirror of Debian, so its hosts get these.
+# On Ubuntu, there is no local Debian release or mirror to copy, so use these instead.
 FALLBACK_RELEASE = "bookworm"
 PUBLIC_MIRROR = "http://deb.debian.org/debian/"
-# Settings without which apt may not reach a mirror, such as a proxy. The image needs
-# them as well.
+# The apt settings that may be needed to reach a mirror, such as a proxy. They are
+# passed on to the image build.
 _ACQUIRE = ("http", "https", "Retries", "Check-Valid-Until", "Check-Date")
 
 
 def require_root_on_debian() -> None:
-    """``Refused`` if this machine is neither Debian nor Ubuntu, and without root, which
-    containers, bridges and mounts need."""
-    default_release()  # first: elsewhere root would not help
+    """Raise ``Refused`` unless this process runs as root on Debian or Ubuntu.
+
+    Containers, bridges and mounts all need root.
+    """
+    default_release()  # check this first: on other systems, root would not help
     if os.geteuid() != 0:
         raise Refused(
             "the lab needs root",
@@ -44,10 +49,10 @@ def require_root_on_debian() -> None:
 
 
 def default_release() -> str:
-    """The Debian release that a host gets if nobody names another one: that of this
-    machine, such as ``trixie``, and on Ubuntu ``FALLBACK_RELEASE``.
+    """Return the default Debian release for new hosts, such as ``trixie``.
 
-    ``Refused`` on other systems.
+    This is the machine's own release on Debian, and ``FALLBACK_RELEASE`` on Ubuntu.
+    Raise ``Refused`` on other systems.
     """
     if _is_ubuntu():
         return FALLBACK_RELEASE
@@ -64,7 +69,7 @@ def default_release() -> str:
 
 
 def _is_ubuntu() -> bool:
-    """Whether this is Ubuntu, or a system with its packages, such as Linux Mint."""
+    """Return whether this machine runs Ubuntu or a derivative such as Linux Mint."""
     system = _os_release()
     return "ubuntu" in [system.get("ID"), *system.get("ID_LIKE", "").split()]
 
@@ -79,8 +84,10 @@ def _os_release() -> dict[str, str]:
 def install_missing(
     report: Callable[[str], None], programs: Mapping[str, str] = REQUIRED_PACKAGES
 ) -> None:
-    """Install the packages of those ``programs`` that are missing, and Debian's keys,
-    which Ubuntu does not have from the start."""
+    """Install the packages for any ``programs`` that are missing.
+
+    Also install Debian's archive keyring, which Ubuntu does not have by default.
+    """
     path = ENVIRONMENT["PATH"]
     missing = [
         package
@@ -94,7 +101,7 @@ def install_missing(
 
 
 def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
-    """Install these packages, without the ones that they recommend."""
+    """Install ``packages`` without their recommended packages."""
     report(f"installing {', '.join(packages)}")
     install = ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
     try:
@@ -105,21 +112,25 @@ def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
 
 
 def sources(suites: Iterable[str]) -> str:
-    """A list for apt with these suites of Debian: from the mirror that this machine
-    uses, and on Ubuntu from Debian's own."""
+    """Return an apt sources list for the given Debian suites.
+
+    Use this machine's mirror on Debian, and the public mirror on Ubuntu.
+    """
     address, keys = (PUBLIC_MIRROR, [KEYRING]) if _is_ubuntu() else _local_source()
-    # Without this option, apt takes the keys that the machine trusts for all sources.
+    # Without signed-by, apt uses the machine's globally trusted keys.
     signed_by = f"signed-by={','.join(keys)} " if keys else ""
     options = f"[{signed_by}target=Packages]"
     return "".join(f"deb {options} {address} {suite} main\n" for suite in suites)
 
 
 def _local_source() -> tuple[str, list[str]]:
-    """The address of this machine's mirror of Debian, and the files with its keys if
-    the machine names any."""
+    """Return the URL of this machine's Debian mirror, and the keyrings to use for it.
+
+    The list is empty if the sources file does not specify any keyring.
+    """
     mirror = _mirror()
     if not mirror:
-        # apt learns from the lists what a mirror has
+        # apt only knows what a mirror offers once it has the package lists.
         run(["apt-get", "update"], seconds=300)
         mirror = _mirror()
     if not mirror:
@@ -128,15 +139,17 @@ def _local_source() -> tuple[str, list[str]]:
             hint="apt-get indextargets lists what the sources offer",
         )
     address, _, entry = mirror.partition("|")
-    # A mirror may sign with a key of its own.
+    # A mirror may be signed with its own key.
     file, _, _ = entry.rpartition(":")
     named = re.findall(r"(?i)signed-by\s*[:=]\s*(/[^\s\]]+)", Path(file).read_text())
     return address, list(dict.fromkeys([KEYRING, *named])) if named else []
 
 
 def _mirror() -> str:
-    """``ADDRESS|FILE:NUMBER``: from where this machine gets its Debian, and the entry
-    of sources.list(5) that says so; '' if apt does not know."""
+    """Return this machine's Debian mirror as ``URL|FILE:NUMBER``, or '' if unknown.
+
+    ``FILE:NUMBER`` identifies the sources.list(5) entry that configures the mirror.
+    """
     form = "$(ORIGIN)|$(CODENAME)|$(REPO_URI)|$(SOURCESENTRY)"
     targets = run(["apt-get", "indextargets", "--format", form]).splitlines()
     ours = f"Debian|{default_release()}|"
@@ -147,6 +160,6 @@ def _mirror() -> str:
 
 
 def acquire_settings() -> str:
-    """The settings with which this machine's apt downloads, as an apt.conf."""
+    """Return this machine's apt download settings in apt.conf format."""
     names = [f"Acquire::{name}" for name in _ACQUIRE]
     return run(["apt-config", "dump", "--no-empty", "--format", '%F "%v";%n', *names])

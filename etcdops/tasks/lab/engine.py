@@ -1,6 +1,7 @@
-"""What the lab needs of an engine, which is the program that runs its hosts.
+"""The interface between the lab and an engine, the container tool that runs its hosts.
 
-``nspawn.py`` has this for systemd-nspawn, and ``containers.py`` for Podman and Docker.
+nspawn.py and machine.py implement it for systemd-nspawn, and containers.py for Podman
+and Docker.
 """
 
 from __future__ import annotations
@@ -17,39 +18,39 @@ from etcdops.errors import OpsError
 from etcdops.remote.ssh.command_result import last_lines
 
 ProgressReporter = Callable[[str], None]
-Power = Literal["on", "off", "cut"]  # cut: it runs without a network
+Power = Literal["on", "off", "cut"]  # "cut": running, but disconnected
 
 
 @dataclass(frozen=True)
 class LabHost(ABC):
-    """The host with this number, from 1."""
+    """A lab host, identified by a number that starts at 1."""
 
     number: int
 
     @property
     def name(self) -> str:
-        """Its name, such as ``etcd01``."""
+        """The host name, such as ``etcd01``."""
         return f"etcd{self.number:02d}"
 
     @property
     @abstractmethod
     def address(self) -> str:
-        """Where the other hosts reach it."""
+        """The IP address at which the other hosts reach this one."""
 
     @property
     @abstractmethod
     def sshd(self) -> tuple[str, int]:
-        """The address and the port at which this machine reaches its sshd."""
+        """The address and port at which the control machine reaches the host's sshd."""
 
     @property
     def is_forwarded(self) -> bool:
-        """Whether this machine reaches it at another address than the hosts do."""
+        """Whether the control machine reaches the host through a forwarded port."""
         return self.sshd != (self.address, 22)
 
     @property
     @abstractmethod
     def known_host(self) -> str:
-        """Its line for a known_hosts file. It must be on."""
+        """The host's known_hosts line. The host must be on."""
 
     @property
     @abstractmethod
@@ -58,36 +59,36 @@ class LabHost(ABC):
     @property
     @abstractmethod
     def release(self) -> str:
-        """Its release of Debian, such as ``bookworm``."""
+        """The host's Debian release, such as ``bookworm``."""
 
     @property
     @abstractmethod
     def kind(self) -> str:
-        """One of the kinds of ``host_kind``."""
+        """The kind of host, as defined in host_kind.py."""
 
     @property
     @abstractmethod
     def console_hint(self) -> str:
-        """Tells the user where to read the output of its console."""
+        """A hint that tells the user where to find the host's console output."""
 
     @abstractmethod
     def authorize_key(self, public_key: str) -> None:
-        """Let the owner of this key log in to every account. The host must be on."""
+        """Allow this key to log in to every account. The host must be on."""
 
     @abstractmethod
     def start(self) -> None:
-        """Power it on and connect it to the network, where that is needed.
+        """Power the host on and connect it to the network, as needed.
 
-        ``is_ready`` says when it has booted.
+        This does not wait for the boot to finish; poll ``is_ready`` for that.
         """
 
     @abstractmethod
     def is_ready(self) -> bool:
-        """Whether sshd answers. ``OpsError`` if the container has ended."""
+        """Return whether sshd responds. Raise ``OpsError`` if the container exited."""
 
     @abstractmethod
     def power_off(self) -> None:
-        """Cut the power, if it is on: all of its processes end at once."""
+        """Simulate a power failure by killing all of the host's processes at once."""
 
     @abstractmethod
     def set_cable(self, *, plugged: bool) -> None:
@@ -95,11 +96,11 @@ class LabHost(ABC):
 
     @abstractmethod
     def remove(self) -> None:
-        """Power it off, and delete it with all its data."""
+        """Power the host off, and delete it with all its data."""
 
     def _sshd_responds(self) -> bool:
         with (
-            contextlib.suppress(OSError),
+            contextlib.suppress(OSError),  # sshd is not up yet
             socket.create_connection(self.sshd, timeout=0.2) as connection,
         ):
             connection.settimeout(1)
@@ -115,42 +116,42 @@ class LabHost(ABC):
 
 
 class Engine(ABC):
-    """A program that runs hosts, with their network."""
+    """A container tool that runs the lab's hosts and their network."""
 
-    name: str  # as ``--engine`` takes it
-    directory: Path  # for the lock and the other files of its lab
+    name: str  # the value of ``--engine``
+    directory: Path  # holds the lab's lock and other state
 
     @property
     def owner_file(self) -> Path:
-        """While there is a lab, this file names the project that has made it."""
+        """The file that records which project created the lab, while the lab exists."""
         return self.directory / "project"
 
     @abstractmethod
     def is_available(self) -> bool:
-        """Whether this user has it on this machine. It may still be unusable."""
+        """Return whether this user has the engine. It may still be unusable."""
 
     @abstractmethod
     def require_usable(self) -> None:
-        """``Refused`` if it cannot run hosts now. This changes nothing."""
+        """Raise ``Refused`` if the engine cannot run hosts. Do not change anything."""
 
     @abstractmethod
     def default_release(self) -> str:
-        """The Debian release of new hosts if nobody names another one."""
+        """Return the default Debian release for new hosts."""
 
     @abstractmethod
     def hosts(self) -> Sequence[LabHost]:
-        """The hosts that exist, in the order of their numbers."""
+        """Return the existing hosts, ordered by number."""
 
     @abstractmethod
     def prepare(self, report: ProgressReporter) -> None:
-        """Make what all hosts need, such as the network, if it is missing."""
+        """Set up whatever the hosts share, such as the network, if it is missing."""
 
     @abstractmethod
     def create(
         self, number: int, release: str, kind: str, report: ProgressReporter
     ) -> None:
-        """Make a host that is off, and first its image if that is missing."""
+        """Create a host without starting it, building its image if necessary."""
 
     @abstractmethod
     def clean_up(self) -> None:
-        """Remove what is left when the hosts are deleted. Images stay."""
+        """Remove what remains after the hosts are deleted, except for the images."""

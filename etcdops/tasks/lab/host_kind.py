@@ -1,7 +1,7 @@
-"""The kinds of lab hosts. Real hosts are rarely as clean as a new Debian, so only one
-kind is.
+"""Define the kinds of lab hosts, which imitate different real-world setups.
 
-A kind is a set of files that a host gets when it is made.
+Real hosts are rarely as clean as a fresh Debian installation, so only the "plain" kind
+is. Each other kind is a set of files that is added to a host when it is created.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-KINDS = ("plain", "hardened", "lived-in")  # new hosts get these in turn
-ENTERPRISE = "enterprise"  # only for tests, because it needs an image of its own
+KINDS = ("plain", "hardened", "lived-in")  # assigned to new hosts round-robin
+ENTERPRISE = "enterprise"  # only for tests, because it needs a separate image
 _MOUNTS = """\
 [Unit]
 Description=Mounts of this lab host
@@ -25,9 +25,10 @@ RemainAfterExit=yes
 
 
 def files(kind: str, base: Path, second_address: str) -> Mapping[str, str | Path]:
-    """The text of each file, or the target of a symbolic link.
+    """Return the files for a kind of host, keyed by path relative to its root.
 
-    ``base`` is the image of the host.
+    A value is either the file's text, or a ``Path`` for the target of a symbolic link.
+    ``base`` is the host's base image.
     """
     if kind == "hardened":
         return _hardened(base)
@@ -37,7 +38,7 @@ def files(kind: str, base: Path, second_address: str) -> Mapping[str, str | Path
 
 
 def _hardened(base: Path) -> dict[str, str | Path]:
-    """A host with the settings that security scanners ask for."""
+    """Return the files for a host with the settings that security scanners demand."""
     return {
         "etc/ssh/sshd_config.d/hardened.conf": (
             "MaxSessions 2\n"
@@ -79,7 +80,7 @@ def _hardened(base: Path) -> dict[str, str | Path]:
 
 
 def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
-    """A host after some years of use, on which somebody has tried Debian's etcd."""
+    """Return the files for a long-used host with leftovers of Debian's etcd package."""
     greeting = "echo Welcome to this host\n"
     title = "printf '\\033]0;%s\\007' \"$(hostname)\"\necho 'stdin: is not a tty' >&2\n"
     passwd = (base / "etc/passwd").read_text()
@@ -107,7 +108,7 @@ def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
 
 
 def _enterprise() -> dict[str, str | Path]:
-    """A host with the defaults of RHEL. Its image has firewalld, and no tar."""
+    """Return the files for a RHEL-like host, whose image has firewalld but no tar."""
     return {
         "bin/sh": Path("bash"),
         "etc/sudoers.d/path": "Defaults secure_path=/sbin:/bin:/usr/sbin:/usr/bin\n",

@@ -1,9 +1,9 @@
-"""The base image: the smallest Debian on which etcd can run. It is built once, and all
-hosts share it.
+"""Build the base image, a minimal Debian installation that nspawn hosts share.
 
-It is a folder with the digest of its recipe in its name, and the lower layer of each
-host's file system. So it is never changed: another recipe makes another folder. While
-the lab is down, all of these folders can be deleted.
+An image is a directory that serves as the lower layer of each host's overlay file
+system, so it must never be modified. Its name includes a digest of its recipe, and a
+changed recipe produces a new directory. All images can be deleted while the lab is
+down.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ ACCOUNTS = {
     "opspw": "home/opspw",
     "nosudo": "home/nosudo",
 }
-SUDO_PASSWORD = "lab-sudo"  # noqa: S105 - what sudo asks `opspw` for, on throw-away hosts only
+SUDO_PASSWORD = "lab-sudo"  # noqa: S105 - for `opspw`, on disposable hosts only
 
 PACKAGES = (
     "systemd,systemd-sysv,dbus,openssh-server,iproute2,passwd,sudo,procps,"
     "ca-certificates,locales,tcsh"
 )
 
-# This release gets the coreutils and the sudo that Ubuntu has since 25.10. Both are
-# written in Rust. In older releases of Debian, they lack too much.
+# This release gets the Rust implementations of coreutils and sudo, which Ubuntu has
+# used since 25.10. The versions in older Debian releases are too incomplete.
 RUST_RELEASE = "forky"
-# systemd no longer brings libseccomp2, without which it leaves out parts of sandboxes.
+# Its systemd does not depend on libseccomp2, and skips parts of a sandbox without it.
 _RUST_PACKAGES = ",rust-coreutils,sudo-rs,libseccomp2"
 
-# A hook writes this. With --dpkgopt, mmdebstrap would filter each package in Python,
-# which takes 9 s longer.
+# A hook installs this dpkg configuration. With --dpkgopt, mmdebstrap would filter each
+# package in Python, which takes 9 s longer.
 _EXCLUDE = """\
 path-exclude=/usr/share/doc/*
 path-exclude=/usr/share/locale/*
@@ -50,9 +50,9 @@ path-exclude=/usr/share/man/*
 force-unsafe-io
 """
 
-# mmdebstrap mounts /sys and more in the image. A namespace of its own hides that from
-# this run, which may delete the folder. And if this run is killed, mmdebstrap and dpkg
-# end as well.
+# mmdebstrap mounts /sys and other file systems inside the image. A separate mount
+# namespace hides them from this process, which may delete the directory. The other
+# options ensure that mmdebstrap and dpkg exit if this process is killed.
 _ISOLATION_PREFIX = (
     "setpriv",
     "--pdeathsig",
@@ -64,7 +64,7 @@ _ISOLATION_PREFIX = (
     "--kill-child",
 )
 
-# Without this hook, the package usrmerge would be installed, which needs all of perl.
+# This hook avoids installing the usrmerge package, which pulls in all of Perl.
 _MERGED_USR = Path("/usr/share/mmdebstrap/hooks/maybe-merged-usr")
 
 _CUSTOMIZE = f"""\
@@ -124,9 +124,9 @@ done
 ln -sfn /usr/lib/cargo/bin/sudo usr/bin/sudo
 """
 
-# Without netbase, firewalld ends at once. ufw is off until somebody enables it.
+# firewalld exits immediately without netbase. ufw is installed but not enabled.
 _ENTERPRISE_PACKAGES = ",firewalld,netbase,ufw"
-# A minimal RHEL has no tar. This stand-in for its package manager installs only that.
+# A minimal RHEL has no tar. The fake dnf can install tar and nothing else.
 _ENTERPRISE_CUSTOMIZE = """\
 mv bin/tar usr/lib/tar
 cat > usr/bin/dnf <<'END'
@@ -140,10 +140,7 @@ chmod 755 usr/bin/dnf
 
 
 def ensure(report: Callable[[str], None], codename: str, kind: str = "plain") -> Path:
-    """The folder of the base image of this Debian release, for this kind of host.
-
-    If there is none, it is built.
-    """
+    """Return the base image for a release and host kind, building it if necessary."""
     packages = PACKAGES
     customize = _CUSTOMIZE
     if codename == RUST_RELEASE:
@@ -159,7 +156,8 @@ def ensure(report: Callable[[str], None], codename: str, kind: str = "plain") ->
     def build(work: Path) -> Path:
         report(f"building the base image ({codename}; once)")
         root = bootstrap(codename, packages, customize, work)
-        # dpkg does not sync here, and after a crash the folder must not lack files
+        # dpkg runs with force-unsafe-io, so sync to keep the image intact after a
+        # crash.
         os.sync()
         return root
 
@@ -167,11 +165,12 @@ def ensure(report: Callable[[str], None], codename: str, kind: str = "plain") ->
 
 
 def bootstrap(codename: str, packages: str, customize: str, work: Path) -> Path:
-    """Install a Debian with these packages (separated by commas) in ``work``, and
-    return its root folder.
+    """Install Debian under ``work``, and return its root directory.
 
-    ``customize`` is a shell script that runs at the end, with that folder as its
-    argument.
+    Args:
+        packages: A comma-separated list of additional packages.
+        customize: A shell script to run at the end, with the root directory as its
+            argument.
     """
     files = {
         "lab.list": debian.sources([codename]),

@@ -1,8 +1,8 @@
-"""The lab: make the hosts etcd01, etcd02 ... in one network, delete them, cut their
-power or their network.
+"""Manage the lab's hosts (etcd01, etcd02, ...), which share one network.
 
-A project that uses them has the folder ``lab/``, with its SSH key, their host keys, and
-a config.yaml for a cluster.
+Hosts can be created, deleted, powered off and disconnected. A project that uses them
+has a ``lab/`` directory with its SSH key, the host keys, and a config.yaml for a
+cluster.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from etcdops.tasks.lab.host_kind import KINDS
 from etcdops.tasks.lab.machine import new_ssh_key
 
 BOOT_TIMEOUT = 60
-# the first `up` of another run installs packages and builds the image
+# The lock may be held by a first `up`, which installs packages and builds the image.
 LOCK_TIMEOUT = 300
 
 _CONFIG = """\
@@ -48,26 +48,25 @@ backup:
 
 
 class Lab:
-    """The hosts that ``engine`` runs. ``directory`` is ``lab/`` of the project that uses
-    them."""
+    """The hosts that ``engine`` runs, for the project whose lab/ is ``directory``."""
 
     def __init__(
         self, directory: Path, report: ProgressReporter, engine: Engine
     ) -> None:
         self.engine = engine
         self._directory = directory
-        self._key = directory / "id_ed25519"  # every account of every host accepts it
+        self._key = directory / "id_ed25519"  # accepted by all accounts on all hosts
         self._known_hosts = directory / "known_hosts"
         self._report = report
 
     def up(
         self, hosts: int = 3, releases: Sequence[str] = (), kinds: Sequence[str] = KINDS
     ) -> Sequence[LabHost]:
-        """Start the lab with at least this many hosts, and wait until all accept the
-        project's SSH key.
+        """Start at least ``hosts`` hosts, and authorize the project's SSH key on them.
 
-        Hosts that exist stay as they are. New hosts get these Debian ``releases`` in
-        turn (by default that of the engine) and these ``kinds`` in turn.
+        Return all hosts once they accept SSH connections. Existing hosts are kept. New
+        hosts are assigned ``releases`` and ``kinds`` round-robin, and the release
+        defaults to the engine's.
         """
         if not 1 <= hosts <= network.MAX_HOSTS:
             raise UsageError(f"the lab has 1 to {network.MAX_HOSTS} hosts, not {hosts}")
@@ -93,10 +92,7 @@ class Lab:
             return all_hosts
 
     def down(self) -> None:
-        """Delete the hosts, with all their data, and their network.
-
-        The image stays for the next time.
-        """
+        """Delete the hosts, their data and their network, but keep the images."""
         with self._lock():
             for host in self.status():
                 self._report(f"{host.name}: deleting")
@@ -106,9 +102,8 @@ class Lab:
 
     @property
     def other_owner(self) -> Path | None:
-        """The lab folder of the project that has made the hosts, if that is another
-        project."""
-        # a killed run may leave this file without any host
+        """The lab/ directory of the project that created the hosts, if not this one."""
+        # A killed run can leave the owner file behind without any hosts.
         if not self.status() or not self.engine.owner_file.exists():
             return None
         owner = Path(self.engine.owner_file.read_text().strip())
@@ -123,18 +118,18 @@ class Lab:
         return shlex.join(["ssh", *options, f"root@{address}"])
 
     def status(self) -> Sequence[LabHost]:
-        """The hosts that exist, in the order of their numbers."""
+        """Return the existing hosts, ordered by number."""
         return self.engine.hosts()
 
     def off(self, name: str) -> None:
-        """Cut the power of a host, as a broken power supply does."""
+        """Simulate a power failure on a host."""
         with self._lock():
             self._host(name).power_off()
 
     def on(self, name: str) -> None:
-        """Power a host on, connect it to the network, and wait until it answers.
+        """Power a host on, connect it to the network, and wait for sshd.
 
-        Its disk is as it was.
+        The host's disk is preserved.
         """
         with self._lock():
             host = self._host(name)
@@ -142,26 +137,26 @@ class Lab:
             self._start([host])
 
     def cut(self, name: str) -> None:
-        """Disconnect a host from the network. It goes on running."""
+        """Disconnect a host from the network, leaving it running."""
         with self._lock():
             self._running_host(name).set_cable(plugged=False)
 
     def heal(self, name: str) -> None:
-        """Connect a host to the network again."""
+        """Reconnect a host to the network."""
         with self._lock():
             self._running_host(name).set_cable(plugged=True)
 
     def _exchange_keys(self, hosts: Sequence[LabHost]) -> None:
-        """Let the hosts accept the project's key, and let the project know theirs."""
+        """Authorize the project's key on the hosts, and record their host keys."""
         public_key = self._public_key()
         for host in hosts:
             host.authorize_key(public_key)
-        # no other hosts' keys: a host that was made again has a new one
+        # Replace the whole file, because a recreated host has a new key.
         known = "".join(f"{host.known_host}\n" for host in hosts)
         atomic_file.write([NewFile(self._known_hosts, known.encode(), 0o644)])
 
     def _public_key(self) -> str:
-        """The project's public key. If there is no key yet, it is made."""
+        """Return the project's public key, generating a key pair if necessary."""
         self._directory.mkdir(parents=True, exist_ok=True)
         public = self._key.with_suffix(".pub")
         if not (self._key.exists() and public.exists()):
@@ -175,8 +170,7 @@ class Lab:
         return public.read_text().strip()
 
     def _start(self, hosts: Sequence[LabHost]) -> None:
-        """Power these hosts on, connect them to the network, and wait until sshd
-        answers on each."""
+        """Power on and connect the hosts, and wait until sshd responds on each."""
         for host in hosts:
             host.start()
         deadline = time.monotonic() + BOOT_TIMEOUT
@@ -188,7 +182,7 @@ class Lab:
                         host=host.name,
                         hint=host.console_hint,
                     )
-                time.sleep(0.02)
+                time.sleep(0.02)  # the host is still booting
             self._report(f"{host.name}: on, at {host.address}")
 
     def _host(self, name: str) -> LabHost:
@@ -209,16 +203,18 @@ class Lab:
         return host
 
     def _lock(self) -> contextlib.AbstractContextManager[None]:
-        """Let only one run at a time change the lab."""
+        """Return the lock that keeps concurrent runs from changing the lab."""
         holder = "another run has been changing the lab"
         return locked_dir(self.engine.directory, LOCK_TIMEOUT, holder)
 
 
 def config_text(hosts: Iterable[LabHost], version: str, archive: Path) -> str:
-    """The config.yaml, in the folder of the lab, of a cluster on these hosts that gets
-    its etcd from this ``archive``."""
+    """Return the text of lab/config.yaml for a cluster on these hosts.
+
+    The cluster installs etcd from ``archive``.
+    """
     members = "\n".join(map(_member_line, hosts))
-    # With {version}, an upgrade finds the other archives that are there.
+    # The {version} placeholder lets an upgrade find the other cached archives.
     archive_pattern = str(archive.absolute()).replace(version, "{version}")
     return _CONFIG.format(version=version, members=members, archive=archive_pattern)
 

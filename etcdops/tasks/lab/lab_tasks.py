@@ -1,5 +1,4 @@
-"""The tasks lab.*: practice hosts, and a demonstration that leaves a cluster with a
-verified backup."""
+"""The lab.* tasks, which manage practice hosts and run a demonstration on them."""
 
 from __future__ import annotations
 
@@ -30,13 +29,13 @@ from etcdops.tasks.lab.lab import Lab, config_text
 from etcdops.tasks.status import status as health
 
 CONFIG = paths.LAB / "config.yaml"
-COLUMNS = ("name", "address", "power", "release", "kind")  # of ``LabHost``
+COLUMNS = ("name", "address", "power", "release", "kind")  # ``LabHost`` attributes
 
 
 def open_lab(run: Run, engine: str = "") -> Lab:
-    """The lab of this project, which reports its progress through ``run``.
+    """Return this project's lab, which reports its progress through ``run``.
 
-    ``engine`` is the name of one, or '' for the one that fits this machine.
+    ``engine`` is an engine name, or '' to choose one automatically.
     """
     if paths.LAB.exists() and not os.access(paths.LAB, os.W_OK):
         raise Refused(
@@ -53,9 +52,10 @@ def open_lab(run: Run, engine: str = "") -> Lab:
 def up(
     run: Run, count: int, releases: str, *, plain: bool = False, engine: str = ""
 ) -> None:
-    """Start so many hosts, and write a config.yaml for them.
+    """Start ``count`` hosts, and write a config.yaml for them if the lab is new.
 
-    ``releases``: code names of Debian, separated by commas.
+    The file is also written if it is missing. ``releases`` is a comma-separated list of
+    Debian code names.
     """
     lab = open_lab(run, engine)
     hosts = _up(run, lab, count, re.findall(r"[^\s,]+", releases), plain=plain)
@@ -69,7 +69,7 @@ def up(
 
 
 def _member_options(host: LabHost) -> str:
-    """The options with which add-member reaches this host."""
+    """Return the add-member options that specify how to reach ``host``."""
     options = f"--address={host.address}"
     if host.is_forwarded:
         address, port = host.sshd
@@ -78,13 +78,18 @@ def _member_options(host: LabHost) -> str:
 
 
 def _sudo_prefix() -> str:
-    """What a command needs before it if the files in lab/ belong to root. sudo passes
-    no ETCDOPS_CONFIG on."""
+    """Return the prefix for suggested commands: "sudo " if this run uses sudo.
+
+    In that case, the files in lab/ belong to root.
+    """
     return "sudo " if "SUDO_USER" in os.environ and os.geteuid() == 0 else ""
 
 
 def _command(task: str) -> str:
-    """What runs ``task`` on the cluster of the lab."""
+    """Return the command line that runs ``task`` on the lab's cluster.
+
+    It uses -f because sudo does not pass on ETCDOPS_CONFIG.
+    """
     return f"{_sudo_prefix()}inv -f {shlex.quote(str(CONFIG))} {task}"
 
 
@@ -96,7 +101,7 @@ def _up(
     hosts = lab.up(count, releases, ["plain"] if plain else KINDS)
     if is_new_lab or not CONFIG.exists():
         _write_config(run, hosts[:count])
-    # status would end with the errors of an earlier lab, and the demonstration with it
+    # Upkeep errors from an earlier lab would make status, and thus the demo, fail.
     if is_new_lab:
         UpkeepRecord.path(load_config(CONFIG)).unlink(missing_ok=True)
     for host in hosts:
@@ -148,8 +153,11 @@ def heal(run: Run, name: str) -> None:
 
 
 def demo(run: Run, engine: str = "") -> None:
-    """Start hosts, deploy a cluster, write and read a key, and make and verify a
-    backup: each with the task that users have for it."""
+    """Run a demonstration that ends with a working cluster and a verified backup.
+
+    It starts the hosts, deploys a cluster, writes and reads a key, and takes and
+    verifies a backup. Each step uses the regular task.
+    """
     lab = open_lab(run, engine)
     if owner := lab.other_owner:
         raise Refused(
@@ -161,11 +169,11 @@ def demo(run: Run, engine: str = "") -> None:
             kind="lab-of-other-checkout",
         )
     _up(run, lab, 3)
-    remember_config(str(CONFIG))  # for the commands that the tasks print
+    remember_config(str(CONFIG))  # so that suggested commands use this config
     cluster = Run(CONFIG, run.ui, command=run.command, task="deploy")
     with cluster.locked_operation("lab.demo"):
         if deploy.deploy(cluster):
-            # It replaces the cluster of an earlier lab, which may have left backups.
+            # The store may have backups of an earlier lab, so start a new timeline.
             with open_repository(cluster) as repository:
                 start_timeline(repository, "lab.demo")
         cluster.ui.step("Write a key, and read it")
@@ -173,7 +181,7 @@ def demo(run: Run, engine: str = "") -> None:
         key_tasks.get_all(cluster, "/demo/")
         backup(cluster)
         verify(cluster, "latest", with_drill=True)
-        # Last, because status fails while the store has backups only of an earlier lab.
+        # Run status last: it fails while all backups are from an earlier lab.
         health.status(cluster)
     run.ui.result(
         f"to try the cluster: `{_command('status')}`; to delete it:"
@@ -190,7 +198,7 @@ def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
 
 
 def _replace_config(run: Run, content: bytes) -> None:
-    """Write config.yaml. One that somebody has changed is kept beside it."""
+    """Write config.yaml, first setting the old file aside if the user edited it."""
     original = CONFIG.with_name(".config.yaml.original")
     generated = {content, original.read_bytes()} if original.exists() else {content}
     if CONFIG.exists() and CONFIG.read_bytes() not in generated:

@@ -1,9 +1,8 @@
-"""One host of systemd-nspawn: a Debian that boots with systemd, in a container with
-its own network and disk.
+"""A systemd-nspawn host: a Debian container with its own network and disk.
 
-A host is a folder. ``upper`` has every file that differs from the base image, so the
-host keeps its state while it is off. ``root`` is both together, and ``console.log`` the
-output of its console.
+Each host is stored in a directory. ``upper`` holds the files that differ from the base
+image, which preserves the host's state while it is off. ``root`` is the mounted overlay
+of the two, and ``console.log`` is the console output.
 """
 
 from __future__ import annotations
@@ -30,8 +29,8 @@ from etcdops.tasks.lab.process import ENVIRONMENT
 
 HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
 
-# Exit code 133 of nspawn: the host asked for a reboot. This machine may have no
-# machined, D-Bus or systemd.
+# systemd-nspawn exits with 133 when the host requests a reboot. The options avoid any
+# dependency on machined, D-Bus or systemd, which the control machine may not run.
 _RUN = """
 folder=$1 group=$2 bridge=$3
 boot() {
@@ -46,7 +45,7 @@ echo 0 > "$group/cgroup.procs" || exit
 
 @dataclass(frozen=True)
 class Machine(LabHost):
-    """The host with this number in the folder ``hosts``."""
+    """A systemd-nspawn host, stored in a subdirectory of ``hosts``."""
 
     hosts: Path
 
@@ -81,7 +80,7 @@ class Machine(LabHost):
     @property
     def kind(self) -> str:
         file = self.directory / "kind"
-        # a host of an earlier release
+        # Hosts created by earlier etcdops releases do not have this file.
         return file.read_text() if file.exists() else "plain"
 
     @property
@@ -89,8 +88,7 @@ class Machine(LabHost):
         return f"see {self.directory}/console.log"
 
     def create(self, base: Path, kind: str) -> None:
-        """Make the host from the image ``base``, with its own names, addresses and
-        keys."""
+        """Create the host from the image ``base``, with its own identity and keys."""
         new = self.hosts / f".{self.name}"
         overlay.remove(new)
         _make_dir(new / "upper")
@@ -101,7 +99,7 @@ class Machine(LabHost):
         for name, content in files.items():
             path = root / name
             _make_dir(path.parent)
-            # a link in the image may lead to a file of this machine
+            # Never write through a symlink, which could point outside the image.
             path.unlink(missing_ok=True)
             if isinstance(content, Path):
                 path.symlink_to(content)
@@ -117,7 +115,7 @@ class Machine(LabHost):
             "[Match]\nName=host0\n\n"
             f"[Network]\nLinkLocalAddressing=no\nAddress={self.address}/24\n"
         )
-        # no other host can have this address, so do not wait for the test
+        # The address is unique, so skip the delay of duplicate address detection.
         if network.has_ipv6():
             network_file += (
                 f"\n[Address]\nAddress={network.address6(self.number)}/64\n"
@@ -161,7 +159,7 @@ class Machine(LabHost):
                 network.BRIDGE,
             ],
             env={**ENVIRONMENT, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
-            # the host must go on when this run or its terminal ends
+            # The host must outlive this process and its terminal.
             start_new_session=True,
             timeout=10,
             check=True,
@@ -171,9 +169,9 @@ class Machine(LabHost):
         if not self._group.is_populated():
             console = self.directory / "console.log"
             raise self._start_error(console.read_text(errors="replace"))
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # init may not have started yet
             routes = Path(f"/proc/{self._group.init_pid()}/net/route").read_text()
-            # to connect before the host has its address would take a second (ARP)
+            # Connecting before the host has its address would cost a second for ARP.
             return "host0" in routes and self._sshd_responds()
         return False
 
@@ -210,9 +208,9 @@ class Machine(LabHost):
 
 
 def new_ssh_key(comment: str) -> tuple[str, str]:
-    """The texts of a private key and its public key.
+    """Generate an SSH key pair, and return the private and public keys as text.
 
-    ssh-keygen would take longer than all else that makes a host.
+    Running ssh-keygen would take longer than the rest of creating a host.
     """
     key = Ed25519PrivateKey.generate()
     private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
@@ -221,8 +219,7 @@ def new_ssh_key(comment: str) -> tuple[str, str]:
 
 
 def _make_dir(directory: Path) -> None:
-    """Make a folder, and those above it, that every user can read, whatever our umask
-    is."""
+    """Create a directory and any missing parents with mode 0755, ignoring the umask."""
     if not directory.exists():
         _make_dir(directory.parent)
         directory.mkdir()

@@ -1,8 +1,7 @@
-"""The network of systemd-nspawn: a bridge on this machine that connects the hosts,
-without access to other networks.
+"""The network for systemd-nspawn hosts: an isolated bridge on the control machine.
 
-198.18.0.0/15 is reserved for benchmarks (RFC 2544), so no real network uses it. The
-IPv6 prefix is a unique local one (RFC 4193).
+The IPv4 subnet is part of 198.18.0.0/15, which is reserved for benchmarking (RFC 2544)
+and unlikely to be in use. The IPv6 prefix is a unique local address range (RFC 4193).
 """
 
 from __future__ import annotations
@@ -22,40 +21,39 @@ IPV4 = "198.18.40"
 IPV6 = "fd00:e7cd:40:"
 NETWORKS = (f"{IPV4}.0/24", f"{IPV6}:/64")
 MAX_HOSTS = 99  # addresses end in .101 to .199
-# a higher metric than that of the bridge's route, which is used while the bridge is up
+# Higher than the metric of the bridge's route, which therefore wins while it exists.
 _FALLBACK_METRIC = "4096"
 
 
 def address(number: int) -> str:
-    """The IPv4 address of the host with this number, from 1."""
+    """Return the IPv4 address of host ``number``, counting from 1."""
     return f"{IPV4}.{100 + number}"
 
 
 def address6(number: int) -> str:
-    """The IPv6 address of the host with this number."""
+    """Return the IPv6 address of host ``number``, counting from 1."""
     return f"{IPV6}:{100 + number}"
 
 
 def has_ipv6() -> bool:
-    """Whether IPv6 is on in this machine's kernel."""
+    """Return whether IPv6 is enabled in this machine's kernel."""
     return _kernel_setting("ipv6/conf/all/disable_ipv6") == "0"
 
 
 def _kernel_setting(name: str) -> str:
-    """A setting of this machine's network, '' if its kernel does not have it."""
+    """Return a network sysctl value, or '' if the kernel does not have it."""
     path = Path("/proc/sys/net", name)
     return path.read_text().strip() if path.exists() else ""
 
 
 def _ip(command: str) -> str:
-    """The output of `ip`."""
     return run(["ip", *command.split()])
 
 
 def up() -> None:
-    """Make the bridge, if it is missing.
+    """Create and configure the bridge, if necessary.
 
-    ``Refused`` if another interface uses addresses of the lab.
+    Raise ``Refused`` if another interface's network overlaps with the lab's.
     """
     interfaces = _interfaces()
     for name, interface in interfaces.items():
@@ -69,8 +67,8 @@ def up() -> None:
                 ),
                 kind="network-taken",
             )
-    # This comes first, and is never removed: packets for a host that is down must not
-    # leave by the default route.
+    # Add the unreachable routes first and never remove them, so that packets for lab
+    # addresses cannot leave through the default route while the bridge is down.
     for network in NETWORKS if has_ipv6() else NETWORKS[:1]:
         _ip(f"route replace unreachable {network} metric {_FALLBACK_METRIC}")
     if BRIDGE not in interfaces:
@@ -82,28 +80,27 @@ def up() -> None:
     for rule in _firewall_commands():
         try:
             run([*rule, "-C", *_FORWARD])
-        except OpsError:
+        except OpsError:  # the rule does not exist yet
             run([*rule, "-I", *_FORWARD])
 
 
 def down() -> None:
-    """Remove the bridge, unless hosts of another lab use it.
+    """Remove the bridge, unless another lab's hosts are using it.
 
-    The unreachable routes stay.
+    The unreachable routes are kept.
     """
     if cables():
         return
     for rule in _firewall_commands():
-        with contextlib.suppress(OpsError):  # there is none
+        with contextlib.suppress(OpsError):  # the rule does not exist
             run([*rule, "-D", *_FORWARD])
     if BRIDGE in _interfaces():
         _ip(f"link delete {BRIDGE}")
 
 
 def cables() -> dict[str, bool]:
-    """Whether the cable of each host to the bridge is plugged in. A host that is off
-    has none."""
-    prefix = "vb-"  # as systemd-nspawn calls its end at the bridge
+    """Return whether each running host's link to the bridge is up, by host name."""
+    prefix = "vb-"  # systemd-nspawn's prefix for the bridge end of a veth pair
     return {
         name.removeprefix(prefix): "UP" in interface["flags"]
         for name, interface in _interfaces().items()
@@ -112,22 +109,18 @@ def cables() -> dict[str, bool]:
 
 
 def set_cable(name: str, *, plugged: bool) -> None:
-    """Connect the host ``name`` to the network, or disconnect it.
-
-    It goes on running.
-    """
+    """Connect the running host ``name`` to the network, or disconnect it."""
     _ip(f"link set vb-{name} {'up' if plugged else 'down'}")
 
 
 def _interfaces() -> dict[str, dict[str, Any]]:
-    """What `ip` says of each interface of this machine, by its name."""
+    """Return the ``ip address`` details of this machine's interfaces, by name."""
     interfaces = json.loads(_ip("-json address show"))
     return {interface["ifname"]: interface for interface in interfaces}
 
 
 def overlapping_network(interface: dict[str, Any]) -> str:
-    """The network of an interface that overlaps with those of the lab, '' if there is
-    none."""
+    """Return the interface's network that overlaps with the lab's, or '' if none."""
     lab_networks = [*map(ipaddress.ip_network, NETWORKS)]
     for entry in interface["addr_info"]:
         address = f"{entry['local']}/{entry['prefixlen']}"
@@ -137,8 +130,8 @@ def overlapping_network(interface: dict[str, Any]) -> str:
     return ""
 
 
-# Docker sets the policy of FORWARD to DROP. With br_netfilter, that also holds between
-# two hosts on one bridge: they would answer this machine, but not each other.
+# Docker sets the FORWARD policy to DROP. With br_netfilter, that also applies to
+# traffic within a bridge, so the hosts could reach this machine but not each other.
 _FORWARD = ("FORWARD", "-i", BRIDGE, "-o", BRIDGE, "-j", "ACCEPT")
 
 

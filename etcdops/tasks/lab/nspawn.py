@@ -1,5 +1,7 @@
-"""systemd-nspawn as the lab's engine. It needs root on Debian or Ubuntu, and installs
-what else it needs."""
+"""The systemd-nspawn engine.
+
+It requires root on Debian or Ubuntu, and installs any other packages that it needs.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +16,15 @@ from etcdops.tasks.lab.machine import Machine
 
 HOSTS = Path("/var/lib/etcdops-lab")
 INOTIFY_LIMIT = Path("/proc/sys/fs/inotify/max_user_instances")
-# systemd and its services need 8 on each host, and root has one limit on all hosts
-# together
+# systemd and its services use 8 instances per host, and all hosts share root's limit.
 INOTIFY_INSTANCES = 2048
 
 
 class Nspawn(Engine):
-    """``directory`` has the hosts. Their control group has the same name."""
+    """The engine for hosts stored in ``directory``.
+
+    The hosts' parent control group is named after that directory.
+    """
 
     name = "nspawn"
 
@@ -66,10 +70,10 @@ class Nspawn(Engine):
 
 
 def raise_inotify_limit(limit: Path = INOTIFY_LIMIT) -> None:
-    """Raise the kernel's limit of inotify instances, whose default is only enough for a
-    dozen hosts.
+    """Increase the kernel's inotify instance limit, unless it is already high enough.
 
-    A higher limit stays, and so does one that cannot be changed.
+    The default only allows for about a dozen hosts. This is best effort, so a failure
+    is ignored.
     """
     with contextlib.suppress(OSError):
         if int(limit.read_text()) < INOTIFY_INSTANCES:

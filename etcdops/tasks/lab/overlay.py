@@ -1,5 +1,7 @@
-"""The root file system of a host: an overlay. All hosts share the lower layer, and none
-changes it."""
+"""Mount and remove the overlay file systems that nspawn hosts use as their root.
+
+The lower layer is a read-only base image that the hosts share.
+"""
 
 from __future__ import annotations
 
@@ -11,22 +13,22 @@ from etcdops.atomic_file import file_errors
 from etcdops.errors import OpsError
 from etcdops.tasks.lab.process import run
 
-UNMOUNT_TIMEOUT = 5  # to wait for a program that still uses a mount
+UNMOUNT_TIMEOUT = 5  # seconds to wait for a busy mount
 
 
 def mounts_below(directory: Path) -> list[Path]:
-    """All mount points in ``directory``, and itself if it is one, the innermost first."""
+    """Return the mount points at or below ``directory``, most recent mount first."""
     table = Path("/proc/self/mountinfo")
-    # macOS has no such table, and the lab mounts nothing there
+    # macOS has no mountinfo, and the lab does not mount anything there.
     mounts = table.read_text().splitlines() if table.exists() else []
     points = [Path(mount.split()[4]) for mount in reversed(mounts)]
     return [point for point in points if point.is_relative_to(directory.resolve())]
 
 
 def mount(base: Path, directory: Path) -> None:
-    """Mount ``folder/root``.
+    """Mount an overlay of ``base`` at ``directory/root``, unless it is mounted.
 
-    It has the files of ``base``, and changes are stored in ``folder/upper``.
+    Changes are stored in ``directory/upper``.
     """
     root = directory / "root"
     if mounts_below(root):
@@ -49,7 +51,7 @@ def mount(base: Path, directory: Path) -> None:
 def remove(directory: Path) -> None:
     """Unmount everything in ``directory``, then delete it.
 
-    A container that has just ended may use it for a moment.
+    Unmounting is retried, because a container that just exited may still be using it.
     """
     if not directory.exists():
         return

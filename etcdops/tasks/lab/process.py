@@ -1,4 +1,4 @@
-"""Run a program on this machine, and wait for its end."""
+"""Run commands on the control machine."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from pathlib import Path
 
 from etcdops.errors import OpsError
 
-# We parse the output, so it must not be translated. The PATH of a user may lack the
-# folder with `ip`.
+# We parse command output, so disable translations. A regular user's PATH may not
+# include the directory that contains `ip`.
 ENVIRONMENT = {
     **os.environ,
     "LC_ALL": "C",
     "DEBIAN_FRONTEND": "noninteractive",
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin",
 }
-GRACE_PERIOD = 10  # seconds in which apt-get can complete its work on dpkg's database
-# apt and Docker begin the line with the cause like this, and print others after it
+GRACE_PERIOD = 10  # seconds for apt-get to finish updating the dpkg database
+# apt and Docker mark the actual error with these prefixes, and may print more after it.
 _ERROR_PREFIXES = ("E: ", "Error response from daemon")
 
 
 def run(
     argv: Sequence[str | Path], *, log: Path | None = None, seconds: float = 60
 ) -> str:
-    """Run a program, and return its output. ``OpsError`` if it fails or takes longer
-    than ``seconds``.
+    """Run a command and return its standard output.
 
-    ``log`` is a file for all of its output. If this call is interrupted, the program
-    and its children end, too.
+    Raise ``OpsError`` if it fails or takes longer than ``seconds``. If the call times
+    out or is interrupted, the command and its children are terminated. Otherwise, both
+    of its output streams are written to ``log``, if given.
     """
     args = [str(arg) for arg in argv]
     try:
@@ -74,12 +74,11 @@ def run(
 
 
 def _terminate(process: subprocess.Popen[str]) -> None:
-    """End the program and its children: with SIGTERM, and after some seconds with
-    SIGKILL."""
+    """Send SIGTERM to the process group, and SIGKILL after at most ``GRACE_PERIOD``."""
     for signum in (signal.SIGTERM, signal.SIGKILL):
-        with contextlib.suppress(ProcessLookupError):
+        with contextlib.suppress(ProcessLookupError):  # already exited
             os.killpg(process.pid, signum)
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        with contextlib.suppress(subprocess.TimeoutExpired):  # escalate, or give up
             process.communicate(timeout=GRACE_PERIOD)
 
 

@@ -1,4 +1,4 @@
-"""Rules about the applications on top of the cluster."""
+"""Rules for the applications that use the cluster."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ NO_API_SERVER_HINT = (
 
 
 def applications(cluster: Inspection) -> FindingsAndSummary:
-    """Patroni or Kubernetes that is down, Patroni that is paused or has no primary, and
-    certificates of API servers that expire soon."""
+    """Check the health of Patroni and Kubernetes.
+
+    Report an application that is down, a Patroni cluster that is paused or has no
+    primary, and API server certificates that are unreadable or about to expire.
+    """
     summaries = []
     for postgres in cluster.postgres or ():
         state = assess(postgres, postgres.nodes, is_renewed=True)
@@ -65,8 +68,10 @@ def applications(cluster: Inspection) -> FindingsAndSummary:
 
 
 def watchers(cluster: Inspection) -> FindingsAndSummary:
-    """Members with so many watchers that a client seems to leak them. etcd does not
-    tell whose they are."""
+    """Report members with so many watchers that a client is probably leaking them.
+
+    etcd does not report which client owns a watcher, so list all connected clients.
+    """
     for name, metrics in cluster.metrics.items():
         if metrics.watchers >= MANY_WATCHERS:
             clients = ", ".join(sorted(CONNECTED.of(cluster.hosts[name].view)))

@@ -1,4 +1,4 @@
-"""The rules about backups and upkeep: there is one, and it is recent."""
+"""Rules for backups, the stored copy of the project directory, and upkeep."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from etcdops.tasks.doctor.rules.rule import (
 )
 from etcdops.tasks.status.status import backup_line
 
-# without a schedule: one backup a day, and an hour to make it
+# The maximum age without a schedule: one backup a day, plus an hour to take it.
 MAX_AGE = timedelta(hours=25)
 BACKUP_HINT = (
     "to make one now: `inv backup`; to make them regularly: `inv snapshot.schedule`"
@@ -34,7 +34,7 @@ BACKUP_HINT = (
 
 
 def backup_key(cluster: Inspection) -> FindingsAndSummary:
-    """What can be checked before there is a backup."""
+    """Check the backup encryption key, which is possible before any backup exists."""
     age = cluster.config.backup.age
     if mismatch := key_mismatch(cluster.config):
         yield from findings([mismatch], level="warning")
@@ -47,6 +47,7 @@ def backup_key(cluster: Inspection) -> FindingsAndSummary:
 
 
 def backup(cluster: Inspection) -> FindingsAndSummary:
+    """Check the backup schedule, the store, and the age of the newest backup."""
     if cluster.is_new:
         yield from findings(
             filter(None, [key_mismatch(cluster.config)]), level="warning"
@@ -143,7 +144,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
 
 
 def folder(cluster: Inspection) -> FindingsAndSummary:
-    """Whether config.yaml and pki.dir would come back with the data."""
+    """Check that config.yaml and pki.dir could be recovered along with the data."""
     config = cluster.config
     yield from findings(filter(None, [cluster.project_dir_warning]), level="warning")
     if not cluster.stored:
@@ -167,6 +168,7 @@ def folder(cluster: Inspection) -> FindingsAndSummary:
 
 
 def upkeep(cluster: Inspection) -> FindingsAndSummary:
+    """Report problems with the upkeep timer, and jobs that the last run left undone."""
     yield from findings(filter(None, [cluster.lingering]), level="warning")
     if last := cluster.last_upkeep:
         shown = [file.reason for file in cluster.by_hand]

@@ -1,5 +1,4 @@
-"""Rules about certificates: on the hosts' disks, on the members' ports, and in
-pki.dir."""
+"""Rules for the certificates on the hosts, on the members' ports, and in pki.dir."""
 
 from __future__ import annotations
 
@@ -33,17 +32,17 @@ CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
 
 
 def certificates(cluster: Inspection) -> FindingsAndSummary:
-    """Certificates and CAs on the hosts that end soon, or are for another address."""
+    """Check the validity dates and names of the certificates and CAs on the hosts."""
     days = []
     for name, host in cluster.hosts.items():
-        # the certificates are not used
+        # A member without TLS does not use its certificates.
         if tls_stage.of_host(host) is TlsStage.PLAIN:
             continue
         member = cluster.config.member(name)
         names = [*san_texts(map(general_name, cluster.config.pki.names_for(member)))]
         runtime = host.runtime
         renew = runtime.change_hint if runtime.in_container else RENEW_HINT
-        # where an adopted member has the certificates of its two ports
+        # An adopted member keeps its server and peer certificates at other paths.
         port_certificates = {
             paths.SERVER: runtime.certificate,
             paths.PEER: runtime.peer_certificate,
@@ -57,9 +56,8 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
             where = port_certificates.get(path) or path
             yield from validity_findings(info, where, name, cluster.now, renew)
             missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
-            if (
-                path in port_certificates and missing
-            ):  # clients that use it refuse the member
+            # A client that connects by a missing name will reject the certificate.
+            if path in port_certificates and missing:
                 actual = ", ".join(info.sans) or "no address"
                 yield Finding(
                     "error",
@@ -83,7 +81,7 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
 
 
 def served(cluster: Inspection) -> FindingsAndSummary:
-    """Ports that serve no certificate, or another one than that on the disk."""
+    """Report ports that serve no certificate, or one that differs from the file."""
     ports = 0
     for name, host in cluster.hosts.items():
         member = cluster.config.member(name)
@@ -125,7 +123,7 @@ def served(cluster: Inspection) -> FindingsAndSummary:
 
 
 def trust(cluster: Inspection) -> FindingsAndSummary:
-    """Members that do not trust the CA in pki.dir, or have not loaded it yet."""
+    """Report members that do not trust the CAs in pki.dir or have not loaded them."""
     is_known = False
     for host_state in cluster.desired.values():
         if host_state.pki:
@@ -151,8 +149,10 @@ def trust(cluster: Inspection) -> FindingsAndSummary:
 
 
 def pki(cluster: Inspection) -> FindingsAndSummary:
-    """Files in pki.dir that are missing, end soon or can be read by others, and
-    unfinished rotations."""
+    """Check the files in pki.dir, and report unfinished rotations.
+
+    Report files that are missing, about to expire, or readable by other users.
+    """
     where = cluster.config.pki.dir
     if error := cluster.pki_error:
         yield from findings([error], "put the pki folder of this cluster back")
@@ -170,7 +170,7 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
     invalid = [
         item for item in cluster.pki_items if item.action not in {"make", "keep"}
     ]
-    if missing and not cluster.hosts:  # nobody knows whether there is a cluster
+    if missing and not cluster.hosts:  # the cluster may not exist yet
         yield Finding(
             "note",
             f"files that are missing in {where}: {len(missing)}",
@@ -182,7 +182,7 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
     elif not cluster.is_new:
         invalid += missing
         cas = [item for item in missing if item.path in CA_FILES]
-        if cas:  # no task can renew the others without them
+        if cas:  # without the CAs, no task can renew the other files
             names = " and ".join(f"{where}/{item.path}" for item in cas)
             yield Finding(
                 "error",
@@ -204,8 +204,11 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
 
 
 def revoked(cluster: Inspection) -> FindingsAndSummary:
-    """A revocation list that is missing or damaged, so that etcd refuses everybody, and
-    certificates that it lacks."""
+    """Check the revocation list.
+
+    Report former members whose certificates are not revoked, and hosts where the list
+    is missing or differs from pki.dir. Without the list, etcd rejects every client.
+    """
     for name in cluster.former_members:
         yield Finding(
             "warning",
@@ -250,8 +253,7 @@ def revoked(cluster: Inspection) -> FindingsAndSummary:
 
 
 def clients(cluster: Inspection) -> FindingsAndSummary:
-    """Certificates of applications that end soon, or that the members will not
-    accept."""
+    """Report application certificates that expire soon or that members will reject."""
     reasons = [*application_reasons(cluster), *prometheus_reasons(cluster)]
     yield from findings(reasons, level="warning")
     if cluster.client_items:
@@ -285,6 +287,10 @@ def days_left(pem: str, now: datetime) -> int | None:
 def validity_findings(
     info: CertInfo, what: str, name: str, now: datetime, hint: str
 ) -> Iterator[Finding]:
+    """Yield a finding if a certificate is expired, not yet valid or due for renewal.
+
+    ``what`` describes the certificate in the message, and ``name`` is its host.
+    """
     if info.not_after <= now:
         yield Finding(
             "error", f"{what} expired on {info.not_after:%Y-%m-%d}", name, hint

@@ -1,5 +1,4 @@
-"""Rules about the disks of the hosts: what kind they are, and whether the databases fit
-on them."""
+"""Rules for the hosts' file systems, their free space, and the database sizes."""
 
 from __future__ import annotations
 
@@ -11,14 +10,15 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.space.defrag import databases
 
-# etcd writes files of 64 MB, and makes the next one before the last is full
+# WAL files are 64 MB each, and etcd preallocates the next before the current one is
+# full.
 SPACE_FOR_WAL = 256 * MIB
 MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 REMOTE_FILESYSTEMS = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
 
 
 def room(cluster: Inspection) -> FindingsAndSummary:
-    """File systems that are not for a database, and the free space."""
+    """Report unsuitable file systems, and too little free space for the WAL."""
     free_bytes = []
     for name, host in cluster.hosts.items():
         directory = paths.DATA_DIR
@@ -56,7 +56,7 @@ def room(cluster: Inspection) -> FindingsAndSummary:
 
 
 def database(cluster: Inspection) -> FindingsAndSummary:
-    """Databases that are nearly full, mostly empty, or too large for their disk."""
+    """Report databases that are nearly full, mostly unused, or may outgrow the disk."""
     yield from findings(preflight.release.never_compacts(cluster.config))
     by_member = databases(cluster.hosts)
     for name, text in members_near_quota(by_member).items():

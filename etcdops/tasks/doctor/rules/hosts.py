@@ -1,4 +1,4 @@
-"""Rules about the hosts on which etcd runs."""
+"""Rules for the hosts that run etcd."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from etcdops.remote.hosts import preflight
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
-# the oldest systemd that knows every setting of the unit; others ignore what they do
-# not know
+# The oldest systemd version that supports every setting in etcd.service. Older versions
+# ignore the settings that they do not recognize.
 FULL_SANDBOX_VERSION = 247
 SAFE_RESET_HINT = "there, always kubeadm reset --skip-phases=remove-etcd-member"
 
@@ -24,7 +24,7 @@ def hosts(cluster: Inspection) -> FindingsAndSummary:
 
 
 def machine(cluster: Inspection) -> FindingsAndSummary:
-    """Hosts on which etcd cannot run."""
+    """Report hosts that cannot run etcd, have an old systemd, or need a reboot."""
     facts = cluster.hosts
     for name, fact in facts.items():
         yield from findings(preflight.host.unsuitable_host(cluster.config, fact))
@@ -55,8 +55,7 @@ def machine(cluster: Inspection) -> FindingsAndSummary:
 
 
 def names(cluster: Inspection) -> FindingsAndSummary:
-    """A host with the name of another member: the addresses in config.yaml may be mixed
-    up."""
+    """Report hosts named after another member, which suggests swapped addresses."""
     for name, host in cluster.hosts.items():
         short_hostname = host.hostname.partition(".")[0]
         if short_hostname != name and short_hostname in cluster.config.names:
@@ -72,7 +71,7 @@ def names(cluster: Inspection) -> FindingsAndSummary:
 
 
 def account(cluster: Inspection) -> FindingsAndSummary:
-    """The account etcd, as somebody else has made it, and folders for backups."""
+    """Report an existing etcd user that has a login shell."""
     for name, host in cluster.hosts.items():
         shell = host.account.rpartition(":")[2]
         if shell and not shell.endswith(("/nologin", "/false")):
@@ -105,7 +104,8 @@ def clock(cluster: Inspection) -> FindingsAndSummary:
             ),
         )
     if len(offsets) > 1:
-        # A slow answer makes a clock uncertain, so only this limit is known.
+        # Each offset is only known to within the response time, so report an upper
+        # bound on the difference.
         earliest = min(fact.clock[0] for fact in cluster.hosts.values())
         yield f"at most {1000 * (max(offsets) - earliest):.0f} ms apart"
     elif offsets and len(cluster.config.members) == 1:
@@ -113,8 +113,7 @@ def clock(cluster: Inspection) -> FindingsAndSummary:
 
 
 def data(cluster: Inspection) -> FindingsAndSummary:
-    """Data that does not belong to its member or to this cluster, and old data that has
-    come back."""
+    """Report data that is missing, rolled back, or from another member or cluster."""
     config = cluster.config
     facts = cluster.hosts
     if cluster.rollback:

@@ -1,4 +1,4 @@
-"""Rules about what is slow: a disk, the way to the other members, or requests."""
+"""Rules for disk latency, peer latency and slow requests."""
 
 from __future__ import annotations
 
@@ -15,26 +15,28 @@ from etcdops.tasks.doctor.rules import network
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 
-# Seconds in which 99 of 100 events should end, and from which on etcd's own alerts
-# begin.
+# Limits for the 99th percentile, in seconds: the recommended maximum, and the threshold
+# of etcd's own alerts.
 LIMITS = {
     "wal fsync": (0.010, 0.500),
     "backend commit": (0.025, 0.250),
-    "round trip to its peers": (0.050, 0.150),  # the first is half a heartbeat
+    "round trip to its peers": (0.050, 0.150),  # 0.050 is half a heartbeat interval
 }
-MAX_OPEN_FILES_RATIO = 0.8  # of those that the process may open
-MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
+MAX_OPEN_FILES_RATIO = 0.8  # of the process's open file limit
+MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for the 99th percentile
 FASTER_DISK_HINT = (
     f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check which other"
     " programs use the disk"
 )
-MAX_LOAD = 4  # for each processor; a process that waits for its disk counts, too
-SLOW_REQUEST_THRESHOLD = 100  # requests of more than 300 ms in an hour
+MAX_LOAD = 4  # per processor; the load includes processes waiting for the disk
+SLOW_REQUEST_THRESHOLD = 100  # requests slower than 300 ms, per hour
 
 
 def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
-    """How long a write takes before there is a member; once there is one,
-    ``disk`` says it."""
+    """Check the latency of test writes to each host's disk.
+
+    This is for hosts without a member. Once a member runs, ``disk`` uses its metrics.
+    """
     medians = []
     for name, host in cluster.hosts.items():
         times = sorted(WRITE_SECONDS.of(host.view))
@@ -46,7 +48,7 @@ def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
                 "check that it has 1 MiB free",
             )
             continue
-        # rounded as they are shown, or 10.0 ms would be called too slow
+        # Round to the displayed precision, so that "10.0 ms" is never too slow.
         median = round(median_high(times), 4)
         slowest = round(times[len(times) * 99 // 100], 4)
         medians.append(median)
@@ -67,7 +69,7 @@ def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
 
 
 def disk(cluster: Inspection) -> FindingsAndSummary:
-    """How long the write-ahead log and the database need to reach the disk."""
+    """Check the WAL fsync and backend commit latencies in the members' metrics."""
     for name, host in cluster.running.items():
         if host.metrics is None:
             yield Finding(
@@ -85,11 +87,13 @@ def disk(cluster: Inspection) -> FindingsAndSummary:
 
 
 def peers(cluster: Inspection) -> FindingsAndSummary:
-    """How long messages to the other members take, and how many files (connections) are
-    open."""
+    """Check the round-trip time between members, and the number of open files.
+
+    Connections count as open files.
+    """
     slow_host = list(network.slow_host(cluster, LIMITS["round trip to its peers"][0]))
     yield from slow_host
-    # a longer heartbeat does not help against these
+    # A longer heartbeat interval would not help with a slow host or a bad link.
     if not (slow_host or network.bad_links(cluster)):
         yield from _latency_findings(
             cluster,
@@ -111,7 +115,7 @@ def peers(cluster: Inspection) -> FindingsAndSummary:
 
 
 def high_load_hint(host: HostInspection) -> str:
-    """The advice for a host on which everything is slow; '' for other hosts."""
+    """Return a hint if the host is overloaded, and otherwise ''."""
     if host.load < MAX_LOAD * host.processors:
         return ""
     return (
@@ -125,7 +129,7 @@ def _latency_findings(cluster: Inspection, what: str, hint: str) -> Iterator[Fin
     recommended, alert_threshold = LIMITS[what]
     for name, metrics in cluster.metrics.items():
         p99 = metrics.p99.get(what, 0.0)
-        if round(1000 * p99) > 1000 * recommended:  # as it is shown
+        if round(1000 * p99) > 1000 * recommended:  # compare the displayed value
             yield Finding(
                 "warning" if p99 > alert_threshold else "note",
                 f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
@@ -147,7 +151,7 @@ def _latency_summary(cluster: Inspection, *kinds: str) -> str:
 
 
 def requests(cluster: Inspection) -> FindingsAndSummary:
-    """A client that sends most of the slow requests."""
+    """Report a client that is responsible for most of the slow requests."""
     by_address = Counter[str]()
     for name, host in cluster.hosts.items():
         slow_requests = SLOW_REQUESTS.of(host.view)
@@ -165,6 +169,6 @@ def requests(cluster: Inspection) -> FindingsAndSummary:
                 f"{slow}, {number:,} of them from {address}",
                 hint="to see for which keys: `inv who`",
             )
-    # 3.4 does not log them
+    # etcd 3.4 does not log slow requests, so a count of zero would be misleading.
     if {minor(number) for number in cluster.versions.values()} - {"3.4"}:
         yield slow

@@ -1,5 +1,4 @@
-"""Rules about the members: whether they run, agree and keep up, and are as config.yaml
-says."""
+"""Rules for the members' health, membership, leadership and configuration."""
 
 from __future__ import annotations
 
@@ -26,13 +25,13 @@ from etcdops.tasks.doctor.rules.rule import (
     summarize_first,
 )
 
-MAX_ELECTIONS = 4  # in a period, as in etcd's own alert
+MAX_ELECTIONS = 4  # per ELECTION_WINDOW, as in etcd's own alert
 ELECTION_WINDOW = 900.0  # seconds
-MAX_RESTARTS = 3  # by systemd, since somebody has started etcd
+MAX_RESTARTS = 3  # automatic restarts by systemd since etcd was last started
 
 
 def service(cluster: Inspection) -> FindingsAndSummary:
-    """Members that do not run, or are not healthy."""
+    """Report members that are down, unhealthy, or have crashed repeatedly."""
     denied = [name for name, host in cluster.hosts.items() if host.denied]
     views = cluster.views.without([*denied, *cluster.hosts.errors])
     reasons = why_unhealthy.unhealthy_members(views)
@@ -56,8 +55,7 @@ def service(cluster: Inspection) -> FindingsAndSummary:
 
 
 def restart(cluster: Inspection) -> FindingsAndSummary:
-    """Members that would not come back from a restart, as the same member with the same
-    data."""
+    """Report members that would not keep their identity and data after a restart."""
     risks = preflight.restart_safety.of_hosts(cluster.hosts, len(cluster.config.names))
     yield from findings(risk.refusal for risk in risks)
     for name, host in cluster.running.items():
@@ -68,7 +66,7 @@ def restart(cluster: Inspection) -> FindingsAndSummary:
 
 
 def boot(cluster: Inspection) -> FindingsAndSummary:
-    """Units that systemd does not start when the host does."""
+    """Report members whose unit is not enabled at boot."""
     for name, fact in cluster.hosts.items():
         state = fact.unit.enabled or fact.unit.adopted_enabled or "missing"
         if (fact.is_running or fact.has_data) and state != "enabled":
@@ -83,8 +81,10 @@ def boot(cluster: Inspection) -> FindingsAndSummary:
 
 
 def membership(cluster: Inspection) -> FindingsAndSummary:
-    """Different member lists, members that config.yaml does not have, and members that
-    are not voters yet."""
+    """Check that the member lists agree with each other and with config.yaml.
+
+    Also report members that have not finished joining, and an even number of members.
+    """
     config = cluster.config
     views = cluster.views
     yield from findings(
@@ -105,12 +105,12 @@ def membership(cluster: Inspection) -> FindingsAndSummary:
 
 
 def one_cluster(cluster: Inspection) -> FindingsAndSummary:
-    """Hosts that have become separate clusters."""
+    """Report hosts that have split into separate clusters."""
     yield from findings(preflight.split_brain.separate_clusters(cluster.hosts))
 
 
 def transport(cluster: Inspection) -> FindingsAndSummary:
-    """An unfinished change between plain http and TLS."""
+    """Report an unfinished switch between plain HTTP and TLS."""
     for fact in cluster.hosts.values():
         yield from findings(preflight.tls.peer_scheme_mismatch(fact))
     stages = {name: tls_stage.of_host(fact) for name, fact in cluster.hosts.items()}
@@ -121,7 +121,7 @@ def transport(cluster: Inspection) -> FindingsAndSummary:
 
 
 def leader(cluster: Inspection) -> FindingsAndSummary:
-    """No leader, several leaders, or too many elections."""
+    """Report a missing leader, several leaders, or too many elections."""
     hint = "`inv status`"
     if not quorum_and_leader.has_quorum(cluster.views):
         hint += (
@@ -132,7 +132,7 @@ def leader(cluster: Inspection) -> FindingsAndSummary:
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes
         periods = max(1.0, metrics.uptime / ELECTION_WINDOW)
-        # The first leader is no change.
+        # The metric also counts the first leader, which is not a change.
         if metrics.uptime and leaders - 1 >= MAX_ELECTIONS * periods:
             yield Finding(
                 "warning",
@@ -171,20 +171,21 @@ def alarms(cluster: Inspection) -> FindingsAndSummary:
 
 
 def config(cluster: Inspection) -> FindingsAndSummary:
-    """What deploy would change on a host, and changes that need a restart."""
+    """Report changes that deploy would make, and changes that await a restart."""
     if cluster.is_new:
         return
     for name, fact in cluster.hosts.items():
         yield from findings(
             (drop_in_reason(path, name) for path in fact.unit.drop_ins), level="warning"
         )
-    # single settings are notes, below
+    # Edits to etcd.conf and the unit are reported below, as one note per setting.
     unmanaged = [
         file for file in cluster.by_hand if file.path not in (paths.CONF, paths.UNIT)
     ]
     yield from findings(unmanaged_files.reasons(unmanaged), level="warning")
     for name, host_state in cluster.desired.items():
         explained = {file.path for file in unmanaged if file.reason.host == name}
+        # A semicolon would start a new clause in the message, so use commas.
         changes = [
             str(change).replace("; ", ", ")
             for change in diff(desired.resources(host_state), host_state.facts)
@@ -216,7 +217,7 @@ def config(cluster: Inspection) -> FindingsAndSummary:
 
 
 def settings(cluster: Inspection) -> FindingsAndSummary:
-    """Settings in config.yaml that have no effect."""
+    """Report settings in config.yaml that have no effect."""
     for unused in cluster.unused_settings:
         level: Level = "warning" if unused.needs_attention else "note"
         yield from findings([unused.reason], level=level)

@@ -1,7 +1,8 @@
-"""What is wrong between the hosts, told from their connections to each other.
+"""Rules for the network between the hosts.
 
-A connection has two ends, and every host tries all others. So what several connections
-have in common shows which host, or which way between two, is to blame.
+Every host tests its connections to all the others. A single failure could be caused by
+either end, so the rules look for what the failures have in common to find the host or
+link at fault.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ from etcdops.tasks.doctor.inspection import HostInspection, Inspection
 from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
-Link = tuple[str, str]  # two members, in the order of their names
+Link = tuple[str, str]  # two member names, sorted
 
 
 def bad_links(cluster: Inspection, *states: str) -> list[Link]:
-    """The pairs of hosts between which some connection is blocked or loses packets."""
+    """Return the pairs of hosts that have a connection in one of ``states``.
+
+    By default, look for connections that are blocked or lose packets.
+    """
     return sorted(
         {
             (min(name, other), max(name, other))
@@ -35,7 +39,7 @@ def bad_links(cluster: Inspection, *states: str) -> list[Link]:
 
 
 def lost_packets(cluster: Inspection) -> Iterator[Finding]:
-    """Small packets arrive, and large ones do not: writes of large values time out."""
+    """Report links that drop large packets, which makes large writes time out."""
     if links := bad_links(cluster, "lossy"):
         where = ", ".join(f"{first} and {other}" for first, other in links)
         yield Finding(
@@ -47,10 +51,12 @@ def lost_packets(cluster: Inspection) -> Iterator[Finding]:
 
 
 def slow_host(cluster: Inspection, limit: float) -> Iterator[Finding]:
-    """The one host that answers every other one only after ``limit`` seconds, while
-    these answer each other sooner."""
+    """Report a host that responds slowly to all others, while the rest are fast.
+
+    ``limit`` is the round-trip time that separates slow from fast, in seconds.
+    """
     latencies = [
-        # half of the time is for opening the connection
+        # The measurement covers two round trips: one to connect and one to respond.
         (name, other, connection.seconds / 2)
         for name, other, connection in _connections(cluster)
         if connection.seconds is not None
@@ -70,8 +76,11 @@ def slow_host(cluster: Inspection, limit: float) -> Iterator[Finding]:
 
 
 def move_leader_hint(cluster: Inspection, problems: Iterable[Iterable[str]]) -> str:
-    """What helps until the network is mended: another leader, if that one has less
-    ``problems``. Each trouble is the names of the members that have it."""
+    """Return a clause that suggests a less affected leader, or '' if there is none.
+
+    Each item in ``problems`` holds the names of the members that one problem affects.
+    The clause starts with a separator, so that it can be appended to a hint.
+    """
     count = Counter(chain.from_iterable(problems))
     views = cluster.views
     leader = quorum_and_leader.find_leader(views)
@@ -82,7 +91,7 @@ def move_leader_hint(cluster: Inspection, problems: Iterable[Iterable[str]]) -> 
 
 
 def _connections(cluster: Inspection) -> Iterator[tuple[str, str, Connection]]:
-    """From each host to each other one that answers."""
+    """Yield (source, target, connection) for the tests between reachable hosts."""
     for name, host in cluster.hosts.items():
         for (other, _), connection in host.connections.items():
             if other in cluster.hosts:
@@ -90,10 +99,9 @@ def _connections(cluster: Inspection) -> Iterator[tuple[str, str, Connection]]:
 
 
 def reach(cluster: Inspection) -> FindingsAndSummary:
-    """Ports that another member cannot reach because of a firewall, now or after a
-    boot.
+    """Report ports that other members cannot reach, now or after a reboot.
 
-    Whether etcd runs there does not matter.
+    The check works whether or not etcd is running.
     """
     settings = cluster.config.cluster
     ports = f"{settings.client_port} and {settings.peer_port}"
@@ -121,7 +129,7 @@ def reach(cluster: Inspection) -> FindingsAndSummary:
 def _blocked(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
     config = cluster.config
     for (other, port), connection in host.connections.items():
-        # the rule "hosts" reports those that do not answer
+        # The "hosts" rule already reports unreachable hosts.
         if connection.state != "blocked" or other not in cluster.hosts:
             continue
         ports = cluster.hosts[other].ports
@@ -139,7 +147,7 @@ def _blocked(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
 
 
 def _firewall_rules(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
-    """What only the rules show, and no connection from another member."""
+    """Report firewall problems that the connection tests cannot reveal."""
     config = cluster.config
     name = host.name
     if host.is_firewall_unread:
@@ -166,15 +174,17 @@ def _firewall_rules(cluster: Inspection, host: HostInspection) -> Iterator[Findi
 def _uncertified_sources(
     cluster: Inspection, host: HostInspection
 ) -> Iterator[Finding]:
-    """Addresses from which it connects to other members, and which its certificate will
-    not name: they reject it."""
+    """Report source addresses that the host's peer certificate will not cover.
+
+    The other members reject peer connections from such an address.
+    """
     config = cluster.config
     member = config.member(host.name)
     if not config.cluster.tls:
         return
     own = certificates.read(host.certificates.get(paths.PEER, ""))
     known = {*config.pki.names_for(member), *(own.sans if own else ())}
-    # etcd also accepts an address for which a DNS name stands
+    # etcd also accepts an address that one of the certificate's DNS names resolves to.
     for fact in cluster.hosts.values():
         for dns_name in member.dns_names:
             known.update(fact.resolved.get(dns_name, ()))

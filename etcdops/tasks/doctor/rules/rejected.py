@@ -1,4 +1,4 @@
-"""The rule about clients that a healthy cluster does not let in."""
+"""The rule that reports clients whose connections the members reject."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 
-# etcd's own client tries again after at most two minutes and a half.
+# etcd's own client retries at least every two and a half minutes.
 RETRY_WINDOW = timedelta(minutes=3)
-MIN_REPEATS = 3  # connections; fewer may be somebody's try by hand
-MAX_FINDINGS = 10  # findings
+MIN_REPEATS = 3  # fewer rejected connections may just be a manual test
+MAX_FINDINGS = 10
 EXPIRED = "x509: certificate has expired"
 UNLISTED_ADDRESS = "does not match any of"
 NEW_FILES_HINT = (
     "create files for that client: `inv client.add NAME`; copy them to it, and restart"
     " it"
 )
-# What helps, by etcd's words. "remote error" means that the other side has refused.
+# Hints, keyed by a pattern for etcd's error message. The first match wins. "remote
+# error" means that the client aborted the handshake.
 HINTS_BY_ERROR = {
     EXPIRED: (
         "that client has old files, or a clock is wrong: copy the present ones from"
@@ -48,14 +49,14 @@ NOT_A_MEMBER_HINT = (
 MEMBER_HINT = (
     "that is a member; to compare its files with pki.dir: `inv deploy --dry-run`"
 )
-FILE_ERROR_PREFIX = (
-    "open "  # etcd cannot read its own key or CA, which `service` reports
-)
+# These errors mean that etcd cannot read its own key or CA. The "service" rule reports
+# that.
+FILE_ERROR_PREFIX = "open "
 DEFAULT_HINT = "check that client's TLS settings: docs/etcd-errors.md#tls-fails"
 
 
 def rejected(cluster: Inspection) -> FindingsAndSummary:
-    """Connections that the members have rejected lately, by address and reason."""
+    """Report recently rejected connections, grouped by address and reason."""
     all_findings = sorted(
         rejection_findings(cluster), key=lambda finding: finding.level == "note"
     )
@@ -66,7 +67,7 @@ def rejected(cluster: Inspection) -> FindingsAndSummary:
     for name, host in cluster.running.items():
         if isinstance(why := REJECTIONS.of(host.view), str):
             yield NotKnownYet(f"not known of {name}: {why}")
-        # This release logs JSON only if it is told to.
+        # etcd 3.4 logs JSON only if it is configured to use zap.
         is_old = minor(cluster.versions.get(name, "0.0.0")) == "3.4"
         if is_old and host.running.get("ETCD_LOGGER") != "zap":
             yield NotKnownYet(f"not known of {name}: etcd 3.4 needs logger: zap")
@@ -75,7 +76,7 @@ def rejected(cluster: Inspection) -> FindingsAndSummary:
 
 
 def rejection_findings(cluster: Inspection) -> Iterator[Finding]:
-    """One for each address and reason."""
+    """Yield one finding for each combination of address and reason."""
     groups: dict[tuple[str, str], list[Rejection]] = defaultdict(list)
     serious = set()
     for name, host in cluster.running.items():
@@ -89,8 +90,9 @@ def rejection_findings(cluster: Inspection) -> Iterator[Finding]:
                 rejection.why,
             )
             groups[group_key].append(rejection)
-            # Other rules are about the members. And some tasks make sure, from the
-            # member's own host, that it rejects what it should.
+            # Peer connections only get a note, because other rules cover the members.
+            # So do local connections, unless a certificate has expired, because some
+            # tasks connect from the member's host to verify that it rejects them.
             if not rejection.is_at_peer_port and (
                 not is_local or EXPIRED in rejection.why
             ):

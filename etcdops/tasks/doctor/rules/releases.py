@@ -1,4 +1,4 @@
-"""Rules about the releases of etcd that the members run."""
+"""Rules for the etcd releases that the members run."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, finding
 
 
 def version(cluster: Inspection) -> FindingsAndSummary:
-    """Members that do not run the installed release, or not all the same, and a
-    downgrade that is not finished."""
+    """Check that all members run the same release, and that it is the installed one.
+
+    Also report an unfinished upgrade or downgrade.
+    """
     running = cluster.versions
     for name, running_version in running.items():
         fact = cluster.hosts[name]
@@ -67,8 +69,7 @@ def version(cluster: Inspection) -> FindingsAndSummary:
 
 
 def release(cluster: Inspection) -> FindingsAndSummary:
-    """Known bugs of the releases that run, or of the one in config.yaml if none
-    runs."""
+    """Report known bugs in the running releases, or else in the configured one."""
     wanted = cluster.config.cluster
     running = set(cluster.versions.values())
     yield from findings(
@@ -87,7 +88,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
                     f"etcd {etcd_version} {data_loss}",
                     hint=f"{advice}: `inv upgrade --to=RELEASE`",
                 )
-        # one release that has none of them
+        # Recommend a single release that fixes all of these bugs.
         fixes = [bug.fixed_in for bug in (*bugs, *less_serious)]
         fixed_in = max(fixes, key=parse_version, default="")
         task = "upgrade" if running else "config cluster.version"
@@ -114,7 +115,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
 
 
 def _download_before_restore(cluster: Inspection) -> Iterator[Finding]:
-    """Hosts of kubeadm that have etcd's binaries only in its container."""
+    """Report kubeadm hosts that have the etcd binaries only inside the container."""
     release = cluster.config.release
     etcd_version = cluster.config.cluster.version
     for name, fact in cluster.hosts.items():

@@ -1,7 +1,10 @@
-"""What a rule of doctor and check is, and how its findings are made.
+"""Define the types that all rules use.
 
-A rule is a function that yields its findings, and then a summary: a few words about the
-state if there are none. The first summary counts. Without any, nothing is known of it.
+A rule is a generator that yields its findings, followed by a summary. The summary is a
+short string that describes the state, and is shown only if there are no findings.
+
+The first non-empty summary wins, so a rule can yield fallbacks after it. If a rule
+yields neither findings nor a summary, it is reported as a check that could not run.
 """
 
 from __future__ import annotations
@@ -14,16 +17,18 @@ from etcdops.errors import OpsError, Reason
 from etcdops.tasks.doctor.inspection import Inspection
 
 Level = Literal["error", "warning", "note"]
-# worst first; the exit code is 0 if there are only notes
+# Most severe first. Notes do not affect the exit code.
 LEVELS: tuple[Level, ...] = ("error", "warning", "note")
 
 
 @dataclass(frozen=True)
 class Finding:
-    """Something that is not as it should be.
+    """A problem or observation reported by a rule.
 
-    An ``error`` does harm now or soon, a ``warning`` needs care, a ``note`` is good to
-    know. ``host`` is '' if the whole cluster is concerned.
+    Attributes:
+        level: "error" if it causes harm now or soon, "warning" if it needs attention,
+            and "note" if it is only informational.
+        host: The affected host, or '' for the whole cluster.
     """
 
     level: Level
@@ -37,7 +42,7 @@ class Finding:
 
 
 class NotKnownYet(str):
-    """A summary that says why a rule could not check anything."""
+    """A summary that explains why a rule could not perform its check."""
 
 
 FindingsAndSummary = Iterator[Finding | str]
@@ -47,13 +52,15 @@ Rule = Callable[[Inspection], FindingsAndSummary]
 def findings(
     reasons: Iterable[OpsError | Reason], hint: str = "", level: Level = "error"
 ) -> Iterator[Finding]:
-    """Make a finding of each reason why deploy would refuse, or a cluster is not
-    healthy; ``hint`` is for those that have none."""
+    """Convert refusals or health reasons into findings.
+
+    ``hint`` is the default for reasons that have no hint of their own.
+    """
     for reason in reasons:
         yield Finding(level, reason.message, reason.host, reason.hint or hint)
 
 
 def summarize_first(reasons: Sequence[str]) -> str:
-    """The first reason, and how many others there are."""
+    """Return the first reason, followed by the number of remaining ones."""
     more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
     return f"{reasons[0]}{more}" if reasons else ""

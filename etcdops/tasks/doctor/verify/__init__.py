@@ -1,1 +1,1 @@
-"""Checks of every host from outside, by pytest-testinfra."""
+"""The pytest-testinfra checks that the verify task runs against every host."""

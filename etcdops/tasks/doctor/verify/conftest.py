@@ -1,6 +1,7 @@
-"""The checks read the config.yaml that ``verify`` has put into ETCDOPS_VERIFY.
+"""Fixtures for the checks of the verify task.
 
-testinfra's commands and the questions to etcd go through SSH, as those of all tasks do.
+The task passes the path of config.yaml in ETCDOPS_VERIFY. Both testinfra's commands and
+the requests to etcd use etcdops's own SSH connections.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ from etcdops.remote import ssh
 from etcdops.remote.runs.run import Run
 
 RUN = Run(Path(os.environ["ETCDOPS_VERIFY"]))
-# no check logs in to etcd with a password, and pytest lets nobody type one
+# No check needs an etcd password, and pytest could not prompt for one.
 RUN.credentials = Credentials()
 CONFIG = RUN.config
 collect_ignore = [] if CONFIG.cluster.tls else ["test_certificates.py"]
 
 
 class Backend(BaseBackend):  # type: ignore[misc]  # testinfra has no types here
-    """Runs the commands of testinfra as root."""
+    """A testinfra backend that runs commands as root over our SSH connection."""
 
     NAME = "etcdops"
 
@@ -36,7 +37,7 @@ class Backend(BaseBackend):  # type: ignore[misc]  # testinfra has no types here
         self._shell = host
 
     def run(self, command: str, *args: str, **_: Any) -> CommandResult:
-        """Run a command; ``HostError`` if the host does not answer."""
+        """Run a command, and raise ``HostError`` if the host does not respond."""
         done = self._shell.run(self.get_command(command, *args), check=False)
         return self.result(
             done.rc, self.encode(command), done.stdout.encode(), done.stderr.encode()
@@ -44,7 +45,7 @@ class Backend(BaseBackend):  # type: ignore[misc]  # testinfra has no types here
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run a check that asks for a member's name once for each member."""
+    """Run each check that depends on the ``name`` fixture once per member."""
     if "name" in metafunc.fixturenames:
         metafunc.parametrize("name", CONFIG.names, scope="session")
 
@@ -56,7 +57,7 @@ def config() -> Config:
 
 @pytest.fixture(scope="session")
 def pki() -> Path:
-    """pki.dir on the control machine."""
+    """Return the path of pki.dir on the control machine."""
     return CONFIG.resolve(CONFIG.pki.dir)
 
 
@@ -67,7 +68,7 @@ def member(name: str) -> Member:
 
 @pytest.fixture(scope="session")
 def hosts() -> Iterator[dict[str, Host]]:
-    """The host of each member, as testinfra sees it."""
+    """Yield the testinfra hosts, keyed by member name."""
     hosts = {}
     for name in CONFIG.names:
         backend = Backend(RUN.fleet[name])
@@ -84,5 +85,5 @@ def host(hosts: dict[str, Host], name: str) -> Host:
 
 @pytest.fixture(scope="session")
 def shell(name: str) -> ssh.Host:
-    """The host of a member, from which etcd's ports can be reached."""
+    """Return the member's SSH host, which can open connections to etcd's ports."""
     return RUN.fleet[name]

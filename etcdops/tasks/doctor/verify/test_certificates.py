@@ -1,5 +1,4 @@
-"""Which certificates the members serve, which clients they let in, and which keys are
-on the hosts."""
+"""Check the served certificates, TLS access control, and the keys on the hosts."""
 
 from __future__ import annotations
 
@@ -33,7 +32,7 @@ from etcdops.tasks.doctor.inspection import http_get
 Connect = Callable[..., handshake.HandshakeResult]
 SSL = "/etc/etcd/ssl"
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-# what `find` shows of the folder: mode, owner, name, and what a link leads to
+# The expected `find` output for the directory: mode, owner, name and link target.
 FILES = {
     "drwxr-x--- root:etcd",
     "-rw-r--r-- root:root ca.pem",
@@ -55,21 +54,20 @@ def endpoint(member: Member, role: str) -> HostPort:
 
 
 def own_pair(pki: Path, member: Member, role: str) -> Path:
-    """The certificate and the key with which a port of this role lets us in, without
-    their endings."""
+    """Return the path stem of a certificate and key that the ``role`` port accepts."""
     return pki / "members" / member.name / "peer" if role == "peer" else pki / "client"
 
 
 def ca_pem(pki: Path, role: str) -> str:
-    """The CA that has signed the certificate of this port."""
+    """Return the CA that signed the certificate of the ``role`` port."""
     path = pki / ("peer-ca.pem" if role == "peer" else "ca.pem")
-    # the user's own CA signs for both
+    # Without peer-ca.pem, a single user-provided CA signs for both ports.
     return (path if path.exists() else pki / "ca.pem").read_text()
 
 
 @pytest.fixture
 def connect(shell: ssh.Host, member: Member, pki: Path, role: str) -> Connect:
-    """Connect to the port of this role with a certificate and its key."""
+    """Return a function that connects to the ``role`` port with a given key pair."""
 
     def connect(pair: Path, at: HostPort | None = None) -> handshake.HandshakeResult:
         return handshake.check_access(
@@ -85,7 +83,7 @@ def connect(shell: ssh.Host, member: Member, pki: Path, role: str) -> Connect:
 
 @pytest.fixture(scope="session")
 def unknown_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A client certificate like the operator's, from a CA that no member trusts."""
+    """Create a client certificate like the operator's, but from an untrusted CA."""
     now = datetime.now(UTC)
     day = timedelta(days=1)
     ca = CA.create("etcd client CA", "ecdsa-p256", day, now)
@@ -99,13 +97,13 @@ def unknown_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_folder(host: Host) -> None:
     listing = host.check_output(f"find {SSL} -printf '%M %u:%g %P %l\n'")
     expected = set(FILES)
-    # older members do not use it
+    # Older members are not configured with a revocation list.
     if host.file("/etc/etcd/etcd.conf").contains(f"{SSL}/{REVOKED}"):
         expected.add(f"-rw-r--r-- root:root {REVOKED}")
     assert {line.strip() for line in listing.splitlines()} == expected
 
 
-# the peer port only listens at the member's address
+# The peer port does not listen on loopback.
 @pytest.mark.parametrize(
     ("role", "local"), [("server", False), ("server", True), ("peer", False)]
 )
@@ -118,10 +116,9 @@ def test_served_certificate(
     role: str,
     local: bool,
 ) -> None:
-    """It is the one on the disk, from the right CA, and for each name and address that
-    clients use."""
+    """Check the served certificate against the files, the CA and the expected names."""
     at = member.loopback_endpoint if local else None
-    # checks chain and address
+    # The handshake verifies the certificate chain and the address.
     response = connect(own_pair(pki, member, role), at)
     assert response == handshake.HandshakeResult(response.certificate)
     served = read_certificate(response.certificate.encode())
@@ -149,7 +146,7 @@ def test_operator_gets_in(shell: ssh.Host, member: Member, pki: Path) -> None:
     assert b'"health":"true"' in response
 
 
-# the latter from a Go before 1.21
+# Builds with Go older than 1.21 send "bad certificate" in both cases.
 UNKNOWN_CA_ALERTS = {"unknown ca", "bad certificate"}
 NO_CERTIFICATE_ALERTS = {"certificate required", "bad certificate"}
 
@@ -158,11 +155,13 @@ NO_CERTIFICATE_ALERTS = {"certificate required", "bad certificate"}
 def test_others_are_refused(
     connect: Connect, unknown_client: Path, member: Member, pki: Path, role: str
 ) -> None:
-    """Who has no certificate, or one of an unknown CA; a client is no peer, and a peer
-    is no client."""
+    """Check that each port rejects a missing or untrusted certificate.
+
+    The peer port must also reject a client certificate, and vice versa.
+    """
     assert connect(pki / "none").refusal in NO_CERTIFICATE_ALERTS
     assert connect(unknown_client).refusal in UNKNOWN_CA_ALERTS
-    # else one CA that the user brought signs for both
+    # Without peer-ca.pem, a single user-provided CA signs for both ports.
     if (pki / "peer-ca.pem").exists():
         other = "server" if role == "peer" else "peer"
         assert connect(own_pair(pki, member, other)).refusal in UNKNOWN_CA_ALERTS
@@ -190,8 +189,10 @@ KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.+?-----END \1-----", re
 
 
 def public_key_of(pem: bytes) -> bytes | None:
-    """The public key of a private key, to compare keys; None for one with a password or
-    of an unknown kind."""
+    """Return the public half of a private key, for comparing keys.
+
+    Return None if the key is encrypted, invalid or of an unsupported type.
+    """
     try:
         key = serialization.load_pem_private_key(pem, None)
     except (TypeError, ValueError, UnsupportedAlgorithm):
@@ -202,9 +203,10 @@ def public_key_of(pem: bytes) -> bytes | None:
 
 
 def is_same_directory(local: Path, host: Host) -> bool:
-    """Return whether the path ``local`` on ``host`` is this very directory.
+    """Return whether ``local`` is the same directory here and on ``host``.
 
-    That is so if the host is the control machine. A copy at the same path is not.
+    This is the case if the host is the control machine, but not if it merely has a copy
+    at the same path.
     """
     if not BOOT_ID.exists():  # macOS
         return False
@@ -217,8 +219,10 @@ def is_same_directory(local: Path, host: Host) -> bool:
 def test_host_holds_its_own_keys_and_no_others(
     pki: Path, member: Member, host: Host
 ) -> None:
-    """No folder of the host has the key of a CA, of the operator or of another member;
-    applications may run there. If the host is the control machine, pki.dir is exempt.
+    """Check that the host has no private key of a CA, the operator or another member.
+
+    Application keys are allowed, because applications may run on the host. If the host
+    is the control machine, pki.dir is exempt.
     """
     places = "/etc /opt /root /home /srv /tmp /var/tmp /usr/local /var/lib/etcd"
     files = host.check_output(

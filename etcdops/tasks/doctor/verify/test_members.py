@@ -1,4 +1,4 @@
-"""What must be true on the host of every member: files, service, ports and sandbox."""
+"""Check the files, service, ports and sandbox on each member's host."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from etcdops.remote.hosts.facts import differing_keys
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.tasks.doctor.inspection import http_get
 
-# the mode and the owner of each, as `stat` shows them
+# The expected mode and owner of each path, as `stat` prints them.
 FILES = {
     "/etc/etcd": "drwxr-xr-x root:root",
     "/etc/etcd/etcd.conf": "-rw-r--r-- root:root",
@@ -56,7 +56,7 @@ def test_release(host: Host, config: Config) -> None:
         == f"/opt/etcd/{version}/etcd"
     )
     assert f"etcd Version: {version}" in host.check_output(
-        # etcd 3.4 says nothing on aarch64 without this variable
+        # On aarch64, etcd 3.4 does not print its version without this variable.
         "env ETCD_UNSUPPORTED_ARCH=arm64 /usr/local/bin/etcd --version"
     )
     assert f"etcdctl version: {version}" in host.check_output(
@@ -101,7 +101,7 @@ def test_service(host: Host) -> None:
 
 
 def test_process_has_no_rights(host: Host) -> None:
-    """As the kernel reports it, whatever the unit says."""
+    """Check the privileges that the kernel reports, regardless of the unit file."""
     pid = main_pid(host)
     uid = host.user("etcd").uid
     status = host.file(f"/proc/{pid}/status").content_string.splitlines()
@@ -130,14 +130,17 @@ def metrics_urls(config: Config, member: Member) -> list[str]:
 
 
 def test_ports(host: Host, config: Config, member: Member) -> None:
-    """Clients connect at the member's address or on the host, peers only at the
-    address; metrics as in config.yaml."""
+    """Check that etcd listens on the configured addresses and no others.
+
+    By default, the client port uses the member's address and loopback, and the peer
+    port only the member's address. The metrics port follows listen-metrics-urls.
+    """
     urls = [
         *member.client_listeners(["http"]),
         member.peer_listener("http"),
         *metrics_urls(config, member),
     ]
-    # the kernel's word for all addresses
+    # `ss` prints a wildcard address as "*".
     wanted = {
         re.sub(r"^(0\.0\.0\.0|\[::\]):", "*:", str(HostPort.of(url))) for url in urls
     }
@@ -155,7 +158,7 @@ def test_figures_are_served_on_the_host(shell: ssh.Host, config: Config) -> None
 
 
 def test_every_setting_was_taken(host: Host) -> None:
-    """etcd only warns of a variable that it does not know."""
+    """Check that etcd recognized every variable, since it only warns about others."""
     invocation = host.check_output(
         "systemctl show etcd.service --property=InvocationID --value"
     )
@@ -173,7 +176,7 @@ def test_every_setting_was_taken(host: Host) -> None:
     different = {
         name for name in differing_keys(started, written) if name.startswith("ETCD_")
     }
-    # etcd reads these only at its first start, and both change later.
+    # etcd uses these two only on its first start, and both are updated afterward.
     assert different <= {"ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE"}
     assert written["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
 
@@ -192,15 +195,18 @@ def test_members_are_of_one_cluster(hosts: dict[str, Host], config: Config) -> N
 
 
 def test_member_whose_data_is_gone_does_not_start(host: Host) -> None:
-    """Only the unit is read: systemd starts a member that has joined only if it has its
-    write-ahead log, and not during an unfinished restore."""
+    """Check the unit's start conditions, without stopping the member.
+
+    A member that has joined may start only if its WAL exists and no restore is
+    unfinished.
+    """
     unit = host.check_output("systemctl cat etcd.service").splitlines()
     member = "/var/lib/etcd/default.etcd/member"
     has_data = f"AssertPathExistsGlob=|{member}/wal/*.wal"
     commands = [line for line in unit if line.startswith("ExecStartPre=")]
     if any(f"ls {member}/wal/*.wal" in line for line in commands):  # with wal_dir
         has_data = f"AssertPathExists=|{member}/snap"
-    # the drop-in of a member that was adopted repeats them
+    # An adopted member's drop-in repeats the assertions, so ignore duplicates.
     assert [line for line in dict.fromkeys(unit) if line.startswith("Assert")] == [
         has_data,
         "AssertPathExists=|!/etc/etcd/identity.json",
