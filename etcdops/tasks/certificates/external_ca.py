@@ -23,8 +23,8 @@ def read(run: Run, certificate: str, key: str) -> CA | None:
         return None
     if not certificate or not key:
         raise UsageError(
-            "--ca-cert and --ca-key are needed together",
-            hint="if the key may not leave its place, ask for an intermediate CA",
+            "--ca-cert and --ca-key must be used together",
+            hint="if the CA's key cannot be exported, request an intermediate CA",
         )
     paths = {
         "certificate": Path(certificate).expanduser(),
@@ -54,8 +54,8 @@ def rotation_refusals(
     if files.stage:
         if files.new_issuer(run.now()) not in external_ca.issuers:
             yield Refused(
-                "a rotation to another CA is under way",
-                hint="finish it without --ca-cert and --ca-key, then begin this one",
+                "a rotation to a different CA is in progress",
+                hint="finish it without --ca-cert and --ca-key, then start this one",
                 kind="rotation-under-way",
             )
         return
@@ -64,8 +64,8 @@ def rotation_refusals(
     ]
     for shared in {*trusted} & {*external_ca.bundle}:
         yield Refused(
-            f"the members trust {shared.subject.rfc4514_string()} already, so the old"
+            f"the members already trust {shared.subject.rfc4514_string()}, so the old"
             " certificates would stay valid",
-            hint="leave it out of the file of --ca-cert",
+            hint="remove it from the --ca-cert file",
             kind="ca-is-not-new",
         )

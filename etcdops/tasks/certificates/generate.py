@@ -51,13 +51,14 @@ def _require_external_ca(run: Run) -> None:
         raise UsageError(
             f"{run.config.pki.dir}: there is no CA yet",
             hint=(
-                f"put the certificate of your CA into {run.config.pki.dir}/ca.pem; its"
-                " key can stay where it is"
+                f"put your CA's certificate in {run.config.pki.dir}/ca.pem; its key"
+                " can stay where it is"
             ),
         )
     if revoke_member.can_issue(run):
         raise UsageError(
-            f"{run.config.pki.dir}: the key of the CA is here",
+            f"{run.config.pki.dir}: the CA's key is available, so no signing requests"
+            " are needed",
             hint="to sign with it: `inv gen-server-cert`",
         )
 
@@ -76,8 +77,8 @@ def _write_requests(run: Run, *, signs_for_members: bool) -> None:
     _show_results(run, items)
     if items:
         run.ui.result(
-            "have your CA sign each .csr, and put the answer beside it with the ending"
-            " .pem; then `inv deploy`"
+            "have your CA sign each .csr, and save the certificate next to it with the"
+            " extension .pem; then `inv deploy`"
         )
     else:
         run.ui.result("nothing to do: no certificate is missing or expires soon")

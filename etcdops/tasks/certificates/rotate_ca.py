@@ -53,21 +53,23 @@ from etcdops.tasks.certificates import external_ca
 from etcdops.tasks.certificates.rotate_certs import inspect_cluster, send_certificates
 from etcdops.tasks.deploy import deploy
 
-RENEW_HINT = "for the applications of client.add: `inv client.renew`"
+RENEW_HINT = "for applications added with client.add: `inv client.renew`"
 INTERACTIVE_HINT = (
-    "run it in a terminal, where it waits before each stage; --yes waits for no client,"
-    " and shuts out all that are not ready"
+    "run it in a terminal, where it waits before each stage; --yes does not wait, and"
+    " locks out any clients that are not ready"
 )
 STAGE_GOALS: Mapping[RolloverStage, str] = {
     "trust": "every member trusts both CAs, and the old ones still sign",
-    "leaves": "every member gets certificates of the new CAs",
+    "leaves": "every member gets certificates from the new CAs",
     "retire": "every member trusts only the new CAs",
 }
 # The plan line for the change to pki.dir at the start of each stage.
 LOCAL_CHANGES: Mapping[RolloverStage, str] = {
-    "trust": "make {pki}/next/{stem}.pem, and add it to {stem}.pem, beside the old one",
+    "trust": (
+        "create {pki}/next/{stem}.pem, and add it to {stem}.pem alongside the old CA"
+    ),
     "leaves": "issue all certificates in {pki} with the new CAs",
-    "retire": "take the old CA out of {pki}/{stem}.pem",
+    "retire": "remove the old CA from {pki}/{stem}.pem",
 }
 # What clients must have once each stage starts.
 CLIENT_REQUIREMENTS: Mapping[RolloverStage, str] = {
@@ -76,7 +78,7 @@ CLIENT_REQUIREMENTS: Mapping[RolloverStage, str] = {
         " both; {renew}"
     ),
     "retire": (
-        "from now on every client must use a certificate of the new CA; {renew}; to"
+        "from now on every client must use a certificate from the new CA; {renew}; to"
         " sign others: `openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
         " {pki}/ca-key.pem`"
     ),
@@ -129,8 +131,8 @@ def _warn_of_external_ca(run: Run) -> None:
     if ca and not is_generated_ca(ca.issuers[0]):
         name = printable(ca.issuers[0].subject.rfc4514_string())
         run.ui.warn(
-            f"your CA {name} is replaced by one that etcdops makes; to bring a new one"
-            " of your own, add --ca-cert=FILE --ca-key=FILE"
+            f"your CA {name} will be replaced by one that etcdops generates; to use a"
+            " new CA of your own, add --ca-cert=FILE --ca-key=FILE"
         )
 
 
@@ -208,13 +210,14 @@ class Rotation:
         if self.expired:
             run.confirm(
                 f"the CAs of cluster {cluster} have expired, so its members accept no"
-                " connections: all members get new CAs, and restart at the same time"
+                " connections: all members will get new CAs and restart at the same"
+                " time"
             )
         elif not self.files.stage:
             run.confirm(
-                f"cluster {cluster} gets new CAs: its members restart twice, one at a"
-                " time; every client needs the new ca.pem before the second stage, and"
-                " a certificate of the new CA before the third",
+                f"cluster {cluster} will get new CAs: its members will restart twice,"
+                " one at a time; every client needs the new ca.pem before the second"
+                " stage, and a certificate from the new CA before the third",
                 hint=INTERACTIVE_HINT,
             )
 
@@ -319,7 +322,7 @@ class Rotation:
         """
         run = self.run
         run.ui.step(
-            f"Make new CAs for {', '.join(run.names)}, because the old ones have"
+            f"Generate new CAs for {', '.join(run.names)}, because the old ones have"
             " expired"
         )
         certificates.show_progress(
@@ -408,7 +411,10 @@ class CaRotation:
 
     def __str__(self) -> str:
         missing = ", ".join(f"{name}: {what}" for name, what in self.missing.items())
-        return f"rotation of the CAs, stage {describe_stage(self.stage)} ({missing or 'all do'})"
+        return (
+            f"CA rotation, stage {describe_stage(self.stage)}"
+            f" ({missing or 'done on all members'})"
+        )
 
 
 def describe_stage(stage: RolloverStage) -> str:

@@ -49,11 +49,14 @@ def rotate_certs(run: Run) -> None:
     excluded_hosts.report_excluded(run)
     seconds = time.monotonic() - started
     run.ui.result(
-        f"done in {seconds:.1f} s: the certificates of the members and yours are new,"
-        f" and both ports of {count(len(facts), 'member')} use theirs"
+        f"done in {seconds:.1f} s: replaced the members' certificates and yours, and"
+        f" both ports of {count(len(facts), 'member')} serve the new ones"
     )
     if any((keystore.directory / CLIENTS).glob("*")):
-        run.ui.line("applications keep theirs: `inv client.renew`")
+        run.ui.line(
+            "application certificates are unchanged; renew them with:"
+            " `inv client.renew`"
+        )
 
 
 def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
@@ -103,10 +106,10 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
         stopped = [name for name in names if not facts[name].is_running]
         if stopped:
             raise Unhealthy(
-                "the new certificates are installed, but not tested: etcd does not run"
-                f" on {', '.join(stopped)}",
+                "the new certificates are installed, but not tested: etcd is not"
+                f" running on {', '.join(stopped)}",
                 hint=(
-                    "`inv start`; then, to test them without issuing others:"
+                    "`inv start`; then, to test them without issuing new ones:"
                     f" `{run.command}`"
                 ),
             )

@@ -59,11 +59,11 @@ def enable_tls(run: Run, *, close_http: bool) -> None:
     change = plan(run, TlsStage.TLS if close_http else TlsStage.PEERS)
     if close_http and change.is_due:
         is_plain = TlsStage.PLAIN in change.stages.values()
-        who = " (all clients use it so far)" if is_plain else ""
+        who = " (which all clients currently use)" if is_plain else ""
         run.announce(ClientImpact.CLOSED_HTTP)
         run.confirm(
-            f"The members stop serving plain http{who}, one after the other: clients"
-            " then need https",
+            f"The members will stop serving plain http{who}, one at a time: clients"
+            " must then use https",
             change.facts,
         )
     _apply_change(change)
@@ -81,14 +81,15 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
         if close_https:
             run.announce(ClientImpact.CLOSED_HTTPS)
         https_warning = (
-            "; the members stop serving https, one after the other: clients then need"
-            " http"
+            "; the members will stop serving https, one at a time: clients must then"
+            " use http"
             if close_https
             else ""
         )
         run.confirm(
             "Without TLS, others on the network can read the data of cluster"
-            f" {run.config.cluster.name}, and change it without a certificate{https_warning}",
+            f" {run.config.cluster.name}, and change it without a"
+            f" certificate{https_warning}",
             change.facts,
         )
     _apply_change(change)
@@ -107,7 +108,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
         edit_config.change_settings(run.config, {"cluster.tls": change.tls})
     if len(run.names) == 2 and change.is_due:
         raise Refused(
-            "a cluster of two members cannot serve while one of them restarts",
+            "a two-member cluster is unavailable while either member restarts",
             hint=(
                 "stop all writers; `inv backup`; change cluster.tls in config.yaml;"
                 " then, losing any write after that backup: `inv restore latest`"
@@ -146,8 +147,8 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
     serves_both = change.due(TlsStage.BOTH) or change.due(TlsStage.PEERS)
     if serves_both and not tls_stage.serves_both(version):
         yield Refused(
-            f"with etcd {version}, a member that serves both http and https does not"
-            " answer http after some starts",
+            f"with etcd {version}, a member that serves both http and https sometimes"
+            " fails to respond over http after it starts",
             hint=(
                 "first upgrade to 3.4.25, 3.5.8 or newer: `inv upgrade`; or stop all"
                 " writers; `inv backup`; change cluster.tls in config.yaml; then,"
@@ -157,7 +158,7 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
         )
     if ca_rollover.current_stage(config.resolve(config.pki.dir)):
         yield Refused(
-            "a rotation of the CAs is under way",
+            "a CA rotation is in progress",
             hint="to finish it: `inv rotate-ca`",
             kind="rotation-under-way",
         )
@@ -217,7 +218,7 @@ def _apply_change(change: TlsChange) -> None:
             ui.result(f"a client needs  endpoints    {urls}")
             ui.result(f"                CA           {config.pki.dir}/ca.pem")
             ui.result(
-                "                certificate  of its own; to issue one:"
+                "                certificate  one per client; to issue one:"
                 " `inv client.add NAME`"
             )
         ui.result(unfinished.hint)
@@ -288,8 +289,8 @@ class TlsChange:
         steps = []
         for name, stage in self.failed.items():
             line = (
-                f"{name}  is down since an interrupted change, and first returns to its"
-                " old settings"
+                f"{name}  restore its previous settings (an interrupted change left it"
+                " down)"
             )
             restore = partial(self._restore_failed, name, stage)
             steps.append(Step([line], restore))
@@ -345,7 +346,7 @@ class TlsChange:
     def _restore_failed(self, name: str, old: TlsStage) -> None:
         """Roll back and start a member that an interrupted switch left down."""
         self.run.ui.step(
-            f"{name} is down since an interrupted change: return it to {old}"
+            f"Return {name} to {old}, because an interrupted change left it down"
         )
         self._roll_back(name, old)
         self._refresh_facts()
@@ -413,7 +414,7 @@ class TlsChange:
             if not is_set:
                 edit_config.change_settings(run.config, {"cluster.tls": tls}).write()
                 run.reload_config()
-                run.ui.line(f"{run.path.name} has {value} now")
+                run.ui.line(f"set {value} in {run.path.name}")
             if self.canary:
                 self.canary.switch_scheme()
 

@@ -45,11 +45,13 @@ def trust_ca(run: Run, source: str) -> None:
     if steps:
         run.ui.result("to restart the members with it, one at a time: `inv deploy`")
     else:
-        run.ui.result(f"nothing to do: {run.config.pki.dir} has every CA of {source}")
+        run.ui.result(
+            f"nothing to do: {run.config.pki.dir} already has every CA from {source}"
+        )
         if source in run.names:
             run.ui.line(
-                f"one that was removed earlier is in {paths.CLIENT_CA}.before-* there:"
-                " copy that file here, then `inv trust-ca FILE`"
+                f"if a CA was removed earlier, it is in {paths.CLIENT_CA}.before-* on"
+                " that host: copy that file here, then `inv trust-ca FILE`"
             )
 
 
@@ -58,8 +60,8 @@ def _cas_from_file(path: Path) -> CasByDirectory:
         is_file = path.is_file()
     if not is_file:
         raise UsageError(
-            f"{path} is no file here, and no member",
-            hint="name the file with the certificate of the CA",
+            f"{path} is neither a local file nor a member name",
+            hint="pass the file that contains the CA certificate",
         )
     with atomic_file.file_errors(path, "read"):
         cas = extra_cas.parse_file(path.read_bytes(), path)
@@ -68,7 +70,7 @@ def _cas_from_file(path: Path) -> CasByDirectory:
         if ca.subject != ca.issuer and not (constraints and constraints.ca):
             raise UsageError(
                 f"{path}: {ca.subject.rfc4514_string()} is not a CA",
-                hint=f"name the file of its CA, {ca.issuer.rfc4514_string()}",
+                hint=f"pass the certificate of its CA, {ca.issuer.rfc4514_string()}",
             )
     return {FOR_CLIENTS: cas}
 
@@ -99,5 +101,5 @@ def _write_ca(run: Run, name: str, ca: x509.Certificate) -> None:
     with atomic_file.locked(directory):
         atomic_file.write([NewFile(directory / name, to_pem([ca]), 0o644)])
     run.ui.result(
-        f"{run.config.pki.dir}/{name} has the CA {ca.subject.rfc4514_string()}"
+        f"{run.config.pki.dir}/{name} contains the CA {ca.subject.rfc4514_string()}"
     )

@@ -34,7 +34,7 @@ def install(run: Run) -> None:
     """Install the development packages unless they are already up to date."""
     if sys.prefix == sys.base_prefix:
         raise UsageError(
-            "the test tools are only installed in .venv",
+            "the test tools can only be installed in .venv",
             hint="run the clone's ./inv script instead, which creates it",
         )
     venv = Path(sys.prefix)
@@ -47,7 +47,7 @@ def install(run: Run) -> None:
         remove = shlex.join(["sudo", "rm", "-rf", str(venv), f"{venv}.lock"])
         raise UsageError(
             f"the test tools cannot be installed: {venv} belongs to another user",
-            hint=f"delete it, then type the same again: {remove}",
+            hint=f"delete it, then run this command again: {remove}",
         )
     run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
     with _preserving_ownership(venv):
@@ -120,5 +120,5 @@ def call(argv: Sequence[str], stdout: TextIO | None = sys.stderr) -> None:
     if code:
         name = " ".join(word for word in argv[:4] if word not in {sys.executable, "-m"})
         raise OpsError(
-            f"'{name} ...' ended with {code}", hint="its output above says why"
+            f"'{name} ...' exited with status {code}", hint="see its output above"
         )

@@ -86,7 +86,7 @@ def report(
         error_type = Unhealthy if counts["error"] else NeedsAttention
         raise error_type(
             f"{' and '.join(problems)}: {', '.join(failed_rules)}",
-            hint="each line of the table says what to do",
+            hint="see the table for what to do about each",
         )
 
 

@@ -161,14 +161,14 @@ def _read_metrics(
     urls = facts.running.get("ETCD_LISTEN_METRICS_URLS", "")
     http_url = next((url for url in urls.split(",") if url.startswith("http:")), "")
     if not http_url:
-        return None, "etcd has no listen-metrics-urls with http"
+        return None, "listen-metrics-urls has no http:// URL"
     try:
         response = http_get(host, http_url, "/metrics")
     except (HostError, OSError) as error:
         return None, describe_error(error)
     status, _, body = response.partition("\r\n")
     if " 200 " not in status:
-        return None, f"{http_url}/metrics answers {status or 'nothing'}"
+        return None, f"{http_url}/metrics returned {status or 'nothing'}"
     return parse_metrics(body, now), ""
 
 

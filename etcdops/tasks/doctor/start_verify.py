@@ -32,7 +32,7 @@ def verify(run: Run) -> int:
     if run.config.cluster.tls and not ca_file.exists():
         raise Refused(
             f"{ca_file} is missing, and the checks compare the certificates on the"
-            " hosts with those in its folder",
+            " hosts with those in that directory",
             hint=NEWEST_PKI_HINT,
             kind="ca-missing",
         )
@@ -50,10 +50,11 @@ def verify(run: Run) -> int:
         )
     if needs_password := [name for name in facts if run.fleet[name].open().password]:
         raise Refused(
-            f"{', '.join(needs_password)}: sudo asks for a password, and the checks have none",
+            f"{', '.join(needs_password)}: sudo requires a password, which the checks"
+            " cannot provide",
             hint=(
-                "allow sudo without a password, or set ssh.user in config.yaml to an"
-                " account that has it"
+                "allow passwordless sudo, or set ssh.user in config.yaml to an account"
+                " that has it"
             ),
             kind="sudo-needs-password",
         )

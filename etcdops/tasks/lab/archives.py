@@ -46,7 +46,7 @@ def newest(report: ProgressReporter) -> tuple[str, Path]:
     if cached and parse_version(cached[-1]) >= (3, 6):
         return cached[-1], _archive(cached[-1])
     last_error = OpsError(
-        "this machine can get no etcd at all: not from the official release or apt",
+        "could not get etcd from either the official server or apt",
         hint=(
             "download an official archive yourself, and set release.archive in"
             " lab/config.yaml to its path"
@@ -130,7 +130,7 @@ def local_architecture() -> str:
     """Return etcd's name for the architecture of this machine and its lab hosts."""
     arch = architecture(platform.machine())
     if arch is None:
-        raise UsageError(f"etcd is not released for {platform.machine()}")
+        raise UsageError(f"there is no etcd release for {platform.machine()}")
     return arch
 
 
@@ -156,8 +156,8 @@ def _create_archive(
         )
         built = build(version, directory)
     else:
-        hint = f"it can get: {', '.join(_available_versions()) or 'none'}"
-        raise UsageError(f"this machine cannot get etcd {version}", hint=hint)
+        hint = f"available versions: {', '.join(_available_versions()) or 'none'}"
+        raise UsageError(f"etcd {version} is not available on this machine", hint=hint)
     return pack(version, local_architecture(), built, directory)
 
 

@@ -145,7 +145,7 @@ def box(run: Run) -> None:
 def _check_prerequisites() -> None:
     if platform.machine() != "x86_64":
         raise Refused(
-            f"the box is for x86_64, and this machine has {platform.machine()}",
+            f"the box requires x86_64, but this machine is {platform.machine()}",
             hint="to start practice hosts in containers: `inv lab.demo`",
             kind="unsupported-machine",
         )
@@ -160,7 +160,7 @@ def _check_prerequisites() -> None:
     except Refused:
         raise Refused(
             "only Debian and Ubuntu can build the box",
-            hint="vagrant up downloads another box by itself",
+            hint="vagrant up downloads a different box automatically",
             kind="unsupported-system",
         ) from None
     debian.require_root_on_debian()
@@ -172,7 +172,7 @@ def _build_once(report: Callable[[str], None]) -> Path:
 
     def build(work: Path) -> Path:
         debian.install_missing(report, REQUIRED_PACKAGES)
-        report(f"installing Debian {RELEASE} on its disk (once)")
+        report(f"installing Debian {RELEASE} in the box (first time only)")
         root = image.bootstrap(RELEASE, PACKAGES, _CUSTOMIZE, work)
         disk = work / "disk.raw"
         _write_file_system(disk, root)

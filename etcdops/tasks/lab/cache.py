@@ -52,7 +52,7 @@ def create_once(
     if path.exists():
         return path
     directory = path.parent
-    with locked_dir(directory, timeout, f"another run has been making {what}"):
+    with locked_dir(directory, timeout, f"another run has been creating {what}"):
         if path.exists():
             return path
         for unfinished in directory.glob("making-*"):  # left by a killed run

@@ -39,8 +39,8 @@ class ControlGroup:
         ]
         if not unified:
             raise OpsError(
-                "no cgroup2 file system is mounted, and systemd in a container"
-                " needs one",
+                "no cgroup2 file system is mounted, but systemd in a container needs"
+                " one",
                 hint=(
                     "`mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2"
                     " /sys/fs/cgroup/unified`"
@@ -90,7 +90,7 @@ class ControlGroup:
                 (group / "cgroup.kill").write_text("1")
             if time.monotonic() > deadline:
                 raise OpsError(
-                    f"the processes of the control group {self.directory} do not end",
+                    f"the processes in the control group {self.directory} did not exit",
                     hint=f"systemd-cgls {self.directory}",
                 )
             time.sleep(0.01)  # the processes exit asynchronously
@@ -114,7 +114,8 @@ class ControlGroup:
                     # The group stays busy until the last process is fully gone.
                     if time.monotonic() > deadline:
                         raise OpsError(
-                            f"cannot remove the control group {top}: {error.strerror}"
+                            f"could not remove the control group {top}:"
+                            f" {error.strerror}"
                         ) from None
                     time.sleep(0.01)
 

@@ -41,7 +41,7 @@ def choose_engine(name: str = "") -> Engine:
     if refusals:
         raise refusals[0]
     raise Refused(
-        "the lab needs Podman or Docker, and this machine has neither",
+        "the lab needs Podman or Docker, but this machine has neither",
         kind="no-engine",
         hint=_install_hint(),
     )
@@ -52,7 +52,8 @@ def _candidates(name: str) -> list[Engine]:
     engines = {engine.name: engine for engine in in_order}
     if name and name not in engines:
         raise UsageError(
-            f"the lab has no engine '{name}'", hint=f"there are: {', '.join(engines)}"
+            f"the lab has no engine '{name}'",
+            hint=f"supported engines: {', '.join(engines)}",
         )
     available = [engine for engine in in_order if engine.is_available()]
     in_use = next((engine for engine in available if engine.owner_file.exists()), None)
@@ -60,11 +61,11 @@ def _candidates(name: str) -> list[Engine]:
         return [engines[name]] if name else available
     if name and name != in_use.name:
         raise Refused(
-            f"there is a lab already, and {in_use.name} runs it",
+            f"a lab already exists, and it uses {in_use.name}",
             kind="lab-of-other-engine",
             hint=(
-                f"delete it first: `inv lab.down`; if {in_use.name} does not work any"
-                f" more, delete {in_use.owner_file}"
+                f"delete it first: `inv lab.down`; if {in_use.name} no longer works,"
+                f" delete {in_use.owner_file}"
             ),
         )
     return [in_use]

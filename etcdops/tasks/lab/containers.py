@@ -98,16 +98,16 @@ class ContainerEngine(Engine):
         cgroups, processor = self._parse_info(info)
         if cgroups != "2":
             raise Refused(
-                f"{self.name} runs with cgroup v1, and the lab's hosts need cgroup v2",
+                f"{self.name} uses cgroup v1, but the lab's hosts need cgroup v2",
                 kind="cgroup-v1",
                 hint="boot Linux with the option cgroup_no_v1=all",
             )
         if architecture(processor) != archives.local_architecture():
             raise Refused(
-                f"{self.name} runs on {processor}, and this Python on"
+                f"{self.name} runs on {processor}, but this Python is built for"
                 f" {archives.local_architecture()}",
                 kind="python-for-other-processor",
-                hint="use a Python for this machine's processor, without Rosetta",
+                hint="use a native Python build, without Rosetta",
             )
 
     def default_release(self) -> str:
@@ -162,7 +162,7 @@ class ContainerEngine(Engine):
         recipe = b"".join(path.read_bytes() for path in sorted(RECIPE.iterdir()))
         name = f"localhost/{NAME}:{release}-{hashlib.sha256(recipe).hexdigest()[:12]}"
         if not self.run("images", "--quiet", name).strip():
-            report(f"building the image of the hosts ({release}; once)")
+            report(f"building the host image ({release}; first time only)")
             self.run(
                 "build",
                 f"--tag={name}",
@@ -207,7 +207,7 @@ class Podman(ContainerEngine):
 class Docker(ContainerEngine):
     name = "docker"
     start_hint = (
-        "start Docker; on Linux, your account must also be in the group docker. Or"
+        "start Docker; on Linux, your account must also be in the docker group; or"
         " install Podman, which needs neither"
     )
 
@@ -280,10 +280,10 @@ class ContainerHost(LabHost):
             if time.monotonic() > deadline:
                 address, port = self.sshd
                 raise Refused(
-                    f"another program listens at {address}:{port}, which its SSH needs",
+                    f"another program is using its SSH port, {address}:{port}",
                     host=self.name,
                     kind="port-taken",
-                    hint="stop that program; it may be the lab of another user",
+                    hint="stop that program; it may be another user's lab",
                 )
             time.sleep(0.2)  # a host that just stopped may still hold the port
 

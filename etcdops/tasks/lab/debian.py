@@ -61,8 +61,8 @@ def default_release() -> str:
         return system["VERSION_CODENAME"]
     name = system.get("PRETTY_NAME", platform.system())
     raise Refused(
-        "systemd-nspawn needs Ubuntu or a Debian release on this machine, and this"
-        f" is {name}",
+        "systemd-nspawn needs Ubuntu or a Debian release on this machine, but it runs"
+        f" {name}",
         hint="use Podman or Docker: `inv lab.up --engine=podman`",
         kind="unsupported-system",
     )
@@ -135,7 +135,7 @@ def _local_source() -> tuple[str, list[str]]:
         mirror = _mirror()
     if not mirror:
         raise OpsError(
-            f"no apt source of this machine offers Debian {default_release()}",
+            f"no apt source on this machine offers Debian {default_release()}",
             hint="apt-get indextargets lists what the sources offer",
         )
     address, _, entry = mirror.partition("|")

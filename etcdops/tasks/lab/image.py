@@ -154,7 +154,7 @@ def ensure(report: Callable[[str], None], codename: str, kind: str = "plain") ->
     base = IMAGES / f"{codename}-{digest[:12]}"
 
     def build(work: Path) -> Path:
-        report(f"building the base image ({codename}; once)")
+        report(f"building the base image ({codename}; first time only)")
         root = bootstrap(codename, packages, customize, work)
         # dpkg runs with force-unsafe-io, so sync to keep the image intact after a
         # crash.

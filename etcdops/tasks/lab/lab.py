@@ -69,12 +69,14 @@ class Lab:
         defaults to the engine's.
         """
         if not 1 <= hosts <= network.MAX_HOSTS:
-            raise UsageError(f"the lab has 1 to {network.MAX_HOSTS} hosts, not {hosts}")
+            raise UsageError(
+                f"the lab supports 1 to {network.MAX_HOSTS} hosts, not {hosts}"
+            )
         releases = releases or (self.engine.default_release(),)
         if unknown := set(releases).difference(debian.RELEASES):
             raise UsageError(
-                f"the lab has no Debian '{', '.join(unknown)}' for its hosts",
-                hint=f"there are: {', '.join(debian.RELEASES)}",
+                f"the lab does not support Debian '{', '.join(unknown)}'",
+                hint=f"supported releases: {', '.join(debian.RELEASES)}",
             )
         with self._lock():
             self.engine.prepare(self._report)
@@ -178,7 +180,8 @@ class Lab:
             while not host.is_ready():
                 if time.monotonic() > deadline:
                     raise OpsError(
-                        f"sshd did not answer within {BOOT_TIMEOUT} s of the start",
+                        f"sshd did not respond within {BOOT_TIMEOUT} s of starting the"
+                        " host",
                         host=host.name,
                         hint=host.console_hint,
                     )
@@ -196,7 +199,7 @@ class Lab:
         host = self._host(name)
         if host.power == "off":
             raise OpsError(
-                "is off, so it has no network to cut or connect",
+                "is off, so it cannot be disconnected or reconnected",
                 host=name,
                 hint=f"`inv lab.on {name}`",
             )

@@ -39,7 +39,7 @@ def open_lab(run: Run, engine: str = "") -> Lab:
     """
     if paths.LAB.exists() and not os.access(paths.LAB, os.W_OK):
         raise Refused(
-            f"{paths.LAB} belongs to another user, such as root, who has made this lab",
+            f"{paths.LAB} belongs to another user, such as root, who created this lab",
             kind="lab-of-other-user",
             hint=(
                 "run the same command with sudo; or delete that lab:"
@@ -127,7 +127,7 @@ def status(run: Run) -> None:
 
 def down(run: Run) -> None:
     open_lab(run).down()
-    run.ui.result("the hosts are deleted; the image and the folder lab/ stay")
+    run.ui.result("deleted the hosts; the image and the lab/ directory are kept")
 
 
 def off(run: Run, name: str) -> None:
@@ -137,13 +137,14 @@ def off(run: Run, name: str) -> None:
 
 def on(run: Run, name: str) -> None:
     open_lab(run).on(name)
-    run.ui.result(f"{name} is on and answers")
+    run.ui.result(f"{name} is on and responding")
 
 
 def cut(run: Run, name: str) -> None:
     open_lab(run).cut(name)
     run.ui.result(
-        f"{name} runs without a network; to connect it again: `inv lab.heal {name}`"
+        f"{name} is running but disconnected from the network; to reconnect it:"
+        f" `inv lab.heal {name}`"
     )
 
 
@@ -176,7 +177,7 @@ def demo(run: Run, engine: str = "") -> None:
             # The store may have backups of an earlier lab, so start a new timeline.
             with open_repository(cluster) as repository:
                 start_timeline(repository, "lab.demo")
-        cluster.ui.step("Write a key, and read it")
+        cluster.ui.step("Write a key and read it back")
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
         backup(cluster)
@@ -190,7 +191,7 @@ def demo(run: Run, engine: str = "") -> None:
 
 
 def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
-    run.ui.step("Get the newest etcd that need not be built")
+    run.ui.step("Get the newest prebuilt etcd")
     version, archive = archives.newest(run.ui.line)
     run.ui.line(f"etcd {version}")
     text = config_text(hosts, version, archive)
@@ -207,6 +208,7 @@ def _replace_config(run: Run, content: bytes) -> None:
         )
         atomic_file.move(CONFIG, saved_path)
         run.ui.warn(
-            f"the new hosts get a new {CONFIG}; the changed one is kept as {saved_path.name}"
+            f"writing a new {CONFIG} for the new hosts; the edited one is kept as"
+            f" {saved_path.name}"
         )
     atomic_file.write([NewFile(path, content, 0o644) for path in (CONFIG, original)])

@@ -189,10 +189,10 @@ class Machine(LabHost):
     def _mount(self) -> None:
         if not self._base.is_dir():
             raise OpsError(
-                f"its base image {self._base} does not exist any more",
+                f"its base image {self._base} no longer exists",
                 host=self.name,
                 hint=(
-                    "delete the hosts and make new ones: `inv lab.down`; then"
+                    "delete the hosts and create new ones: `inv lab.down`; then"
                     " `inv lab.up`"
                 ),
             )

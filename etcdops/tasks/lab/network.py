@@ -59,11 +59,11 @@ def up() -> None:
     for name, interface in interfaces.items():
         if name != BRIDGE and (overlap := overlapping_network(interface)):
             raise Refused(
-                f"the interface {name} of this machine uses {overlap}, which includes"
-                " addresses of the lab",
+                f"the interface {name} on this machine uses {overlap}, which overlaps"
+                " with the lab's network",
                 hint=(
-                    "give it another network, or take it down; ip address show dev"
-                    f" {name}"
+                    "move it to a different network, or take it down; ip address show"
+                    f" dev {name}"
                 ),
                 kind="network-taken",
             )

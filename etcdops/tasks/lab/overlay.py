@@ -40,10 +40,10 @@ def mount(base: Path, directory: Path) -> None:
         run(["mount", "-t", "overlay", "-o", layers, "overlay", root])
     except OpsError as error:
         raise OpsError(
-            f"cannot mount an overlay at {root}: {error}",
+            f"could not mount an overlay at {root}: {error}",
             hint=(
-                "the kernel needs overlayfs, and the folder must not itself be on an"
-                " overlay"
+                "the kernel needs overlayfs, and the directory must not itself be on"
+                " an overlay"
             ),
         ) from None
 
@@ -64,8 +64,8 @@ def remove(directory: Path) -> None:
                 raise OpsError(
                     f"{points[0]} is still in use",
                     hint=(
-                        f"leave this folder in your other shells; fuser -vm {points[0]}"
-                        " shows who uses it"
+                        "leave this directory in your other shells; fuser -vm"
+                        f" {points[0]} shows what is using it"
                     ),
                 ) from None
             time.sleep(0.05)

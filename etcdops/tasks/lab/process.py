@@ -68,7 +68,7 @@ def run(
         )
         raise OpsError(
             f"{_abbreviate(args)}: {reason}",
-            hint=f"its whole output is in {log}" if log else "",
+            hint=f"the full output is in {log}" if log else "",
         )
     return out
 

@@ -13,12 +13,10 @@ from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, finding
 
 MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
 NO_NODE_HINT = (
-    "start Patroni on its nodes, and read its log; if this database is retired, see"
+    "start Patroni on its nodes and check its log; if this database is retired, see"
     " docs/applications.md#doctor"
 )
-NO_API_SERVER_HINT = (
-    "read the log of each API server, and see docs/applications.md#doctor"
-)
+NO_API_SERVER_HINT = "check each API server's log, and see docs/applications.md#doctor"
 
 
 def applications(cluster: Inspection) -> FindingsAndSummary:
@@ -39,7 +37,7 @@ def applications(cluster: Inspection) -> FindingsAndSummary:
     if kubernetes := cluster.kubernetes:
         summaries.append(str(kubernetes))
         if not kubernetes.servers:
-            message = "Kubernetes: no API server renews its lease in etcd"
+            message = "Kubernetes: no API server is renewing its lease in etcd"
             yield Finding("warning", message, hint=NO_API_SERVER_HINT)
     for name, host in cluster.hosts.items():
         if not (server := API_SERVER.of(host.view)):
@@ -51,19 +49,24 @@ def applications(cluster: Inspection) -> FindingsAndSummary:
             if host.runtime.in_container
             else api_server.RENEW_HINT
         )
-        what = f"the certificate of its API server, {server.certificate_file},"
+        what = f"its API server's certificate, {server.certificate_file},"
         if info := certificates.read(server.certificate.decode(errors="replace")):
             yield from certificates.validity_findings(
                 info, what, name, cluster.now, renew
             )
             days = info.days_left(cluster.now)
-            summaries.append(f"the API server on {name} can log in for {days} days")
+            summaries.append(
+                f"the API server certificate on {name} is valid for {days} more days"
+            )
         else:
             yield Finding("error", f"{what} cannot be read", name, renew)
     if cluster.postgres is not None and cluster.hosts:
         yield (
             "; ".join(summaries)
-            or "neither Patroni nor Kubernetes found; others are not checked"
+            or (
+                "neither Patroni nor Kubernetes found; other applications are not"
+                " checked"
+            )
         )
 
 
@@ -77,12 +80,12 @@ def watchers(cluster: Inspection) -> FindingsAndSummary:
             clients = ", ".join(sorted(CONNECTED.of(cluster.hosts[name].view)))
             yield Finding(
                 "warning",
-                f"it has {metrics.watchers} watchers, and takes"
+                f"it has {metrics.watchers} watchers and uses"
                 f" {format_size(metrics.memory)} of memory; its clients are on"
                 f" {clients or 'its own host'}",
                 name,
-                "restart the client that does not close its watches",
+                "restart the client that is leaking watches",
             )
     if cluster.metrics:
         most = max(metrics.watchers for metrics in cluster.metrics.values())
-        yield f"at most {most} on a member"
+        yield f"at most {most} per member"

@@ -29,7 +29,7 @@ from etcdops.tasks.status.status import backup_line
 # The maximum age without a schedule: one backup a day, plus an hour to take it.
 MAX_AGE = timedelta(hours=25)
 BACKUP_HINT = (
-    "to make one now: `inv backup`; to make them regularly: `inv snapshot.schedule`"
+    "to take one now: `inv backup`; to take them regularly: `inv snapshot.schedule`"
 )
 
 
@@ -39,9 +39,9 @@ def backup_key(cluster: Inspection) -> FindingsAndSummary:
     if mismatch := key_mismatch(cluster.config):
         yield from findings([mismatch], level="warning")
     elif age and age.identity:
-        yield "the secret key of age fits"
+        yield "the age secret key matches"
     elif age:
-        yield "the secret key of age is elsewhere"
+        yield "the age secret key is kept elsewhere"
     else:
         yield "no key is needed; to encrypt the backups, set backup.age"
 
@@ -61,7 +61,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
         summary.append(backup_line(schedule).removeprefix("backup: "))
         yield from findings(
             schedule.reasons,
-            "to make one now: `inv backup`; for the cause, on the host:"
+            "to take one now: `inv backup`; for the cause, on the host:"
             " `journalctl -u etcdops-backup`",
             "warning",
         )
@@ -84,8 +84,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
         if script.why(fact) == "changed":
             yield Finding(
                 "note",
-                "the script for its scheduled backups is from another version of"
-                " etcdops",
+                "its scheduled backup script is from a different version of etcdops",
                 name,
                 "to install the current one: `inv snapshot.schedule`",
             )
@@ -99,7 +98,8 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
         ):
             yield Finding(
                 "warning",
-                "its scheduled backups do not follow 'notify' in config.yaml yet",
+                "its scheduled backups do not use the current 'notify' settings in"
+                " config.yaml yet",
                 name,
                 "`inv snapshot.schedule`",
             )
@@ -110,7 +110,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
     health = cluster.store_health
     if error := cluster.store_error:
         yield Finding(
-            "warning", f"the backup store cannot be read: {error}", hint=error.hint
+            "warning", f"could not read the backup store: {error}", hint=error.hint
         )
     elif health and health.catalog.listing.missing_backup_reason:
         yield from findings(filter(None, [health.shortfall]), level="error")
@@ -158,13 +158,18 @@ def folder(cluster: Inspection) -> FindingsAndSummary:
             include = f"set backup.age, then {include}"
         yield Finding(
             "note",
-            f"no backup has this folder: if it is lost with the hosts, {cost}",
+            "the project directory is not backed up: if it is lost along with the"
+            f" hosts, {cost}",
             hint=(
-                f"{include}; or set that to false, and copy the folder after each"
-                " change"
+                f"{include}; or set that to false, and copy the directory yourself"
+                " after each change"
             ),
         )
-    yield "it is in the store" if config.backup.include_folder else "you keep its copy"
+    yield (
+        "the project directory is in the store"
+        if config.backup.include_folder
+        else "you back up the project directory yourself"
+    )
 
 
 def upkeep(cluster: Inspection) -> FindingsAndSummary:
@@ -179,5 +184,7 @@ def upkeep(cluster: Inspection) -> FindingsAndSummary:
         yield from findings(last.reasons(cluster.now, shown), "`inv upkeep`", "warning")
         yield str(last).removeprefix("upkeep: ")
     if cluster.has_upkeep_timer:
-        yield "its timer is installed, and has not run it yet"
-    yield "has not run from here yet; to install a timer for it: `inv upkeep.schedule`"
+        yield "the timer is installed, but upkeep has not run yet"
+    yield (
+        "has not run from here yet; to install a timer for it: `inv upkeep.schedule`"
+    )

@@ -50,7 +50,9 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
         for path, pem in host.certificates.items():
             info = read(pem)
             if info is None:
-                yield Finding("error", f"{path} holds no certificate", name, renew)
+                yield Finding(
+                    "error", f"{path} does not contain a certificate", name, renew
+                )
                 continue
             days.append(info.days_left(cluster.now))
             where = port_certificates.get(path) or path
@@ -61,7 +63,7 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
                 actual = ", ".join(info.sans) or "no address"
                 yield Finding(
                     "error",
-                    f"{path} is not for {missing}, but for {actual}",
+                    f"{path} is not valid for {missing} (it covers {actual})",
                     name,
                     RENEW_HINT,
                 )
@@ -73,11 +75,11 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
                     name,
                     cluster.now,
                     (
-                        "to replace it while the cluster serves, after which every"
-                        " client needs new files: `inv rotate-ca`"
+                        "to replace it without downtime, after which every client"
+                        " needs new files: `inv rotate-ca`"
                     ),
                 )
-    yield f"{min(days)} days left or more" if days else _no_tls_summary(cluster)
+    yield f"at least {min(days)} days left" if days else _no_tls_summary(cluster)
 
 
 def served(cluster: Inspection) -> FindingsAndSummary:
@@ -95,22 +97,22 @@ def served(cluster: Inspection) -> FindingsAndSummary:
             if shown.unseen:
                 yield Finding(
                     "note",
-                    f"the certificates on its ports could not be read: {shown.unseen}",
+                    f"could not read the certificates on its ports: {shown.unseen}",
                     name,
                     NoForwarding.HINT,
                 )
             elif shown.trouble:
                 yield Finding(
                     "warning",
-                    f"port {port} shows no certificate: {shown.trouble}",
+                    f"port {port} did not present a certificate: {shown.trouble}",
                     name,
                     "`inv status`",
                 )
             elif info and disk and info.serial != disk.serial:
                 yield Finding(
                     "error" if info.not_after <= cluster.now else "warning",
-                    f"port {port} shows another certificate than the one in {path}:"
-                    f" valid from {info.not_before:%Y-%m-%d} to"
+                    f"port {port} serves a different certificate from the one in"
+                    f" {path}: valid from {info.not_before:%Y-%m-%d} to"
                     f" {info.not_after:%Y-%m-%d}, days left:"
                     f" {info.days_left(cluster.now)}",
                     name,
@@ -118,7 +120,7 @@ def served(cluster: Inspection) -> FindingsAndSummary:
                     " files: `inv deploy`",
                 )
     if ports:
-        yield f"{ports} ports show the certificates that are on the disk"
+        yield f"{ports} ports serve the certificates that are on disk"
     yield _no_tls_summary(cluster)
 
 
@@ -134,10 +136,10 @@ def trust(cluster: Inspection) -> FindingsAndSummary:
     if cluster.peers_accept_client_certificates and not cluster.is_new:
         yield Finding(
             "note",
-            "one CA signs for clients and members, so a client's certificate is also"
-            " accepted between members",
+            "clients and members share one CA, so the peer ports also accept client"
+            " certificates",
             hint=(
-                "to create a CA for each, after which every client needs new files:"
+                "to create separate CAs, after which every client needs new files:"
                 " `inv rotate-ca`"
             ),
         )
@@ -155,15 +157,15 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
     """
     where = cluster.config.pki.dir
     if error := cluster.pki_error:
-        yield from findings([error], "put the pki folder of this cluster back")
+        yield from findings([error], "restore this cluster's pki directory")
         return
     if rotation := cluster.ca_rotation:
         yield Finding("warning", f"not finished: {rotation}", hint=rotation.hint)
     if started := cluster.leaf_rotation_started:
         yield Finding(
             "warning",
-            f"a rotation of all certificates, begun on {started:%Y-%m-%d %H:%M} UTC, is"
-            " not finished",
+            f"a rotation of all certificates, started at {started:%Y-%m-%d %H:%M} UTC,"
+            " is not finished",
             hint="to finish it: `inv rotate-certs`",
         )
     missing = [item for item in cluster.pki_items if item.action == "make"]
@@ -173,9 +175,9 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
     if missing and not cluster.hosts:  # the cluster may not exist yet
         yield Finding(
             "note",
-            f"files that are missing in {where}: {len(missing)}",
+            f"files missing from {where}: {len(missing)}",
             hint=(
-                "if the cluster is new, create them: `inv deploy`; else"
+                "if the cluster is new, create them: `inv deploy`; otherwise,"
                 f" {preflight.trusted_cas.NEWEST_PKI_HINT}"
             ),
         )
@@ -186,7 +188,7 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
             names = " and ".join(f"{where}/{item.path}" for item in cas)
             yield Finding(
                 "error",
-                f"without {names} this cluster gets no new certificates",
+                f"cannot issue certificates for this cluster without {names}",
                 hint=preflight.trusted_cas.NEWEST_PKI_HINT,
             )
             return
@@ -197,9 +199,9 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
             hint="to correct it: `inv distribute`",
         )
     if missing:
-        yield f"deploy will make {len(missing)} files"
+        yield f"deploy will create {len(missing)} files"
     if cluster.pki_items:
-        yield f"{len(cluster.pki_items)} files in {where} are good"
+        yield f"{len(cluster.pki_items)} files in {where} are valid"
     yield _no_tls_summary(cluster)
 
 
@@ -212,10 +214,10 @@ def revoked(cluster: Inspection) -> FindingsAndSummary:
     for name in cluster.former_members:
         yield Finding(
             "warning",
-            f"{name} is no member, and its certificates in {cluster.config.pki.dir}"
-            " still give access",
+            f"{name} is not a member, but its certificates in {cluster.config.pki.dir}"
+            " still grant access",
             hint=(
-                "to revoke them, and set any data on its host aside:"
+                "to revoke them and set aside any data on its host:"
                 f" `inv remove-member {name}`"
             ),
         )
@@ -242,14 +244,14 @@ def revoked(cluster: Inspection) -> FindingsAndSummary:
         ):
             yield Finding(
                 "error",
-                f"{paths.REVOKED} is missing or is not that in pki.dir; without it"
-                " etcd refuses everybody",
+                f"{paths.REVOKED} is missing or differs from the list in pki.dir;"
+                " without it, etcd rejects all clients",
                 name,
-                "to put it back without a restart: `inv distribute`",
+                "to restore it without a restart: `inv distribute`",
             )
     if using:
         yield f"members with the revocation list: {len(using)}"
-    yield "nobody was shut out"
+    yield "no running member uses a revocation list"
 
 
 def clients(cluster: Inspection) -> FindingsAndSummary:
@@ -257,9 +259,9 @@ def clients(cluster: Inspection) -> FindingsAndSummary:
     reasons = [*application_reasons(cluster), *prometheus_reasons(cluster)]
     yield from findings(reasons, level="warning")
     if cluster.client_items:
-        yield f"applications with a good certificate: {len(cluster.client_items)}"
+        yield f"applications with a valid certificate: {len(cluster.client_items)}"
     if not cluster.pki_error:
-        yield "no application has a certificate from here"
+        yield "no application has a certificate in pki.dir"
 
 
 def application_reasons(cluster: Inspection) -> Iterator[Reason]:

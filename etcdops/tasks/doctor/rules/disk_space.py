@@ -42,17 +42,17 @@ def room(cluster: Inspection) -> FindingsAndSummary:
         if space.get(wal_path, SPACE_FOR_WAL) < SPACE_FOR_WAL:
             yield Finding(
                 "warning",
-                f"{format_size(space[wal_path])} free for its write-ahead log in"
-                f" {wal_path}: a full disk stops the member",
+                f"{format_size(space[wal_path])} free for its WAL in {wal_path}: a"
+                " full disk stops the member",
                 name,
-                f"free some space there, {format_size(SPACE_FOR_WAL)} or more",
+                f"keep at least {format_size(SPACE_FOR_WAL)} free there",
             )
         if directory in space:
             free_bytes.append(space[directory])
     if free_bytes:
         uses_state_dir = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
         shown_dir = paths.STATE_DIR if uses_state_dir else paths.DATA_DIR
-        yield f"{format_size(min(free_bytes))} or more free for {shown_dir}"
+        yield f"at least {format_size(min(free_bytes))} free for {shown_dir}"
 
 
 def database(cluster: Inspection) -> FindingsAndSummary:
@@ -73,9 +73,9 @@ def database(cluster: Inspection) -> FindingsAndSummary:
         if sizes.quota and sizes.free < may_grow:
             yield Finding(
                 "warning",
-                f"{format_size(sizes.free)} free on the disk, and its database may"
-                f" grow by {format_size(may_grow)}: a full disk stops the member, a"
-                " full quota only its writes",
+                f"{format_size(sizes.free)} free on the disk, but its database may"
+                f" grow by {format_size(may_grow)}: a full disk stops the member,"
+                " while a full quota only blocks writes",
                 name,
                 "free some space, or set quota-backend-bytes in cluster.settings, then"
                 " `inv deploy`",
@@ -88,6 +88,6 @@ def database(cluster: Inspection) -> FindingsAndSummary:
             default=0,
         )
         in_memory = (
-            f"; etcd takes up to {format_size(memory)} of memory" if memory else ""
+            f"; etcd uses up to {format_size(memory)} of memory" if memory else ""
         )
-        yield f"{largest} or less, {share:.0f} % of the quota{in_memory}"
+        yield f"at most {largest}, {share:.0f} % of the quota{in_memory}"

@@ -14,13 +14,15 @@ from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, finding
 # The oldest systemd version that supports every setting in etcd.service. Older versions
 # ignore the settings that they do not recognize.
 FULL_SANDBOX_VERSION = 247
-SAFE_RESET_HINT = "there, always kubeadm reset --skip-phases=remove-etcd-member"
+SAFE_RESET_HINT = (
+    "on that host, always use kubeadm reset --skip-phases=remove-etcd-member"
+)
 
 
 def hosts(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(cluster.hosts.errors.values())
     if reachable := len(cluster.hosts):
-        yield f"{reachable} {'host answers' if reachable == 1 else 'hosts answer'}"
+        yield f"{reachable} {'host responds' if reachable == 1 else 'hosts respond'}"
 
 
 def machine(cluster: Inspection) -> FindingsAndSummary:
@@ -33,8 +35,8 @@ def machine(cluster: Inspection) -> FindingsAndSummary:
         if 0 < fact.systemd < FULL_SANDBOX_VERSION:
             yield Finding(
                 "note",
-                f"systemd {fact.systemd} ignores some security settings of the unit;"
-                f" {FULL_SANDBOX_VERSION} knows all",
+                f"systemd {fact.systemd} ignores some of the unit's security settings;"
+                f" version {FULL_SANDBOX_VERSION} supports them all",
                 name,
                 "etcd runs anyway; on the host, systemd-analyze security etcd.service"
                 " lists them",
@@ -42,7 +44,7 @@ def machine(cluster: Inspection) -> FindingsAndSummary:
         if fact.wants_reboot:
             yield Finding(
                 "note",
-                f"waits for a reboot because of {fact.wants_reboot}",
+                f"needs a reboot because of {fact.wants_reboot}",
                 name,
                 "`inv reboot --if-needed`",
             )
@@ -64,10 +66,10 @@ def names(cluster: Inspection) -> FindingsAndSummary:
                 f"its hostname is {short_hostname}, the name of another member",
                 name,
                 "if the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
-                " else rename the host",
+                " otherwise, rename the host",
             )
     if cluster.hosts:
-        yield "no host has the name of another member"
+        yield "no host is named after another member"
 
 
 def account(cluster: Inspection) -> FindingsAndSummary:
@@ -77,12 +79,12 @@ def account(cluster: Inspection) -> FindingsAndSummary:
         if shell and not shell.endswith(("/nologin", "/false")):
             yield Finding(
                 "note",
-                f"its user {paths.USER} can log in ({shell})",
+                f"its user {paths.USER} has a login shell ({shell})",
                 name,
                 f"on the host: `usermod --shell /usr/sbin/nologin {paths.USER}`",
             )
     if missing := sum(not host.has_user for host in cluster.hosts.values()):
-        yield f"deploy will make the user {paths.USER} on {count(missing, 'host')}"
+        yield f"deploy will create the user {paths.USER} on {count(missing, 'host')}"
     elif cluster.hosts:
         yield f"user {paths.USER} exists on {count(len(cluster.hosts), 'host')}"
 
@@ -96,11 +98,11 @@ def clock(cluster: Inspection) -> FindingsAndSummary:
         direction = "behind" if least > 0 else "ahead of"
         yield Finding(
             "warning",
-            f"the clock of the control machine is {difference} {direction} those of the"
-            " hosts",
+            f"the control machine's clock is {difference} {direction} the hosts'"
+            " clocks",
             hint=(
-                "set it, because client.renew and gen-ca date certificates by it; in"
-                " WSL: `sudo hwclock --hctosys`"
+                "correct it, because client.renew and gen-ca use it to date"
+                " certificates; in WSL: `sudo hwclock --hctosys`"
             ),
         )
     if len(offsets) > 1:
@@ -124,7 +126,8 @@ def data(cluster: Inspection) -> FindingsAndSummary:
         if fact.has_kubeadm and not fact.runtime.in_container:
             yield Finding(
                 "note",
-                f"kubeadm reset on this host would delete all in {paths.STATE_DIR}",
+                "kubeadm reset on this host would delete everything in"
+                f" {paths.STATE_DIR}",
                 name,
                 SAFE_RESET_HINT,
             )
@@ -133,6 +136,6 @@ def data(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(preflight.data.data_of_other_cluster(config, facts))
     yield from findings(preflight.data.member_lost_its_data(config, facts))
     if with_data := sum(fact.has_data for fact in facts.values()):
-        yield f"{with_data} of {len(facts)} hosts have data of one cluster"
+        yield f"{with_data} of {len(facts)} hosts have data, all from the same cluster"
     if facts:
         yield "no host has data yet"

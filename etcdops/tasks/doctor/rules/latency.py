@@ -43,7 +43,7 @@ def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
         if not times:
             yield Finding(
                 "note",
-                "the speed of its disk could not be measured",
+                "could not measure its disk latency",
                 name,
                 "check that it has 1 MiB free",
             )
@@ -54,8 +54,8 @@ def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
         medians.append(median)
         if median > MAX_WRITE_SECONDS:
             text = (
-                f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of"
-                f" 100 took {1000 * slowest:.1f} ms"
+                f"a typical write to its disk takes {1000 * median:.1f} ms, and the"
+                f" slowest of 100 took {1000 * slowest:.1f} ms"
             )
             yield Finding("warning", text, name, FASTER_DISK_HINT)
         elif slowest > MAX_WRITE_SECONDS:
@@ -65,7 +65,7 @@ def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
             )
             yield Finding("note", text, name, FASTER_DISK_HINT)
     if medians:
-        yield f"a write to the disk takes {1000 * max(medians):.1f} ms or less"
+        yield f"a typical disk write takes at most {1000 * max(medians):.1f} ms"
 
 
 def disk(cluster: Inspection) -> FindingsAndSummary:
@@ -74,7 +74,7 @@ def disk(cluster: Inspection) -> FindingsAndSummary:
         if host.metrics is None:
             yield Finding(
                 "note",
-                f"its metrics could not be read: {host.metrics_error}",
+                f"could not read its metrics: {host.metrics_error}",
                 name,
                 "check AllowTcpForwarding in its sshd_config, and listen-metrics-urls"
                 " in cluster.settings",
@@ -107,8 +107,8 @@ def peers(cluster: Inspection) -> FindingsAndSummary:
                 "warning",
                 f"has {metrics.open_files} of {metrics.max_files} files open",
                 name,
-                "check which clients open so many connections; or raise LimitNOFILE in"
-                " cluster.unit, then `inv deploy`",
+                "check which clients have so many connections open; or raise"
+                " LimitNOFILE in cluster.unit, then `inv deploy`",
             )
     if cluster.running:
         yield _latency_summary(cluster, "round trip to its peers")
@@ -132,8 +132,8 @@ def _latency_findings(cluster: Inspection, what: str, hint: str) -> Iterator[Fin
         if round(1000 * p99) > 1000 * recommended:  # compare the displayed value
             yield Finding(
                 "warning" if p99 > alert_threshold else "note",
-                f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
-                f" {1000 * recommended:.0f} ms or less is good",
+                f"p99 of {what} is {1000 * p99:.0f} ms since etcd started"
+                f" (recommended: at most {1000 * recommended:.0f} ms)",
                 name,
                 f"{high_load_hint(cluster.hosts[name]) or hint}; afterwards, to"
                 f" reset this figure: `inv restart {name}`",
@@ -145,8 +145,8 @@ def _latency_summary(cluster: Inspection, *kinds: str) -> str:
     for what in kinds:
         known = [metrics.p99.get(what, 0.0) for metrics in cluster.metrics.values()]
         if any(known):
-            shown.append(f"p99 of {what} {1000 * max(known):.1f} ms or less")
-    few = f"not known yet: fewer than {MIN_SAMPLES} events since the start"
+            shown.append(f"p99 of {what} is at most {1000 * max(known):.1f} ms")
+    few = f"not known yet: fewer than {MIN_SAMPLES} samples since etcd started"
     return ", ".join(shown) or NotKnownYet(few)
 
 
@@ -156,7 +156,7 @@ def requests(cluster: Inspection) -> FindingsAndSummary:
     for name, host in cluster.hosts.items():
         slow_requests = SLOW_REQUESTS.of(host.view)
         if isinstance(slow_requests, str):
-            yield NotKnownYet(f"not known of {name}: {slow_requests}")
+            yield NotKnownYet(f"unknown for {name}: {slow_requests}")
             continue
         for (address, _), number in slow_requests.items():
             by_address[address] += number
@@ -167,7 +167,7 @@ def requests(cluster: Inspection) -> FindingsAndSummary:
             yield Finding(
                 "note",
                 f"{slow}, {number:,} of them from {address}",
-                hint="to see for which keys: `inv who`",
+                hint="to see the keys involved: `inv who`",
             )
     # etcd 3.4 does not log slow requests, so a count of zero would be misleading.
     if {minor(number) for number in cluster.versions.values()} - {"3.4"}:

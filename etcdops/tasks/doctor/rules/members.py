@@ -48,7 +48,7 @@ def service(cluster: Inspection) -> FindingsAndSummary:
                 f" {host.restarts} times",
                 name,
                 "for the cause, on the host: `journalctl -u etcd`; to reset this"
-                " number: `inv restart`",
+                " count: `inv restart`",
             )
     if cluster.running:
         yield f"{count(len(cluster.running), 'member')} healthy"
@@ -60,9 +60,9 @@ def restart(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(risk.refusal for risk in risks)
     for name, host in cluster.running.items():
         if host.next_start.running.values and not host.next_start.has_seen_files:
-            yield Finding("note", "the files that etcd has open cannot be seen", name)
+            yield Finding("note", "could not list the files that etcd has open", name)
     if seen := sum(host.next_start.has_seen_files for host in cluster.hosts.values()):
-        yield f"{count(seen, 'member')} would come back with the same data"
+        yield f"{count(seen, 'member')} would restart with the same data"
 
 
 def boot(cluster: Inspection) -> FindingsAndSummary:
@@ -125,8 +125,8 @@ def leader(cluster: Inspection) -> FindingsAndSummary:
     hint = "`inv status`"
     if not quorum_and_leader.has_quorum(cluster.views):
         hint += (
-            "; if most members are lost for good, with any writes that only they had:"
-            " `inv recover`"
+            "; if most members are permanently lost, along with any writes that only"
+            " they had: `inv recover`"
         )
     yield from findings(cluster_health.leader_problems(cluster.views), hint)
     for name, metrics in cluster.metrics.items():
@@ -139,8 +139,10 @@ def leader(cluster: Inspection) -> FindingsAndSummary:
                 f"has seen {leaders} leaders in {metrics.uptime / 60:.0f} min",
                 name,
                 latency.high_load_hint(cluster.hosts[name])
-                or "a slow disk or network; see the rules disk and peers, or raise"
-                " election-timeout in config.yaml",
+                or (
+                    "the disk or network may be slow; see the disk and peers checks,"
+                    " or raise election-timeout in config.yaml"
+                ),
             )
     for name, status in cluster.statuses.items():
         is_former = cluster_health.has_missed_election(name, cluster.views)
@@ -151,11 +153,15 @@ def leader(cluster: Inspection) -> FindingsAndSummary:
 def lag(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(
         cluster_health.lagging_members(cluster.views),
-        "its disk is slow, or it has just started; look again with `inv status`",
+        "its disk may be slow, or it may have just started; check again with"
+        " `inv status`",
     )
     if statuses := cluster.statuses.values():
         newest = max(status.index for status in statuses)
-        yield f"{max(newest - status.applied for status in statuses)} entries at most"
+        yield (
+            f"at most {max(newest - status.applied for status in statuses)} entries"
+            " behind"
+        )
 
 
 def alarms(cluster: Inspection) -> FindingsAndSummary:
@@ -213,7 +219,7 @@ def config(cluster: Inspection) -> FindingsAndSummary:
             config_drift.find(cluster.config, host_state.facts), level="note"
         )
     if cluster.desired:
-        yield f"{count(len(cluster.desired), 'host')} as in config.yaml"
+        yield f"{count(len(cluster.desired), 'host')} in sync with config.yaml"
 
 
 def settings(cluster: Inspection) -> FindingsAndSummary:
@@ -222,4 +228,4 @@ def settings(cluster: Inspection) -> FindingsAndSummary:
         level: Level = "warning" if unused.needs_attention else "note"
         yield from findings([unused.reason], level=level)
     if cluster.hosts:
-        yield "none was found to be without effect"
+        yield "no ineffective settings found"

@@ -44,9 +44,11 @@ def lost_packets(cluster: Inspection) -> Iterator[Finding]:
         where = ", ".join(f"{first} and {other}" for first, other in links)
         yield Finding(
             "error",
-            f"large packets get lost between {where}, although they connect",
-            hint="set the same MTU on the whole way, and let ICMP through every"
-            f" firewall{move_leader_hint(cluster, links)}",
+            f"large packets are dropped between {where}, although connections succeed",
+            hint=(
+                "set the same MTU along the entire path, and allow ICMP through every"
+                f" firewall{move_leader_hint(cluster, links)}"
+            ),
         )
 
 
@@ -67,8 +69,9 @@ def slow_host(cluster: Inspection, limit: float) -> Iterator[Finding]:
         if own and others and min(own) > limit > max(others):
             yield Finding(
                 "warning",
-                f"answers the other hosts after {1000 * min(own):.0f} ms or more, and"
-                f" these answer each other within {1000 * max(others):.0f} ms",
+                f"takes at least {1000 * min(own):.0f} ms to respond to the other"
+                f" hosts, which respond to each other within"
+                f" {1000 * max(others):.0f} ms",
                 name,
                 "check the network and the load of this host"
                 f"{move_leader_hint(cluster, [[name]])}",
@@ -114,10 +117,10 @@ def reach(cluster: Inspection) -> FindingsAndSummary:
         ):
             yield Finding(
                 "note",
-                "its connections to the other hosts could not be tested: it does not"
-                " find them by name, is too slow, or has no bash with /dev/tcp",
+                "could not test its connections to the other hosts: it may be unable"
+                " to resolve their names, be too slow, or have no bash with /dev/tcp",
                 name,
-                f"test ports {ports} of the others from this host by hand",
+                f"test ports {ports} of the other hosts manually from this host",
             )
     yield from lost_packets(cluster)
     if len(cluster.hosts) > 1:
@@ -152,14 +155,14 @@ def _firewall_rules(cluster: Inspection, host: HostInspection) -> Iterator[Findi
     name = host.name
     if host.is_firewall_unread:
         hint = "on that host: `firewall-cmd --list-all-zones`"
-        yield Finding("warning", "firewalld does not list its rules", name, hint)
+        yield Finding("warning", "could not read the firewalld rules", name, hint)
     if host.firewall is None:
         return
     due = pending_commands(config, name, host.firewall, host.resolved)
     if due.add or due.remove:
         yield Finding(
             "note" if cluster.is_new else "warning",
-            f"the rules of {host.firewall.name} are not yet as config.yaml says",
+            f"the {host.firewall.name} rules do not match config.yaml yet",
             name,
             "to change them: `inv deploy`",
         )

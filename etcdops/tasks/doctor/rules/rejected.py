@@ -28,19 +28,22 @@ NEW_FILES_HINT = (
 # error" means that the client aborted the handshake.
 HINTS_BY_ERROR = {
     EXPIRED: (
-        "that client has old files, or a clock is wrong: copy the present ones from"
+        "that client has old files, or a clock is wrong: copy the current ones from"
         " clients/ in pki.dir, and restart it; to see when these expire:"
         " `inv client.list`; if that is soon, first `inv client.renew`"
     ),
     "remote error: .*certificate|bad record MAC": (
-        "that client does not accept the member's certificate: give it the present"
-        " ca.pem, or add the name that it connects to to pki.names, then `inv deploy`"
+        "that client does not accept the member's certificate: give it the current"
+        " ca.pem, or extend pki.names with the name that it connects to, then"
+        " `inv deploy`"
     ),
-    "does not look like a TLS handshake": "write https:// in that client's endpoints",
-    "didn't provide a certificate": f"it has none, or one of another CA: {NEW_FILES_HINT}",
+    "does not look like a TLS handshake": "use https:// in that client's endpoints",
+    "didn't provide a certificate": (
+        f"it has no certificate, or one from a different CA: {NEW_FILES_HINT}"
+    ),
     "unknown authority|incompatible key usage": NEW_FILES_HINT,
-    "revoked": f"it was shut out on purpose: stop that client, or {NEW_FILES_HINT}",
-    UNLISTED_ADDRESS: "add that address to 'names' of its member; `inv deploy`",
+    "revoked": f"its certificate was revoked: stop that client, or {NEW_FILES_HINT}",
+    UNLISTED_ADDRESS: "add that address to the member's 'names'; `inv deploy`",
 }
 NOT_A_MEMBER_HINT = (
     "only members use the peer port; if that host was replaced or removed, run there:"
@@ -62,17 +65,17 @@ def rejected(cluster: Inspection) -> FindingsAndSummary:
     )
     yield from all_findings[:MAX_FINDINGS]
     if others := all_findings[MAX_FINDINGS:]:
-        more = f"and {len(others)} more such lines"
+        more = f"and {len(others)} more findings like these"
         yield Finding("note", more, hint="to see all: `inv logs --errors`")
     for name, host in cluster.running.items():
         if isinstance(why := REJECTIONS.of(host.view), str):
-            yield NotKnownYet(f"not known of {name}: {why}")
+            yield NotKnownYet(f"unknown for {name}: {why}")
         # etcd 3.4 logs JSON only if it is configured to use zap.
         is_old = minor(cluster.versions.get(name, "0.0.0")) == "3.4"
         if is_old and host.running.get("ETCD_LOGGER") != "zap":
-            yield NotKnownYet(f"not known of {name}: etcd 3.4 needs logger: zap")
+            yield NotKnownYet(f"unknown for {name}: etcd 3.4 needs logger: zap")
     if cluster.running:
-        yield "no connection lately"
+        yield "no connections rejected recently"
 
 
 def rejection_findings(cluster: Inspection) -> Iterator[Finding]:

@@ -58,14 +58,14 @@ def version(cluster: Inspection) -> FindingsAndSummary:
             "warning",
             f"the members run different releases ({shown})",
             hint=(
-                "to finish an upgrade that was interrupted:"
-                f" `inv upgrade --to={newest}`; otherwise: `inv deploy`"
+                f"to finish an interrupted upgrade: `inv upgrade --to={newest}`;"
+                " otherwise: `inv deploy`"
             ),
         )
     if cluster.is_new:
         yield f"deploy will install {cluster.config.cluster.version}"
     elif running:
-        yield f"{min(running.values())} is installed and runs"
+        yield f"{min(running.values())} is installed and running"
 
 
 def release(cluster: Inspection) -> FindingsAndSummary:
@@ -82,7 +82,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
             bugs = ()
             less_serious = []
             if running:
-                advice = f"to the newest release of {minor(etcd_version)}"
+                advice = f"to upgrade to the newest release of {minor(etcd_version)}"
                 yield Finding(
                     "error",
                     f"etcd {etcd_version} {data_loss}",
@@ -96,7 +96,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
             f"to get the fix, which newer releases also have: `inv {task} {fixed_in}`"
         )
         if manager := cluster.runtime.manager:
-            hint = f"let {manager} run {fixed_in}, or newer"
+            hint = f"upgrade to {fixed_in} or newer with {manager}"
         for bug in (*bugs, *less_serious):
             yield Finding(
                 "note" if bug in less_serious else "warning",
@@ -107,11 +107,11 @@ def release(cluster: Inspection) -> FindingsAndSummary:
             yield Finding(
                 "note",
                 ended,
-                hint="to see the way to a newer one: `inv upgrade --to=RELEASE --plan`",
+                hint="to see the upgrade path: `inv upgrade --to=RELEASE --plan`",
             )
     yield from findings(cluster.release_errors)
     yield from _download_before_restore(cluster)
-    yield "no known problem"
+    yield "no known problems"
 
 
 def _download_before_restore(cluster: Inspection) -> Iterator[Finding]:
@@ -126,6 +126,7 @@ def _download_before_restore(cluster: Inspection) -> Iterator[Finding]:
                 "note",
                 f"a restore would first download etcd {etcd_version}",
                 name,
-                "to copy it out of the container: `inv adopt`; if that has no etcdutl,"
-                " save the archive here, and name it in release.archive",
+                "to copy it out of the container: `inv adopt`; if the container has no"
+                " etcdutl, download the release archive and set release.archive to its"
+                " path",
             )
