@@ -47,7 +47,7 @@ def install(run: Run) -> None:
         remove = shlex.join(["sudo", "rm", "-rf", str(venv), f"{venv}.lock"])
         raise UsageError(
             f"the test tools cannot be installed: {venv} belongs to another user",
-            hint=f"delete it, then run this command again: {remove}",
+            hint=f"delete it before you retry: {remove}",
         )
     run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
     with _preserving_ownership(venv):

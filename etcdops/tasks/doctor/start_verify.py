@@ -32,7 +32,7 @@ def verify(run: Run) -> int:
     if run.config.cluster.tls and not ca_file.exists():
         raise Refused(
             f"{ca_file} is missing, and the checks compare the certificates on the"
-            " hosts with those in that directory",
+            " hosts with those in pki.dir",
             hint=NEWEST_PKI_HINT,
             kind="ca-missing",
         )

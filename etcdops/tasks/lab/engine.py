@@ -88,7 +88,10 @@ class LabHost(ABC):
 
     @abstractmethod
     def power_off(self) -> None:
-        """Simulate a power failure by killing all of the host's processes at once."""
+        """Simulate a power failure by killing all of the host's processes at once.
+
+        The host may already be off.
+        """
 
     @abstractmethod
     def set_cable(self, *, plugged: bool) -> None:

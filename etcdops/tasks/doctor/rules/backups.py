@@ -158,8 +158,8 @@ def folder(cluster: Inspection) -> FindingsAndSummary:
             include = f"set backup.age, then {include}"
         yield Finding(
             "note",
-            "the project directory is not backed up: if it is lost along with the"
-            f" hosts, {cost}",
+            "the backups do not include the project directory: if it is lost along"
+            f" with the hosts, {cost}",
             hint=(
                 f"{include}; or set that to false, and copy the directory yourself"
                 " after each change"

@@ -251,7 +251,7 @@ def revoked(cluster: Inspection) -> FindingsAndSummary:
             )
     if using:
         yield f"members with the revocation list: {len(using)}"
-    yield "no running member uses a revocation list"
+    yield "no running member uses the revocation list in pki.dir"
 
 
 def clients(cluster: Inspection) -> FindingsAndSummary:

@@ -27,7 +27,7 @@ from etcdops.tasks.doctor.rules.rule import (
 
 MAX_ELECTIONS = 4  # per ELECTION_WINDOW, as in etcd's own alert
 ELECTION_WINDOW = 900.0  # seconds
-MAX_RESTARTS = 3  # automatic restarts by systemd since etcd was last started
+MAX_RESTARTS = 3  # automatic restarts by systemd since the last manual start
 
 
 def service(cluster: Inspection) -> FindingsAndSummary:
@@ -55,7 +55,7 @@ def service(cluster: Inspection) -> FindingsAndSummary:
 
 
 def restart(cluster: Inspection) -> FindingsAndSummary:
-    """Report members that would not keep their identity and data after a restart."""
+    """Report members that would fail to restart with the same identity and data."""
     risks = preflight.restart_safety.of_hosts(cluster.hosts, len(cluster.config.names))
     yield from findings(risk.refusal for risk in risks)
     for name, host in cluster.running.items():

@@ -102,7 +102,7 @@ def _connections(cluster: Inspection) -> Iterator[tuple[str, str, Connection]]:
 
 
 def reach(cluster: Inspection) -> FindingsAndSummary:
-    """Report ports that other members cannot reach, now or after a reboot.
+    """Report ports that a firewall blocks for other members, now or after a reboot.
 
     The check works whether or not etcd is running.
     """

@@ -43,7 +43,9 @@ HINTS_BY_ERROR = {
     ),
     "unknown authority|incompatible key usage": NEW_FILES_HINT,
     "revoked": f"its certificate was revoked: stop that client, or {NEW_FILES_HINT}",
-    UNLISTED_ADDRESS: "add that address to the member's 'names'; `inv deploy`",
+    UNLISTED_ADDRESS: (
+        "add that address to the 'names' of the member that uses it; `inv deploy`"
+    ),
 }
 NOT_A_MEMBER_HINT = (
     "only members use the peer port; if that host was replaced or removed, run there:"
