@@ -24,9 +24,9 @@ from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
 from etcdops.remote.ssh import Fleet
 from etcdops.remote.ssh.ssh_config import (
+    describe_proxy_failure,
     ignore_ctrl_c,
     proxy_command,
-    strip_shell_wrapper,
 )
 from tests.macos import remove_what_is_missing
 
@@ -736,7 +736,7 @@ def test_proxy_command_that_fails(
     failure = ProxyCommandFailure(
         " ".join(shlex.split(ignore_ctrl_c("cat -"))), "Broken pipe"
     )
-    assert strip_shell_wrapper(str(failure)) == str(
+    assert describe_proxy_failure(failure) == str(
         ProxyCommandFailure("cat -", "Broken pipe")
     )
 

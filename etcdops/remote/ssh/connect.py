@@ -34,10 +34,10 @@ from etcdops.remote.ssh.login import KeyAuthStrategy, agent_socket
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 from etcdops.remote.ssh.ssh_config import (
     UserConfig,
+    describe_proxy_failure,
     expand,
     expand_path,
     proxy_command,
-    strip_shell_wrapper,
     tokens,
 )
 from etcdops.remote.ssh.transport import BannerTransport, QuickAckSocket
@@ -416,9 +416,7 @@ def _reason(
                 "check the address, and firewalls behind the jump host",
             )
         case paramiko.ProxyCommandFailure():
-            return strip_shell_wrapper(
-                str(error)
-            ), "check ProxyCommand in ~/.ssh/config"
+            return describe_proxy_failure(error), "check ProxyCommand in ~/.ssh/config"
         case EOFError() | paramiko.SSHException():
             reason = str(error).rstrip(".") or "the host closed the connection"
             no_handshake = "banner" in reason or "No existing session" in reason

@@ -20,7 +20,7 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from fabric.connection import Connection
-from paramiko import SSHConfig
+from paramiko import ProxyCommandFailure, SSHConfig
 from paramiko.config import ConfigParseError
 
 from etcdops.errors import UsageError
@@ -218,6 +218,7 @@ def ignore_ctrl_c(command: str) -> str:
     return shlex.join(("sh", "-c", f"{_IGNORE_CTRL_C}{command}"))
 
 
-def strip_shell_wrapper(message: str) -> str:
-    """``message`` without the words that ``ignore_ctrl_c`` adds to the command."""
-    return message.replace(f"sh -c {_IGNORE_CTRL_C}", "")
+def describe_proxy_failure(error: ProxyCommandFailure) -> str:
+    """Describe ``error`` with the command as configured, without our shell wrapper."""
+    command = error.command.removeprefix(f"sh -c {_IGNORE_CTRL_C}")
+    return str(ProxyCommandFailure(command, error.error))
