@@ -22,6 +22,7 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import CommandKilled
 
 # seconds; without a quorum, `etcdctl txn` would try to write for ever
 WRITE_TIMEOUT = 30.0
@@ -96,8 +97,8 @@ class KeyClient:
             )
         except HostsFailed as error:
             failed = cause(error)
-            # without etcdctl's log
-            failed.message = failed.message.partition(': {"')[0]
+            if isinstance(failed, CommandKilled) and '{"' in failed.stderr:
+                failed.message = failed.why  # omit etcdctl's JSON log
             raise
         with suppress(ValueError, LookupError, TypeError, AttributeError):
             output = json.loads(result.stdout)

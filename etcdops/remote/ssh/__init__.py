@@ -10,6 +10,7 @@ from etcdops.remote.ssh.command_result import CommandResult
 from etcdops.remote.ssh.fleet import Fleet
 from etcdops.remote.ssh.host import (
     CommandHooks,
+    CommandKilled,
     Host,
     Stream,
     retry_if_lost,
@@ -20,6 +21,7 @@ from etcdops.remote.ssh.timeouts import TimeoutPolicy, timeout_for_size
 __all__ = [
     "Clock",
     "CommandHooks",
+    "CommandKilled",
     "CommandResult",
     "Fleet",
     "Host",

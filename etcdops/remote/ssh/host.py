@@ -34,6 +34,18 @@ SLOW_HOST_HINT = (
 )
 
 
+class CommandKilled(HostError):
+    """A command that was killed on the host, by its timeout or by a signal.
+
+    The message is ``why``, followed by the last lines of ``stderr``.
+    """
+
+    def __init__(self, why: str, stderr: str, *, hint: str) -> None:
+        super().__init__(f"{why}{output_suffix(stderr)}", hint=hint)
+        self.why = why
+        self.stderr = stderr
+
+
 class CommandHooks(Protocol):
     """What a changing run does around each command on a host: it holds the lock there,
     and keeps its record."""
@@ -161,14 +173,15 @@ class Host:
                     error.hint = SLOW_HOST_HINT
                 raise
             if output.was_killed and output.seconds >= limit and not stall_timeout:
-                raise HostError(
-                    f"stopped, because it took longer than {limit:g} s"
-                    f"{output_suffix(output.stderr)}",
+                raise CommandKilled(
+                    f"stopped, because it took longer than {limit:g} s",
+                    output.stderr,
                     hint=SLOW_HOST_HINT if is_fixed else COMMAND_TIMEOUT_HINT,
                 )
             if output.rc < 0:
-                raise HostError(
-                    f"the command was killed by a signal{output_suffix(output.stderr)}",
+                raise CommandKilled(
+                    "the command was killed by a signal",
+                    output.stderr,
                     hint="on the host: `journalctl -e`",
                 )
             if check and output.rc != 0:

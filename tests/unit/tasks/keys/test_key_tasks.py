@@ -96,10 +96,12 @@ def test_the_way_to_look_after_an_uncertain_write_can_be_typed() -> None:
 
 
 def test_error_of_a_write_without_a_quorum_has_no_log() -> None:
-    said = HostError(
-        'stopped, because it took longer than 30 s: {"level":"warn"}; {"level":"warn"}',
-        host="etcd01",
+    said = ssh.CommandKilled(
+        "stopped, because it took longer than 30 s",
+        '{"level":"warn"}\n{"level":"warn"}\n',
+        hint="",
     )
+    said.host = "etcd01"
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(Fleet(said)), "/a", "1")
     assert caught.value.exit_code == HostError.exit_code
